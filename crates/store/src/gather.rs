@@ -1,22 +1,16 @@
 //! Gathers what a connection writes within a moment into one system call.
 //!
-//! Answers and events of one batch of the log are written by many tasks, one per stream, and
-//! HTTP/2's connection task would flush after each: a system call per answer. Here a flush is
-//! put off until the connection has been polled [`TURNS`] times. It wakes itself for that, which
-//! puts it behind the tasks that are ready to run, and they add what they have. Only a connection
-//! with one request at a time does not wait: nobody could add anything ([`Company`]).
+//! HTTP/2 flushes after every frame of some size: a system call per answer. Here a flush is put off until the connection
+//! reads again, by when it has written all that it had. It wakes itself for that.
 //!
 //! Invariants
 //! - Bytes that are held back have a wake-up on the way, or the peer does not read: nothing is
 //!   held while the connection sleeps.
-//! - Whoever drives the connection reads whenever polled, as HTTP/2 does: that is when the
-//!   turns are counted.
+//! - Whoever drives the connection reads whenever polled, as HTTP/2 does.
 //! - No more is held than [`MAX_HELD_BYTES`]; what is large goes straight through.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -24,57 +18,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::metrics::Traffic;
 
-const TURNS: u8 = 1;
 const MAX_HELD_BYTES: usize = 64 << 10;
 /// Writes from here on are not copied.
 const LARGE_BYTES: usize = 16 << 10;
 
-/// Who else is answered on a connection.
-#[derive(Debug, Default)]
-pub struct Company {
-    /// Not answered yet.
-    requests: AtomicUsize,
-    /// Calls that are answered again and again, ever begun: such a connection is rarely used for anything else.
-    streams: AtomicUsize,
-}
-
-impl Company {
-    pub fn begin_stream(&self) {
-        self.streams.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Until it is dropped a request is under way.
-    pub fn begin(self: &Arc<Self>) -> UnderWay {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        UnderWay(self.clone())
-    }
-
-    /// Whoever is being answered is the only one.
-    fn is_alone(&self) -> bool {
-        self.requests.load(Ordering::Relaxed) == 0 && self.streams.load(Ordering::Relaxed) <= 1
-    }
-}
-
-pub struct UnderWay(Arc<Company>);
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        self.0.requests.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 pub struct Gather<T> {
     inner: T,
-    company: Arc<Company>,
     traffic: Traffic,
     held: BytesMut,
-    /// Turns taken since the first byte was held; `None` if no flush was asked for.
-    turns: Option<u8>,
+    /// A flush was asked for and put off.
+    due: bool,
 }
 
 impl<T: AsyncWrite + Unpin> Gather<T> {
-    pub fn new(inner: T, company: Arc<Company>, traffic: Traffic) -> Gather<T> {
-        Gather { inner, company, traffic, held: BytesMut::new(), turns: None }
+    pub fn new(inner: T, traffic: Traffic) -> Gather<T> {
+        Gather { inner, traffic, held: BytesMut::new(), due: false }
     }
 
     /// Writes and flushes what is held.
@@ -87,31 +45,17 @@ impl<T: AsyncWrite + Unpin> Gather<T> {
             self.held.advance(written);
         }
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        self.turns = None;
+        self.due = false;
         Poll::Ready(Ok(()))
-    }
-
-    /// Another turn has come: waits for the next, or writes.
-    fn turn(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match &mut self.turns {
-            None => Ok(()),
-            Some(turns) if *turns < TURNS => {
-                *turns += 1;
-                cx.waker().wake_by_ref();
-                Ok(())
-            }
-            Some(_) => match self.release(cx) {
-                // Who is woken when there is room again comes by here.
-                Poll::Pending => Ok(()),
-                Poll::Ready(released) => released,
-            },
-        }
     }
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gather<T> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.turn(cx)?;
+        if self.due {
+            // Who is woken when there is room again comes by here.
+            let _ = self.release(cx)?;
+        }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
         self.traffic.received.inc_by((buf.filled().len() - before) as u64);
@@ -155,14 +99,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Gather<T> {
         if self.held.is_empty() {
             return Pin::new(&mut self.inner).poll_flush(cx);
         }
-        if self.turns.is_some() {
-            return Poll::Ready(Ok(()));
-        }
-        if self.company.is_alone() {
-            self.turns = Some(TURNS);
-            self.turn(cx)?;
-        } else {
-            self.turns = Some(0);
+        if !std::mem::replace(&mut self.due, true) {
             cx.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))
@@ -176,6 +113,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Gather<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::{Wake, Waker};
 
     use super::*;
@@ -224,20 +163,12 @@ mod tests {
     struct Driven {
         gather: Gather<Socket>,
         wakes: Arc<Wakes>,
-        _other: Option<UnderWay>,
     }
 
     impl Driven {
-        /// Of a connection on which somebody else is to be answered, too.
         fn new(room: usize) -> Driven {
-            let driven = Driven::alone(room);
-            let other = Some(driven.gather.company.begin());
-            Driven { _other: other, ..driven }
-        }
-
-        fn alone(room: usize) -> Driven {
-            let gather = Gather::new(Socket { writes: Vec::new(), room }, Arc::default(), Traffic::default());
-            Driven { gather, wakes: Arc::default(), _other: None }
+            let gather = Gather::new(Socket { writes: Vec::new(), room }, Traffic::default());
+            Driven { gather, wakes: Arc::default() }
         }
 
         fn poll<R>(&mut self, step: impl FnOnce(Pin<&mut Gather<Socket>>, &mut Context<'_>) -> R) -> R {
@@ -265,12 +196,9 @@ mod tests {
     }
 
     #[test]
-    fn what_several_tasks_write_leaves_at_once_and_every_turn_is_woken_for() {
+    fn what_is_written_in_one_turn_leaves_with_the_next() {
         let mut driven = Driven::new(usize::MAX);
         assert!(driven.write(b"one"));
-        for _ in 0..TURNS {
-            assert!(driven.turn());
-        }
         assert!(driven.write(b"two"));
         assert!(driven.write(b"three"));
         assert!(driven.writes().is_empty());
@@ -280,27 +208,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_answer_leaves_at_once() {
-        let mut driven = Driven::alone(4);
-        driven.gather.company.begin_stream();
-        assert!(driven.write(b"abcdef"));
-        assert_eq!(driven.writes(), [b"abcd"], "as far as there is room");
-        driven.gather.inner.room = 4;
-        driven.turn();
-        assert_eq!(driven.writes(), [&b"abcd"[..], b"ef"]);
-        driven.gather.company.begin_stream();
-        driven.gather.inner.room = 4;
-        assert!(driven.write(b"gh"));
-        assert_eq!(driven.writes().len(), 2, "there is another stream");
-    }
-
-    #[test]
     fn what_the_socket_has_no_room_for_follows_later() {
         let mut driven = Driven::new(4);
         driven.write(b"abcdef");
-        for _ in 0..=TURNS {
-            driven.turn();
-        }
+        driven.turn();
         assert_eq!(driven.writes(), [b"abcd"]);
         driven.gather.inner.room = 4;
         driven.turn();

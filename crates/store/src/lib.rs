@@ -41,6 +41,7 @@ mod leader_watch;
 mod lessor;
 mod members;
 mod metrics;
+mod multiplex;
 pub mod pb;
 mod peer;
 mod publish;
@@ -54,6 +55,7 @@ mod snapshot;
 mod state;
 mod token;
 mod validate;
+mod wakes;
 
 pub use data_dir::restore;
 pub use run::run;

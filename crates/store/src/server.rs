@@ -3,6 +3,7 @@
 //! layers that every request would pass through cost more than a small read.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -10,9 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use futures::TryFutureExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustls::ServerConfig;
@@ -28,8 +30,9 @@ use tonic::body::Body;
 
 use crate::authority::Authority;
 use crate::caller::Members;
-use crate::gather::{Company, Gather};
+use crate::gather::Gather;
 use crate::metrics::Traffic;
+use crate::multiplex::Executor;
 
 /// Of all listeners of a port; those that come on top are let go at once.
 const MAX_CONNECTIONS: usize = 16_384;
@@ -122,13 +125,21 @@ fn restate(response: http::Response<Body>) -> http::Response<Body> {
 pub fn too_large(status: &Status) -> Option<Status> {
     let lengths = status.message().strip_prefix("Error, decoded message length too large: found ")?;
     let (found, limit) = lengths.strip_suffix(" bytes")?.split_once(" bytes, the limit is: ")?;
-    Some(Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})")))
+    Some(larger_than(found, limit))
+}
+
+pub fn larger_than(found: impl Display, limit: impl Display) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
 }
 
 /// To a request for a service that there is not.
 pub fn unknown(request: &http::Request<Incoming>) -> Reply {
     let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
     let status = Status::unimplemented(format!("unknown service {service}"));
+    refuse(status)
+}
+
+pub fn refuse(status: Status) -> Reply {
     Box::pin(std::future::ready(Ok(status.into_http())))
 }
 
@@ -222,27 +233,20 @@ async fn accept(
 }
 
 /// Answers what comes on a connection, until either side ends it.
-async fn converse(Connection { io, name, company }: Connection, routes: Arc<impl Routes>, server: Server) {
+async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>, server: Server) {
     let Server { tuning, drain, .. } = server;
     let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         if let Some(name) = &name {
             request.extensions_mut().insert(name.clone());
         }
-        let under_way = if routes.is_stream(request.uri().path()) {
-            company.begin_stream();
+        if routes.is_stream(request.uri().path()) {
             request.extensions_mut().insert(id);
-            None
-        } else {
-            Some(company.begin())
-        };
-        let reply = routes.route(request);
-        async move {
-            let _under_way = under_way;
-            reply.await.map(restate)
         }
+        routes.route(request).map_ok(restate)
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+    let executor = Executor::default();
+    let mut builder = auto::Builder::new(executor.clone());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
     builder
         .http2()
@@ -256,16 +260,19 @@ async fn converse(Connection { io, name, company }: Connection, routes: Arc<impl
         .max_local_error_reset_streams(MAX_GIVEN_UP)
         .keep_alive_interval(tuning.keepalive_interval)
         .keep_alive_timeout(tuning.keepalive_timeout);
-    let serving = builder.serve_connection(TokioIo::new(io), service);
-    let mut serving = pin!(serving);
-    let ended = tokio::select! {
-        ended = serving.as_mut() => ended,
-        () = drain.cancelled() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+    let serving = async {
+        let mut serving = pin!(builder.serve_connection(TokioIo::new(io), service));
+        // One of its own: to look at a token takes its lock.
+        let drain = drain.child_token();
+        tokio::select! {
+            ended = serving.as_mut() => ended,
+            () = drain.cancelled() => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = executor.run(serving).await {
         tracing::debug!(%error, "a connection failed");
     }
 }
@@ -278,11 +285,10 @@ async fn handshake(
 ) -> io::Result<Connection> {
     stream.set_nodelay(true)?;
     let from = stream.peer_addr()?.ip();
-    let company = Arc::<Company>::default();
     match acceptor {
         None => {
-            let io = Box::pin(Gather::new(Authority::new(stream), company.clone(), traffic));
-            Ok(Connection { io, name: None, company })
+            let io = Box::pin(Gather::new(Authority::new(stream), traffic));
+            Ok(Connection { io, name: None })
         }
         Some(acceptor) => {
             let stream = acceptor.accept(stream).await?;
@@ -299,7 +305,7 @@ async fn handshake(
                 }
                 _ => None,
             };
-            Ok(Connection { io: Box::pin(Gather::new(stream, company.clone(), traffic)), name, company })
+            Ok(Connection { io: Box::pin(Gather::new(stream, traffic)), name })
         }
     }
 }
@@ -326,7 +332,6 @@ impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 struct Connection {
     io: Pin<Box<dyn Io>>,
     name: Option<CommonName>,
-    company: Arc<Company>,
 }
 
 #[cfg(test)]

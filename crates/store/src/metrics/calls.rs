@@ -1,10 +1,10 @@
 //! Calls by gRPC, counted as grpc-go's middleware does: begun and ended apart, so that the difference is what is under way.
 
-use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use ahash::HashMap;
 use futures::Stream;
 use http::{HeaderMap, HeaderValue};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -101,6 +101,8 @@ pub struct Calls {
     started: Family<Method, Counter>,
     /// What is counted when a call begins, by the path of its request.
     by_path: HashMap<String, Begun>,
+    /// What is counted when a call is answered well, by its service and method.
+    answered: HashMap<(&'static str, &'static str), [Counter; 2]>,
     received: Family<Method, Counter>,
     sent: Family<Method, Counter>,
     clients: Family<Client, Counter>,
@@ -112,7 +114,8 @@ impl Default for Calls {
         let (started, received, sent) = (Family::default(), Family::default(), Family::default());
         let mut calls = Calls {
             started,
-            by_path: HashMap::new(),
+            by_path: HashMap::default(),
+            answered: HashMap::default(),
             received,
             sent,
             clients: Family::default(),
@@ -122,6 +125,9 @@ impl Default for Calls {
             for grpc_method in methods {
                 let begun = calls.begun(&Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) });
                 calls.by_path.insert(format!("/{grpc_service}/{grpc_method}"), begun);
+                let answered =
+                    [calls.answers(grpc_service, grpc_method), calls.ends(grpc_service, grpc_method, Code::Ok)];
+                calls.answered.insert((grpc_service, grpc_method), answered);
             }
         }
         calls
@@ -132,7 +138,6 @@ impl Calls {
     fn begun(&self, method: &Method) -> Begun {
         let kind = if method.grpc_type == "unary" { "unary" } else { "stream" };
         let received = self.received.get_or_create(method).clone();
-        drop(self.sent.get_or_create(method).clone());
         Begun {
             started: self.started.get_or_create(method).clone(),
             received: (method.grpc_type != "bidi_stream").then_some(received),
@@ -188,13 +193,13 @@ impl Calls {
 
     /// A call that is answered once has ended.
     pub fn answer(&self, service: &'static str, method: &'static str, code: Code) {
-        if code == Code::Ok {
-            self.answers(service, method).inc();
+        match self.answered.get(&(service, method)) {
+            Some(counters) if code == Code::Ok => counters.iter().for_each(|counter| _ = counter.inc()),
+            _ => _ = self.ends(service, method, code).inc(),
         }
-        self.end(service, method, code);
     }
 
-    fn end(&self, service: &'static str, method: &'static str, code: Code) {
+    fn ends(&self, service: &'static str, method: &'static str, code: Code) -> Counter {
         // As grpc-go spells them.
         let grpc_code = match code {
             Code::Ok => "OK".to_owned(),
@@ -202,7 +207,7 @@ impl Calls {
             code => format!("{code:?}"),
         };
         let labels = Handled { grpc_code, grpc_method: method, grpc_service: service, grpc_type: kind(method) };
-        self.handled.get_or_create(&labels).inc();
+        self.handled.get_or_create(&labels).clone()
     }
 }
 
@@ -248,6 +253,6 @@ impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for Counted<S> {
 
 impl<S> Drop for Counted<S> {
     fn drop(&mut self) {
-        self.gauges.calls.end(self.service, self.method, self.code);
+        self.gauges.calls.ends(self.service, self.method, self.code).inc();
     }
 }

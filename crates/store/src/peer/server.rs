@@ -1,5 +1,6 @@
 //! The peers' port.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -89,10 +90,11 @@ impl Peer for Service {
         let from = self.check(r.metadata())?;
         let mut batches = r.into_inner();
         let received_bytes = self.shared.gauges.peers.from(from);
+        let mut ended = pin!(self.ended.cancelled());
         loop {
             let batch = tokio::select! {
                 batch = batches.next() => batch,
-                () = self.ended.cancelled() => return Err(Refusal::Stopped.into()),
+                () = &mut ended => return Err(Refusal::Stopped.into()),
             };
             let Some(batch) = batch else { return Ok(Response::new(Empty {})) };
             if self.context.peers.is_gone(from) {

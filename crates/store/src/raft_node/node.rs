@@ -5,7 +5,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use anyhow::Result;
-use raft::prelude::Message;
+use raft::prelude::{Message, MessageType};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -124,7 +124,11 @@ impl Node {
         let grace = self.tick.saturating_mul(ticks).saturating_mul(REMOVED_ELECTIONS);
         loop {
             let done = self.core.drive()?;
-            self.carry_out()?;
+            let tells_followers = self.core.effects.messages.iter().any(|m| m.msg_type() == MessageType::MsgAppend);
+            let deliveries = std::mem::take(&mut self.core.effects.deliveries);
+            let carried_out = self.carry_out();
+            self.hand_over(deliveries, tells_followers).await;
+            carried_out?;
             if self.removed_at.is_some_and(|at| at.elapsed() > grace) {
                 return Ok(());
             }
@@ -154,10 +158,6 @@ impl Node {
         if let Some(members) = &effects.members {
             self.peers.remove_others(members);
         }
-        for delivery in effects.deliveries {
-            // Without the runtime nobody waits for it any more.
-            let _ = self.deliveries.send(delivery);
-        }
         if effects.deposed {
             self.peers.stop_snapshots();
         }
@@ -178,6 +178,18 @@ impl Node {
             self.peers.set_removed();
         }
         Ok(())
+    }
+
+    /// The links write first: the thread that is woken here may take this one's processor, and the followers' watchers would
+    /// wait until all of the leader's are served.
+    async fn hand_over(&mut self, deliveries: Vec<Delivery>, tells_followers: bool) {
+        if tells_followers && !deliveries.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        for delivery in deliveries {
+            // Without the runtime nobody waits for it any more.
+            let _ = self.deliveries.send(delivery);
+        }
     }
 
     /// The log thread has said so before it ended.

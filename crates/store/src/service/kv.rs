@@ -1,18 +1,25 @@
 //! Keys and values.
 
-use prost::Message;
-use tonic::{Request, Response, Status};
+use std::sync::Arc;
 
-use super::Context;
+use hyper::body::Incoming;
+use prost::Message;
+use tonic::{Request, Status};
+
+use super::{Context, unary};
 use crate::auth::Asker;
+use crate::config::GRPC_OVERHEAD_BYTES;
 use crate::error::Refusal;
+use crate::multiplex::aside;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::kvraft::command::Op as Command;
+use crate::server::{self, Reply};
+use crate::shared::Shared;
 use crate::state::{Outcome, put_bytes};
 use crate::{convert, validate};
 
-const SERVICE: &str = "etcdserverpb.KV";
+pub const SERVICE: &str = "etcdserverpb.KV";
 
 /// What etcd puts around a request in its log and counts with it: a header with the request's number, and the tag and
 /// the length of a request as large as the limit.
@@ -21,6 +28,44 @@ const ENVELOPE_BYTES: usize = 18;
 pub struct Kv(pub Context);
 
 impl Kv {
+    pub fn route(self: Arc<Self>, request: http::Request<Incoming>) -> Reply {
+        // A macro, as no bound can say that the future of a method is `Send`.
+        macro_rules! call {
+            ($name:literal, $method:ident) => {
+                Box::pin(async move {
+                    let max_bytes = self.0.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
+                    let answer = match unary::receive(request, max_bytes).await {
+                        Ok(r) => self.$method(r).await.and_then(|message| unary::respond(&message)),
+                        Err(status) => Err(status),
+                    };
+                    self.0.count(SERVICE, $name, &answer);
+                    Ok(answer.unwrap_or_else(Status::into_http))
+                })
+            };
+        }
+        match request.uri().path().splitn(3, '/').nth(2).unwrap_or_default() {
+            "Range" => call!("Range", range),
+            "Put" => call!("Put", put),
+            "DeleteRange" => call!("DeleteRange", delete_range),
+            "Txn" => call!("Txn", txn),
+            "Compact" => call!("Compact", compact),
+            other => server::refuse(Status::unimplemented(format!("unknown method {other} for service {SERVICE}"))),
+        }
+    }
+
+    /// Single keys are read at once; a scan may take long, however short its answer.
+    async fn read<T: Send + 'static>(
+        &self,
+        scans: bool,
+        read: impl FnOnce(&Shared) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        if !scans {
+            return read(&self.0.shared);
+        }
+        let shared = self.0.shared.clone();
+        aside(move || read(&shared)).await
+    }
+
     async fn range(&self, r: Request<pb::RangeRequest>) -> Result<pb::RangeResponse, Status> {
         let (asker, r) = self.0.admit_to_learner(r).await?;
         if !r.serializable {
@@ -30,13 +75,15 @@ impl Kv {
         if !r.serializable {
             self.0.read_index().await?;
         }
-        let result = {
-            let state = self.0.shared.state.read();
+        let reading = self.read(!r.range_end.is_empty(), move |shared| {
+            let state = shared.state.read();
             state.auth.guard(&asker).range(&r)?;
-            state.kv.range(&convert::range(r)?).map_err(Refusal::from)?
-        };
+            let result = state.kv.range(&convert::range(r)?)?;
+            drop(state);
+            Ok(convert::range_response(&result))
+        });
+        let mut response = reading.await?;
         self.0.shared.gauges.operations.ranges.inc();
-        let mut response = convert::range_response(&result);
         self.0.shared.complete(&mut response.header);
         Ok(response)
     }
@@ -76,7 +123,7 @@ impl Kv {
     pub async fn txn_as(&self, asker: Asker, r: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         validate::txn(&r, self.0.limits.max_txn_ops)?;
         let mut response = if reads_only(&r) {
-            self.read_txn(&asker, r).await?
+            self.read_txn(asker, r).await?
         } else {
             self.check_size(&r)?;
             let _room = match put_bytes(&r) {
@@ -93,15 +140,18 @@ impl Kv {
     }
 
     /// A transaction that writes nothing needs no log entry.
-    async fn read_txn(&self, asker: &Asker, r: pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
+    async fn read_txn(&self, asker: Asker, r: pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
         if !serializable(&r) {
             self.0.read_index().await?;
         }
-        let state = self.0.shared.state.read();
-        state.auth.guard(asker).txn(&r, state.kv.leases())?;
-        let result = state.kv.read_txn(convert::txn(r)?)?;
-        drop(state);
-        let response = convert::txn_response(&result);
+        let reading = self.read(scans(&r), move |shared| {
+            let state = shared.state.read();
+            state.auth.guard(&asker).txn(&r, state.kv.leases())?;
+            let result = state.kv.read_txn(convert::txn(r)?)?;
+            drop(state);
+            Ok(convert::txn_response(&result))
+        });
+        let response = reading.await?;
         self.0.shared.gauges.operations.count_txn(&response);
         Ok(response)
     }
@@ -147,33 +197,12 @@ fn serializable(r: &pb::TxnRequest) -> bool {
     local && ops(r).next().is_some()
 }
 
-#[tonic::async_trait]
-impl pb::kv_server::Kv for Kv {
-    async fn range(&self, r: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let answer = self.range(r).await;
-        self.0.answer(SERVICE, "Range", answer)
-    }
-
-    async fn put(&self, r: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let answer = self.put(r).await;
-        self.0.answer(SERVICE, "Put", answer)
-    }
-
-    async fn delete_range(
-        &self,
-        r: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        let answer = self.delete_range(r).await;
-        self.0.answer(SERVICE, "DeleteRange", answer)
-    }
-
-    async fn txn(&self, r: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        let answer = self.txn(r).await;
-        self.0.answer(SERVICE, "Txn", answer)
-    }
-
-    async fn compact(&self, r: Request<pb::CompactionRequest>) -> Result<Response<pb::CompactionResponse>, Status> {
-        let answer = self.compact(r).await;
-        self.0.answer(SERVICE, "Compact", answer)
-    }
+/// Whether it looks at ranges of keys, and not only at single ones.
+fn scans(r: &pb::TxnRequest) -> bool {
+    r.compare.iter().any(|compare| !compare.range_end.is_empty())
+        || ops(r).any(|op| match op {
+            Op::RequestRange(r) => !r.range_end.is_empty(),
+            Op::RequestTxn(r) => scans(r),
+            Op::RequestPut(_) | Op::RequestDeleteRange(_) => false,
+        })
 }

@@ -11,6 +11,7 @@ mod maintenance;
 mod room;
 mod snapshot_stream;
 mod turns;
+mod unary;
 mod watch;
 
 pub use cluster::promote;
@@ -40,7 +41,6 @@ use crate::error::Refusal;
 use crate::metrics::Counted;
 use crate::pb::etcdserverpb::auth_server::{self, AuthServer};
 use crate::pb::etcdserverpb::cluster_server::{self, ClusterServer};
-use crate::pb::etcdserverpb::kv_server::{self, KvServer};
 use crate::pb::etcdserverpb::lease_server::{self, LeaseServer};
 use crate::pb::etcdserverpb::maintenance_server::{self, MaintenanceServer};
 use crate::pb::etcdserverpb::watch_server::{self, WatchServer};
@@ -97,9 +97,13 @@ impl Context {
         method: &'static str,
         answer: Result<T, Status>,
     ) -> Result<Response<T>, Status> {
+        self.count(service, method, &answer);
+        answer.map(Response::new)
+    }
+
+    fn count<T>(&self, service: &'static str, method: &'static str, answer: &Result<T, Status>) {
         let code = answer.as_ref().map_or_else(Status::code, |_| tonic::Code::Ok);
         self.shared.gauges.calls.answer(service, method, code);
-        answer.map(Response::new)
     }
 
     /// A call that is answered by a stream ends with it.
@@ -164,7 +168,7 @@ fn requires_leader(headers: &http::HeaderMap) -> bool {
 /// The services by their names.
 struct Port {
     shared: Arc<Shared>,
-    kv: KvServer<kv::Kv>,
+    kv: Arc<kv::Kv>,
     watch: WatchServer<watch::Watch>,
     lease: LeaseServer<lease::Lease>,
     auth: AuthServer<auth::Auth>,
@@ -179,12 +183,12 @@ struct Port {
 impl Routes for Port {
     fn route(&self, request: http::Request<Incoming>) -> Reply {
         if self.shared.status.leader() == 0 && requires_leader(request.headers()) {
-            return Box::pin(std::future::ready(Ok(Status::from(Refusal::NoLeader).into_http())));
+            return server::refuse(Refusal::NoLeader.into());
         }
         self.shared.gauges.calls.begin(request.uri().path(), request.headers());
         let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
         match service {
-            kv_server::SERVICE_NAME => self.kv.clone().call(request),
+            kv::SERVICE => self.kv.clone().route(request),
             watch_server::SERVICE_NAME => self.watch.clone().call(request),
             lease_server::SERVICE_NAME => self.lease.clone().call(request),
             auth_server::SERVICE_NAME => self.auth.clone().call(request),
@@ -218,7 +222,7 @@ pub fn routes(context: &Context) -> impl Routes + use<> {
     let max = context.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
     Port {
         shared: context.shared.clone(),
-        kv: KvServer::new(kv::Kv(context.clone())).max_decoding_message_size(max),
+        kv: Arc::new(kv::Kv(context.clone())),
         watch: WatchServer::new(watch::Watch(context.clone())).max_decoding_message_size(max),
         lease: LeaseServer::new(lease::Lease(context.clone())).max_decoding_message_size(max),
         auth: AuthServer::new(auth::Auth(context.clone())).max_decoding_message_size(max),

@@ -3,7 +3,7 @@
 //! A watch is a place in the history. Being woken, the task reads on from there and sends
 //! whole transactions; a client that reads slowly slows down its own stream and no other. Watches that are far behind
 //! read on together, a part of the history at a time, and others have their turn in between.
-//! The task is HTTP/2's own of the stream: an event wakes one task per watcher, not two.
+//! A stream's task is driven by its connection's: an event wakes one task of the runtime per connection.
 
 mod fragments;
 mod reading;
@@ -65,7 +65,7 @@ impl pb::watch_server::Watch for Watch {
             behind: Behind::default(),
             looked_at: 0,
         };
-        let stream: Answers = Box::pin(Driven { task: Some(Box::pin(task.run(r.into_inner()))), responses });
+        let stream: Answers = Box::pin(Driven::new(task.run(r.into_inner()), responses));
         self.0.answer_stream(SERVICE, "Watch", Ok(stream))
     }
 }
@@ -118,7 +118,7 @@ impl Task {
     async fn serve(&mut self, mut requests: Streaming<pb::WatchRequest>) {
         let mut progress = tokio::time::interval(self.context.limits.progress_interval);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (drain, stream) = (self.context.drain.clone(), self.stream.clone());
+        let (drain, stream) = (self.context.drain.child_token(), self.stream.clone());
         let mut draining = pin!(drain.cancelled());
         let shared = self.context.shared.clone();
         let mut leaderless = pin!(leader_watch::lost(&shared, self.requires_leader));

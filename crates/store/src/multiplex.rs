@@ -1,0 +1,174 @@
+//! One task for a connection and all calls on it: docs/decisions/0196.
+//!
+//! The streams of an HTTP/2 connection share one lock and one socket. As tasks of their own, calls would meet at that lock
+//! from all processors, and each would wake the connection for its answer alone. Here the two take turns: the connection
+//! reads all that has come, all calls that can go on do, the connection writes all that they have said.
+//!
+//! Invariants
+//! - What a call does here takes about as long as to receive or send its bytes. Anything longer goes [`aside`].
+//! - Calls and connection wake each other without the runtime hearing of it: it would wake another thread for nothing.
+//! - Other tasks have their turn after [`MAX_TURNS`].
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
+use tokio::task::unconstrained;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::error::Refusal;
+use crate::wakes::Wakes;
+
+/// To read, to write and to flush take one each.
+const MAX_TURNS: usize = 4;
+
+type Call = BoxFuture<'static, ()>;
+
+/// Takes the calls that a connection has accepted.
+#[derive(Clone, Default)]
+pub struct Executor(Arc<Mutex<Vec<Call>>>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, call: F) {
+        // A panic has been reported by then, and ends no more than its call.
+        self.0.lock().push(Box::pin(AssertUnwindSafe(call).catch_unwind().map(drop)));
+    }
+}
+
+impl Executor {
+    /// Runs a connection that hands its calls to this executor, and the calls.
+    pub async fn run<T>(self, connection: impl Future<Output = T>) -> T {
+        let mut connection = pin!(connection);
+        let mut turns = Turns { accepted: self, calls: FuturesUnordered::new(), wakes: [Wakes::new(), Wakes::new()] };
+        let ended = poll_fn(|cx| turns.poll(connection.as_mut(), cx)).await;
+        if !turns.calls.is_empty() {
+            // They have yet to read what came last, and to find the connection gone.
+            tokio::spawn(turns.calls.collect::<()>());
+        }
+        ended
+    }
+}
+
+/// Does work of unknown length on a task of its own, while the connection goes on.
+pub async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
+) -> Result<T, Refusal> {
+    match AbortOnDropHandle::new(tokio::spawn(async { work() })).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => Err(Refusal::Stopped),
+    }
+}
+
+struct Turns {
+    accepted: Executor,
+    calls: FuturesUnordered<Call>,
+    /// Of the connection, and of the calls.
+    wakes: [Wakes; 2],
+}
+
+impl Turns {
+    fn poll<F: Future>(&mut self, mut connection: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        self.wakes.iter().for_each(Wakes::keep);
+        let [of_connection, of_calls] = &self.wakes;
+        for _ in 0..MAX_TURNS {
+            let before = self.calls.len();
+            if of_connection.take() {
+                let polled = connection.as_mut().poll(&mut of_connection.context());
+                self.calls.extend(self.accepted.0.lock().drain(..));
+                if polled.is_ready() {
+                    return polled;
+                }
+            }
+            if of_calls.take() || self.calls.len() > before {
+                // The runtime's budget is meant for one call. These are bounded by what has been read and by the room
+                // to write, neither of which grows before the connection's next turn.
+                let _ = unconstrained(self.calls.by_ref().collect::<()>()).poll_unpin(&mut of_calls.context());
+            }
+        }
+        self.wakes.iter().for_each(|wakes| wakes.pass_on(cx.waker()));
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::channel::oneshot;
+    use futures::future::join_all;
+    use hyper::rt::Executor as _;
+
+    use super::*;
+
+    const DEADLINE: Duration = Duration::from_secs(30);
+
+    /// Hands a call over, as a connection does, and returns its answer.
+    fn call<T: Send + 'static>(to: &Executor, call: impl Future<Output = T> + Send + 'static) -> oneshot::Receiver<T> {
+        let (answer, answered) = oneshot::channel();
+        to.execute(call.map(|done| drop(answer.send(done))));
+        answered
+    }
+
+    /// What a poll returns, and whether the task was woken since the one before.
+    fn poll<F: Future>(task: &Wakes, running: Pin<&mut F>) -> (Poll<F::Output>, bool) {
+        task.take();
+        (running.poll(&mut task.context()), task.take())
+    }
+
+    #[test]
+    fn calls_that_need_not_wait_are_answered_without_the_runtime() {
+        let executor = Executor::default();
+        let connection = async { join_all((0..20).map(|n| call(&executor, async move { n }))).await };
+        let polled = poll(&Wakes::new(), pin!(executor.clone().run(connection)));
+        assert_eq!(polled, (Poll::Ready((0..20).map(Ok).collect()), false));
+    }
+
+    #[test]
+    fn a_call_wakes_the_task_that_sleeps() {
+        let (executor, task, (apply, applied)) = (Executor::default(), Wakes::new(), oneshot::channel());
+        let mut running = pin!(executor.clone().run(call(&executor, applied)));
+        assert_eq!(poll(&task, running.as_mut()), (Poll::Pending, false));
+        apply.send(7).expect("it waits");
+        assert!(task.take());
+        assert_eq!(poll(&task, running), (Poll::Ready(Ok(Ok(7))), false));
+    }
+
+    #[test]
+    fn a_busy_connection_lets_others_run_and_comes_back() {
+        let executor = Executor::default();
+        let connection = async { while call(&executor, async {}).await.is_ok() {} };
+        assert_eq!(poll(&Wakes::new(), pin!(executor.clone().run(connection))), (Poll::Pending, true));
+    }
+
+    #[test]
+    fn a_panic_ends_its_call_alone() {
+        let executor = Executor::default();
+        let calls = [call(&executor, async { panic!("a bug") }), call(&executor, async { 1 })];
+        let (polled, _) = poll(&Wakes::new(), pin!(executor.run(join_all(calls))));
+        assert_eq!(polled, Poll::Ready(vec![Err(oneshot::Canceled), Ok(1)]));
+    }
+
+    #[tokio::test]
+    async fn calls_outlive_their_connection() {
+        let executor = Executor::default();
+        let last = call(&executor, async { "read" });
+        executor.run(async {}).await;
+        assert_eq!(tokio::time::timeout(DEADLINE, last).await, Ok(Ok("read")));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn long_work_holds_no_other_call_up() {
+        let (executor, (begin, begun), (end, ended)) =
+            (Executor::default(), oneshot::channel(), std::sync::mpsc::channel());
+        let long = call(&executor, aside(move || Ok(begin.send(()).is_ok() && ended.recv_timeout(DEADLINE).is_ok())));
+        executor.execute(begun.map(move |_| end.send(()).expect("it is still at work")));
+        assert_eq!(executor.run(long).await, Ok(Ok(true)));
+    }
+}
