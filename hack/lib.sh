@@ -5,6 +5,9 @@ root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 # What the tests are built with: places where kube-store can be ended, which nobody comes to unless FAILPOINTS names them.
 test_features=store/failpoints
 
+# What is not built with the rest of a release.
+apart=(--exclude pause --exclude images --exclude e2e --exclude store)
+
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
@@ -100,7 +103,7 @@ END
 # build: the daemons and tools, and the static binaries that go into images. PROFILE=dev builds faster, runs slower.
 build() {
     need_build
-    local profile="${PROFILE:-release}" targets=(--exclude pause --exclude images --exclude e2e)
+    local profile="${PROFILE:-release}" targets=("${apart[@]}")
     # With the features that the tests have, so that what they built is used.
     [ "$profile" != dev ] || targets=(--bins --tests --features "$test_features")
     say "building (profile $profile)"
@@ -110,19 +113,30 @@ build() {
         cargo rustc --profile "$profile" -p pause --bin pause -- -C target-feature=+crt-static
         cargo rustc --profile "$profile" -p images --bin web -- -C target-feature=+crt-static
     )
+    [ "$profile" = dev ] || build_store
     # A store that starts while the disk still takes in what was built is slow enough to cost leaders their leases.
     sync
 }
 
-# build_only BIN...: those, and what they are made of. Chosen from the whole workspace as build does, so that libraries come
+# build_only BIN...: those, and kube-store. Chosen from the whole workspace as build does, so that libraries come
 # out the same and nothing is built twice.
 build_only() {
     need_build
-    local profile="${PROFILE:-release}" targets=(--exclude pause --exclude images --exclude e2e) one
-    [ "$profile" != dev ] || targets=(--features "$test_features")
+    local profile="${PROFILE:-release}" targets=("${apart[@]}") one
+    [ "$profile" != dev ] || targets=(--features "$test_features" --bin kube-store)
     say "building $* (profile $profile)"
     for one in "$@"; do targets+=(--bin "$one"); done
     (cd "$root" && cargo build --profile "$profile" --workspace "${targets[@]}")
+    [ "$profile" = dev ] || build_store
+}
+
+# build_store: kube-store, optimized as a whole (docs/decisions/0197), and put beside the others.
+build_store() {
+    say "building kube-store (profile store)"
+    (cd "$root" && cargo build --profile store -p store)
+    local built
+    built="$(PROFILE=store bin)/kube-store"
+    [ "$built" -ef "$(bin)/kube-store" ] || ln -f "$built" "$(bin)/kube-store"
 }
 
 # bin: where they are.
