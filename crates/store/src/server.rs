@@ -247,7 +247,7 @@ async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>,
     });
     let executor = Executor::default();
     let mut builder = auto::Builder::new(executor.clone());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
+    builder.http1().half_close(true).timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -87,22 +87,51 @@ fn client(version: &str, kind: &str) -> Client {
 }
 
 #[derive(Debug)]
-struct Begun {
+struct Counters {
     started: Counter,
     /// Of one that is asked once, which is then.
     received: Option<Counter>,
     /// By clients that do not say who they are.
     anonymous: Counter,
     kind: &'static str,
+    sent: Counter,
+    handled_well: Counter,
+    /// Other endings are looked up when they happen.
+    handled: Family<Handled, Counter>,
+    method: Method,
+}
+
+/// A call that has not been answered. Dropped as it is, it was given up.
+pub struct Call {
+    counters: Arc<Counters>,
+    code: Code,
+}
+
+impl Call {
+    /// A refusal has its status among the headers.
+    pub fn answered(mut self, headers: &HeaderMap) {
+        self.code = headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()));
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let Counters { method, sent, handled_well, handled, .. } = &*self.counters;
+        if self.code != Code::Ok {
+            handled.get_or_create(&Handled::new(method.grpc_service, method.grpc_method, self.code)).inc();
+        } else if method.grpc_type == "unary" {
+            // Others go on, as `Counted`.
+            sent.inc();
+            handled_well.inc();
+        }
+    }
 }
 
 #[derive(Debug)]
 pub struct Calls {
     started: Family<Method, Counter>,
-    /// What is counted when a call begins, by the path of its request.
-    by_path: HashMap<String, Begun>,
-    /// What is counted when a call is answered well, by its service and method.
-    answered: HashMap<(&'static str, &'static str), [Counter; 2]>,
+    /// What is counted of a call, by the path of its request.
+    by_path: HashMap<String, Arc<Counters>>,
     received: Family<Method, Counter>,
     sent: Family<Method, Counter>,
     clients: Family<Client, Counter>,
@@ -115,7 +144,6 @@ impl Default for Calls {
         let mut calls = Calls {
             started,
             by_path: HashMap::default(),
-            answered: HashMap::default(),
             received,
             sent,
             clients: Family::default(),
@@ -123,11 +151,8 @@ impl Default for Calls {
         };
         for (grpc_service, methods) in METHODS {
             for grpc_method in methods {
-                let begun = calls.begun(&Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) });
-                calls.by_path.insert(format!("/{grpc_service}/{grpc_method}"), begun);
-                let answered =
-                    [calls.answers(grpc_service, grpc_method), calls.ends(grpc_service, grpc_method, Code::Ok)];
-                calls.answered.insert((grpc_service, grpc_method), answered);
+                let counters = calls.counters(&Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) });
+                calls.by_path.insert(format!("/{grpc_service}/{grpc_method}"), Arc::new(counters));
             }
         }
         calls
@@ -135,14 +160,21 @@ impl Default for Calls {
 }
 
 impl Calls {
-    fn begun(&self, method: &Method) -> Begun {
+    fn counters(&self, method: &Method) -> Counters {
         let kind = if method.grpc_type == "unary" { "unary" } else { "stream" };
         let received = self.received.get_or_create(method).clone();
-        Begun {
+        Counters {
             started: self.started.get_or_create(method).clone(),
             received: (method.grpc_type != "bidi_stream").then_some(received),
             anonymous: self.clients.get_or_create(&client(UNKNOWN, kind)).clone(),
             kind,
+            sent: self.sent.get_or_create(method).clone(),
+            handled_well: self
+                .handled
+                .get_or_create(&Handled::new(method.grpc_service, method.grpc_method, Code::Ok))
+                .clone(),
+            handled: self.handled.clone(),
+            method: method.clone(),
         }
     }
 
@@ -170,14 +202,15 @@ impl Calls {
         );
     }
 
-    pub fn begin(&self, path: &str, headers: &HeaderMap) {
-        let Some(begun) = self.by_path.get(path) else { return };
-        begun.started.inc();
-        begun.received.iter().for_each(|received| _ = received.inc());
+    pub fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Call> {
+        let counters = self.by_path.get(path)?.clone();
+        counters.started.inc();
+        counters.received.iter().for_each(|received| _ = received.inc());
         match headers.get("client-api-version").and_then(version) {
-            Some(version) => _ = self.clients.get_or_create(&client(version, begun.kind)).inc(),
-            None => _ = begun.anonymous.inc(),
+            Some(version) => _ = self.clients.get_or_create(&client(version, counters.kind)).inc(),
+            None => _ = counters.anonymous.inc(),
         }
+        Some(Call { counters, code: Code::Cancelled })
     }
 
     /// Another message of a call that is asked more than once.
@@ -190,24 +223,17 @@ impl Calls {
         let labels = Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) };
         self.sent.get_or_create(&labels).clone()
     }
+}
 
-    /// A call that is answered once has ended.
-    pub fn answer(&self, service: &'static str, method: &'static str, code: Code) {
-        match self.answered.get(&(service, method)) {
-            Some(counters) if code == Code::Ok => counters.iter().for_each(|counter| _ = counter.inc()),
-            _ => _ = self.ends(service, method, code).inc(),
-        }
-    }
-
-    fn ends(&self, service: &'static str, method: &'static str, code: Code) -> Counter {
+impl Handled {
+    fn new(service: &'static str, method: &'static str, code: Code) -> Handled {
         // As grpc-go spells them.
         let grpc_code = match code {
             Code::Ok => "OK".to_owned(),
             Code::Cancelled => "Canceled".to_owned(),
             code => format!("{code:?}"),
         };
-        let labels = Handled { grpc_code, grpc_method: method, grpc_service: service, grpc_type: kind(method) };
-        self.handled.get_or_create(&labels).clone()
+        Handled { grpc_code, grpc_method: method, grpc_service: service, grpc_type: kind(method) }
     }
 }
 
@@ -253,6 +279,6 @@ impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for Counted<S> {
 
 impl<S> Drop for Counted<S> {
     fn drop(&mut self) {
-        self.gauges.calls.ends(self.service, self.method, self.code).inc();
+        self.gauges.calls.handled.get_or_create(&Handled::new(self.service, self.method, self.code)).inc();
     }
 }

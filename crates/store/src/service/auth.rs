@@ -11,7 +11,6 @@ use crate::pb::kvraft::{self, auth_change::Change, command::Op as Command};
 use crate::state::{Outcome, State};
 use crate::token::{Simple, Tokens};
 
-const SERVICE: &str = "etcdserverpb.Auth";
 /// How often a password is checked anew because users or roles changed meanwhile.
 const MAX_ATTEMPTS: usize = 10;
 
@@ -101,16 +100,6 @@ impl Auth {
         self.0.shared.state.read().auth.guard(&asker).admin()?;
         self.0.shared.gate.hash(password).await
     }
-
-    /// The answer of a change, which is a header and nothing else.
-    fn changed<T>(
-        &self,
-        method: &'static str,
-        header: Result<Header, Status>,
-        response: impl FnOnce(Header) -> T,
-    ) -> Result<Response<T>, Status> {
-        self.0.answer(SERVICE, method, header.map(response))
-    }
 }
 
 #[tonic::async_trait]
@@ -119,87 +108,86 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-        let answer = self.authenticate(r.into_inner()).await;
-        self.0.answer(SERVICE, "Authenticate", answer)
+        self.authenticate(r.into_inner()).await.map(Response::new)
     }
 
     async fn auth_enable(&self, r: Request<pb::AuthEnableRequest>) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        let header = self.change(r, Change::Enable).await;
-        self.changed("AuthEnable", header, |header| pb::AuthEnableResponse { header })
+        let header = self.change(r, Change::Enable).await?;
+        Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
     async fn auth_disable(
         &self,
         r: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        let header = self.change(r, Change::Disable).await;
-        self.changed("AuthDisable", header, |header| pb::AuthDisableResponse { header })
+        let header = self.change(r, Change::Disable).await?;
+        Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
     async fn user_add(&self, r: Request<pb::AuthUserAddRequest>) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        let header = self.user_add(r).await;
-        self.changed("UserAdd", header, |header| pb::AuthUserAddResponse { header })
+        let header = self.user_add(r).await?;
+        Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
     async fn user_delete(
         &self,
         r: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        let header = self.change(r, Change::UserDelete).await;
-        self.changed("UserDelete", header, |header| pb::AuthUserDeleteResponse { header })
+        let header = self.change(r, Change::UserDelete).await?;
+        Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
     async fn user_change_password(
         &self,
         r: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        let header = self.user_change_password(r).await;
-        self.changed("UserChangePassword", header, |header| pb::AuthUserChangePasswordResponse { header })
+        let header = self.user_change_password(r).await?;
+        Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
     async fn user_grant_role(
         &self,
         r: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        let header = self.change(r, Change::UserGrantRole).await;
-        self.changed("UserGrantRole", header, |header| pb::AuthUserGrantRoleResponse { header })
+        let header = self.change(r, Change::UserGrantRole).await?;
+        Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
     async fn user_revoke_role(
         &self,
         r: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        let header = self.change(r, Change::UserRevokeRole).await;
-        self.changed("UserRevokeRole", header, |header| pb::AuthUserRevokeRoleResponse { header })
+        let header = self.change(r, Change::UserRevokeRole).await?;
+        Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
     async fn role_add(&self, r: Request<pb::AuthRoleAddRequest>) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        let header = self.change(r, Change::RoleAdd).await;
-        self.changed("RoleAdd", header, |header| pb::AuthRoleAddResponse { header })
+        let header = self.change(r, Change::RoleAdd).await?;
+        Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
     async fn role_delete(
         &self,
         r: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        let header = self.change(r, Change::RoleDelete).await;
-        self.changed("RoleDelete", header, |header| pb::AuthRoleDeleteResponse { header })
+        let header = self.change(r, Change::RoleDelete).await?;
+        Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
     async fn role_grant_permission(
         &self,
         r: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
-        let header = self.change(r, Change::RoleGrantPermission).await;
-        self.changed("RoleGrantPermission", header, |header| pb::AuthRoleGrantPermissionResponse { header })
+        let header = self.change(r, Change::RoleGrantPermission).await?;
+        Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
     async fn role_revoke_permission(
         &self,
         r: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        let header = self.change(r, Change::RoleRevokePermission).await;
-        self.changed("RoleRevokePermission", header, |header| pb::AuthRoleRevokePermissionResponse { header })
+        let header = self.change(r, Change::RoleRevokePermission).await?;
+        Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 
     async fn auth_status(&self, r: Request<pb::AuthStatusRequest>) -> Result<Response<pb::AuthStatusResponse>, Status> {
@@ -213,7 +201,7 @@ impl pb::auth_server::Auth for Auth {
                 },
             )
             .await;
-        self.0.answer(SERVICE, "AuthStatus", answer)
+        answer.map(Response::new)
     }
 
     async fn user_get(&self, r: Request<pb::AuthUserGetRequest>) -> Result<Response<pb::AuthUserGetResponse>, Status> {
@@ -224,7 +212,7 @@ impl pb::auth_server::Auth for Auth {
                 |state, r, header| Ok(pb::AuthUserGetResponse { header, roles: state.auth.roles_of(&r.name)? }),
             )
             .await;
-        self.0.answer(SERVICE, "UserGet", answer)
+        answer.map(Response::new)
     }
 
     async fn user_list(
@@ -238,7 +226,7 @@ impl pb::auth_server::Auth for Auth {
                 |state, _, header| Ok(pb::AuthUserListResponse { header, users: state.auth.users() }),
             )
             .await;
-        self.0.answer(SERVICE, "UserList", answer)
+        answer.map(Response::new)
     }
 
     async fn role_get(&self, r: Request<pb::AuthRoleGetRequest>) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
@@ -249,7 +237,7 @@ impl pb::auth_server::Auth for Auth {
                 |state, r, header| Ok(pb::AuthRoleGetResponse { header, perm: state.auth.permissions_of(&r.role)? }),
             )
             .await;
-        self.0.answer(SERVICE, "RoleGet", answer)
+        answer.map(Response::new)
     }
 
     async fn role_list(
@@ -263,6 +251,6 @@ impl pb::auth_server::Auth for Auth {
                 |state, _, header| Ok(pb::AuthRoleListResponse { header, roles: state.auth.roles() }),
             )
             .await;
-        self.0.answer(SERVICE, "RoleList", answer)
+        answer.map(Response::new)
     }
 }

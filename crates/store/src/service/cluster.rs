@@ -13,7 +13,6 @@ use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::{MemberChange, member_change::Kind};
 use crate::state::Outcome;
 
-const SERVICE: &str = "etcdserverpb.Cluster";
 /// A learner may be promoted when it has nine tenths of the leader's log; etcd's measure.
 const READY_TENTHS: u64 = 9;
 
@@ -149,37 +148,32 @@ fn peer_urls(urls: &[String]) -> Result<Vec<String>, Refusal> {
 #[tonic::async_trait]
 impl pb::cluster_server::Cluster for Cluster {
     async fn member_add(&self, r: Request<pb::MemberAddRequest>) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let answer = self.add(r).await;
-        self.0.answer(SERVICE, "MemberAdd", answer)
+        self.add(r).await.map(Response::new)
     }
 
     async fn member_remove(
         &self,
         r: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let answer = self.remove(r).await;
-        self.0.answer(SERVICE, "MemberRemove", answer)
+        self.remove(r).await.map(Response::new)
     }
 
     async fn member_update(
         &self,
         r: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let answer = self.update(r).await;
-        self.0.answer(SERVICE, "MemberUpdate", answer)
+        self.update(r).await.map(Response::new)
     }
 
     async fn member_list(&self, r: Request<pb::MemberListRequest>) -> Result<Response<pb::MemberListResponse>, Status> {
-        let answer = self.list(r).await;
-        self.0.answer(SERVICE, "MemberList", answer)
+        self.list(r).await.map(Response::new)
     }
 
     async fn member_promote(
         &self,
         r: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let answer = self.promote(r).await;
-        self.0.answer(SERVICE, "MemberPromote", answer)
+        self.promote(r).await.map(Response::new)
     }
 }
 

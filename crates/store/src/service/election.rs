@@ -163,18 +163,15 @@ impl pb::election_server::Election for Election {
     type ObserveStream = Counted<Observations>;
 
     async fn campaign(&self, r: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
-        let answer = self.campaign(r).await;
-        self.0.answer_inside(SERVICE, "Campaign", answer)
+        self.campaign(r).await.map(Response::new).map_err(from_inside)
     }
 
     async fn proclaim(&self, r: Request<pb::ProclaimRequest>) -> Result<Response<pb::ProclaimResponse>, Status> {
-        let answer = self.proclaim(r).await;
-        self.0.answer_inside(SERVICE, "Proclaim", answer)
+        self.proclaim(r).await.map(Response::new).map_err(from_inside)
     }
 
     async fn leader(&self, r: Request<pb::LeaderRequest>) -> Result<Response<pb::LeaderResponse>, Status> {
-        let answer = self.leader(r).await;
-        self.0.answer_inside(SERVICE, "Leader", answer)
+        self.leader(r).await.map(Response::new).map_err(from_inside)
     }
 
     async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
@@ -183,7 +180,6 @@ impl pb::election_server::Election for Election {
     }
 
     async fn resign(&self, r: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {
-        let answer = self.resign(r).await;
-        self.0.answer_inside(SERVICE, "Resign", answer)
+        self.resign(r).await.map(Response::new).map_err(from_inside)
     }
 }

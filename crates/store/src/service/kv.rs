@@ -31,24 +31,23 @@ impl Kv {
     pub fn route(self: Arc<Self>, request: http::Request<Incoming>) -> Reply {
         // A macro, as no bound can say that the future of a method is `Send`.
         macro_rules! call {
-            ($name:literal, $method:ident) => {
+            ($method:ident) => {
                 Box::pin(async move {
                     let max_bytes = self.0.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
                     let answer = match unary::receive(request, max_bytes).await {
                         Ok(r) => self.$method(r).await.and_then(|message| unary::respond(&message)),
                         Err(status) => Err(status),
                     };
-                    self.0.count(SERVICE, $name, &answer);
                     Ok(answer.unwrap_or_else(Status::into_http))
                 })
             };
         }
         match request.uri().path().splitn(3, '/').nth(2).unwrap_or_default() {
-            "Range" => call!("Range", range),
-            "Put" => call!("Put", put),
-            "DeleteRange" => call!("DeleteRange", delete_range),
-            "Txn" => call!("Txn", txn),
-            "Compact" => call!("Compact", compact),
+            "Range" => call!(range),
+            "Put" => call!(put),
+            "DeleteRange" => call!(delete_range),
+            "Txn" => call!(txn),
+            "Compact" => call!(compact),
             other => server::refuse(Status::unimplemented(format!("unknown method {other} for service {SERVICE}"))),
         }
     }

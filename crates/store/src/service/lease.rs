@@ -198,16 +198,14 @@ impl pb::lease_server::Lease for Lease {
     type LeaseKeepAliveStream = Counted<KeepAlives>;
 
     async fn lease_grant(&self, r: Request<pb::LeaseGrantRequest>) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        let answer = self.grant(r).await;
-        self.0.answer(SERVICE, "LeaseGrant", answer)
+        self.grant(r).await.map(Response::new)
     }
 
     async fn lease_revoke(
         &self,
         r: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        let answer = self.revoke(r).await;
-        self.0.answer(SERVICE, "LeaseRevoke", answer)
+        self.revoke(r).await.map(Response::new)
     }
 
     async fn lease_keep_alive(
@@ -239,15 +237,13 @@ impl pb::lease_server::Lease for Lease {
         &self,
         r: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let answer = self.time_to_live(r).await;
-        self.0.answer(SERVICE, "LeaseTimeToLive", answer)
+        self.time_to_live(r).await.map(Response::new)
     }
 
     async fn lease_leases(
         &self,
         r: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let answer = self.leases(r).await;
-        self.0.answer(SERVICE, "LeaseLeases", answer)
+        self.leases(r).await.map(Response::new)
     }
 }

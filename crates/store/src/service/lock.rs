@@ -5,11 +5,9 @@ use tonic::{Request, Response, Status};
 
 use super::Context;
 use super::kv::Kv;
-use super::turns::Queue;
+use super::turns::{Queue, from_inside};
 use crate::pb::etcdserverpb as etcd;
 use crate::pb::v3lockpb as pb;
-
-const SERVICE: &str = "v3lockpb.Lock";
 
 pub struct Lock(pub Context);
 
@@ -33,12 +31,10 @@ impl Lock {
 #[tonic::async_trait]
 impl pb::lock_server::Lock for Lock {
     async fn lock(&self, r: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
-        let answer = self.lock(r).await;
-        self.0.answer_inside(SERVICE, "Lock", answer)
+        self.lock(r).await.map(Response::new).map_err(from_inside)
     }
 
     async fn unlock(&self, r: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
-        let answer = self.unlock(r).await;
-        self.0.answer_inside(SERVICE, "Unlock", answer)
+        self.unlock(r).await.map(Response::new).map_err(from_inside)
     }
 }

@@ -12,6 +12,7 @@ use crate::config::ETCD_VERSION;
 use crate::convert;
 use crate::error::Refusal;
 use crate::metrics::Counted;
+use crate::multiplex::aside;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
@@ -147,52 +148,39 @@ impl pb::maintenance_server::Maintenance for Maintenance {
     type SnapshotStream = Counted<Snapshots>;
 
     async fn alarm(&self, r: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        let answer = self.alarm(r).await;
-        self.0.answer(SERVICE, "Alarm", answer)
+        self.alarm(r).await.map(Response::new)
     }
 
     /// Whoever may connect may ask, as with etcd: tools look for the leader by it before they log in.
     async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        self.0.answer(SERVICE, "Status", Ok(self.status()))
+        Ok(Response::new(self.status()))
     }
 
     /// Space is reused online; what can be done on demand is a checkpoint and a cut of the log.
     async fn defragment(&self, r: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let answer = async {
-            self.0.admit_admin(r).await?;
-            let start = Instant::now();
-            self.0.node.checkpoint().await?;
-            self.0.shared.gauges.defragmentations.observe(start.elapsed());
-            Ok(pb::DefragmentResponse { header: self.0.shared.header_now() })
-        };
-        let answer = answer.await;
-        self.0.answer(SERVICE, "Defragment", answer)
+        self.0.admit_admin(r).await?;
+        let start = Instant::now();
+        self.0.node.checkpoint().await?;
+        self.0.shared.gauges.defragmentations.observe(start.elapsed());
+        Ok(Response::new(pb::DefragmentResponse { header: self.0.shared.header_now() }))
     }
 
     async fn hash(&self, r: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let answer = async {
-            self.0.admit_admin(r).await?;
-            let start = Instant::now();
-            let pb::HashKvResponse { header, hash, .. } = hash(&self.0.shared, 0).await?;
-            self.0.shared.gauges.hashes.observe(start.elapsed());
-            // Of the bucket's name, too: what is empty has a hash as well.
-            let hash = crc32fast::hash(&[&b"key"[..], &hash.to_be_bytes()].concat());
-            Ok(pb::HashResponse { header, hash })
-        };
-        let answer = answer.await;
-        self.0.answer(SERVICE, "Hash", answer)
+        self.0.admit_admin(r).await?;
+        let start = Instant::now();
+        let pb::HashKvResponse { header, hash, .. } = hash(&self.0.shared, 0).await?;
+        self.0.shared.gauges.hashes.observe(start.elapsed());
+        // Of the bucket's name, too: what is empty has a hash as well.
+        let hash = crc32fast::hash(&[&b"key"[..], &hash.to_be_bytes()].concat());
+        Ok(Response::new(pb::HashResponse { header, hash }))
     }
 
     async fn hash_kv(&self, r: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let answer = async {
-            let (_, r) = self.0.admit_admin(r).await?;
-            let start = Instant::now();
-            let hashed = hash(&self.0.shared, r.revision).await?;
-            self.0.shared.gauges.hashes_of_a_revision.observe(start.elapsed());
-            Ok(hashed)
-        };
-        let answer = answer.await;
-        self.0.answer(SERVICE, "HashKV", answer)
+        let (_, r) = self.0.admit_admin(r).await?;
+        let start = Instant::now();
+        let hashed = hash(&self.0.shared, r.revision).await?;
+        self.0.shared.gauges.hashes_of_a_revision.observe(start.elapsed());
+        Ok(Response::new(hashed))
     }
 
     async fn snapshot(&self, r: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
@@ -200,29 +188,22 @@ impl pb::maintenance_server::Maintenance for Maintenance {
             let (asker, _) = self.0.admit_to_learner(r).await?;
             self.0.shared.state.read().auth.guard(&asker).admin()?;
             self.catch_up().await;
-            Ok(snapshot_stream::stream(&self.0.shared))
+            let shared = self.0.shared.clone();
+            Ok(aside(move || Ok(snapshot_stream::stream(&shared))).await?)
         };
         let answer = answer.await;
         self.0.answer_stream(SERVICE, "Snapshot", answer)
     }
 
     async fn move_leader(&self, r: Request<pb::MoveLeaderRequest>) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let answer = async {
-            let (_, r) = self.0.admit_admin(r).await?;
-            self.move_to(r.target_id).await?;
-            Ok(pb::MoveLeaderResponse { header: self.0.shared.header_now() })
-        };
-        let answer = answer.await;
-        self.0.answer(SERVICE, "MoveLeader", answer)
+        let (_, r) = self.0.admit_admin(r).await?;
+        self.move_to(r.target_id).await?;
+        Ok(Response::new(pb::MoveLeaderResponse { header: self.0.shared.header_now() }))
     }
 
     async fn downgrade(&self, r: Request<pb::DowngradeRequest>) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let answer = async {
-            let (_, r) = self.0.admit_admin(r).await?;
-            Err(no_downgrade(r.action(), &r.version).into())
-        };
-        let answer = answer.await;
-        self.0.answer(SERVICE, "Downgrade", answer)
+        let (_, r) = self.0.admit_admin(r).await?;
+        Err(no_downgrade(r.action(), &r.version).into())
     }
 }
 

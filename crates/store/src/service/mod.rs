@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::health::Health;
-use futures::Stream;
+use futures::{Stream, TryFutureExt as _};
 use http::header::CONTENT_TYPE;
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
@@ -91,21 +91,6 @@ pub struct Context {
 }
 
 impl Context {
-    fn answer<T>(
-        &self,
-        service: &'static str,
-        method: &'static str,
-        answer: Result<T, Status>,
-    ) -> Result<Response<T>, Status> {
-        self.count(service, method, &answer);
-        answer.map(Response::new)
-    }
-
-    fn count<T>(&self, service: &'static str, method: &'static str, answer: &Result<T, Status>) {
-        let code = answer.as_ref().map_or_else(Status::code, |_| tonic::Code::Ok);
-        self.shared.gauges.calls.answer(service, method, code);
-    }
-
     /// A call that is answered by a stream ends with it.
     fn answer_stream<T, S: Stream<Item = Result<T, Status>> + Unpin>(
         &self,
@@ -113,10 +98,7 @@ impl Context {
         method: &'static str,
         answer: Result<S, Status>,
     ) -> Result<Response<Counted<S>>, Status> {
-        match answer {
-            Ok(stream) => Ok(Response::new(Counted::new(stream, self.shared.gauges.clone(), service, method))),
-            Err(status) => self.answer(service, method, Err(status)),
-        }
+        Ok(Response::new(Counted::new(answer?, self.shared.gauges.clone(), service, method)))
     }
 
     /// A learner has no say, and may lag behind: it answers no more than what is asked of itself.
@@ -180,12 +162,8 @@ struct Port {
     pages: Health,
 }
 
-impl Routes for Port {
-    fn route(&self, request: http::Request<Incoming>) -> Reply {
-        if self.shared.status.leader() == 0 && requires_leader(request.headers()) {
-            return server::refuse(Refusal::NoLeader.into());
-        }
-        self.shared.gauges.calls.begin(request.uri().path(), request.headers());
+impl Port {
+    fn call(&self, request: http::Request<Incoming>) -> Reply {
         let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
         match service {
             kv::SERVICE => self.kv.clone().route(request),
@@ -197,12 +175,24 @@ impl Routes for Port {
             lock_server::SERVICE_NAME => self.lock.clone().call(request),
             election_server::SERVICE_NAME => self.election.clone().call(request),
             health_server::SERVICE_NAME => self.health.clone().call(request),
-            _ if is_grpc(&request) => server::unknown(&request),
+            _ => server::unknown(&request),
+        }
+    }
+}
+
+impl Routes for Port {
+    fn route(&self, request: http::Request<Incoming>) -> Reply {
+        if !is_grpc(&request) {
             // Whoever may connect may know.
-            _ => {
-                let pages = self.pages.clone();
-                Box::pin(async move { Ok(pages.answer(&request, true).await.map(Body::new)) })
-            }
+            let pages = self.pages.clone();
+            return Box::pin(async move { Ok(pages.answer(&request, true).await.map(Body::new)) });
+        }
+        if self.shared.status.leader() == 0 && requires_leader(request.headers()) {
+            return server::refuse(Refusal::NoLeader.into());
+        }
+        match self.shared.gauges.calls.begin(request.uri().path(), request.headers()) {
+            Some(call) => Box::pin(self.call(request).inspect_ok(|response| call.answered(response.headers()))),
+            None => self.call(request),
         }
     }
 
@@ -211,9 +201,11 @@ impl Routes for Port {
     }
 }
 
+/// A browser sends no such request for a web page without asking first.
 fn is_grpc(request: &http::Request<Incoming>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    request.version() == http::Version::HTTP_2
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// What the client port answers. Requests a little over the limit are read, so that they are refused with etcd's words

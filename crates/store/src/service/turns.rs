@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mvcc::{Bounds, Event, Filter, KeyRange, KeyValue, Order, Range, Target};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use super::Context;
 use super::kv::Kv;
@@ -256,6 +256,8 @@ impl Drop for Follow {
     }
 }
 
+/// etcd asks itself for what locks and elections do, and hands on the words of a refusal, not its code. Whoever
+/// could not be served is told so all the same: clients try again by it.
 pub fn from_inside(status: Status) -> Status {
     match status.code() {
         Code::Unavailable => status,
@@ -264,17 +266,6 @@ pub fn from_inside(status: Status) -> Status {
 }
 
 impl Context {
-    /// etcd asks itself for what locks and elections do, and hands on the words of a refusal, not its code. Whoever
-    /// could not be served is told so all the same: clients try again by it.
-    pub fn answer_inside<T>(
-        &self,
-        service: &'static str,
-        method: &'static str,
-        answer: Result<T, Status>,
-    ) -> Result<Response<T>, Status> {
-        self.answer(service, method, answer.map_err(from_inside))
-    }
-
     /// The lease that was named, or one that ends by itself.
     pub async fn session(&self, asker: &Asker, lease: i64) -> Result<i64, Status> {
         if lease != 0 {

@@ -1,6 +1,7 @@
 //! What a connection bears.
 
-use std::time::Duration;
+use std::io::{Read as _, Write as _};
+use std::time::{Duration, Instant};
 
 use etcd_client::{Client, WatchOptions};
 use futures::future::join_all;
@@ -8,6 +9,8 @@ use nix::sys::signal::Signal;
 use tokio::time::timeout;
 
 use crate::harness::{DEADLINE, Server};
+use crate::setup::{get, number};
+use crate::tls::{TlsClient, connect_tls};
 
 /// Requests given up while the server was held up do not cost the connection: a write on it is answered, a watch goes on.
 #[tokio::test]
@@ -64,4 +67,46 @@ async fn small_requests_may_lie_about_unread() {
         }
     };
     timeout(DEADLINE, told).await.expect("in time");
+}
+
+#[tokio::test]
+async fn calls_given_up_are_counted_as_ended() {
+    const PATIENCE: Duration = Duration::from_millis(200);
+    let server = Server::start(&[]);
+    let mut client = server.client().await;
+    client.put("k", "v", None).await.expect("written");
+    server.signal(Signal::SIGSTOP);
+    let _ = timeout(PATIENCE, client.put("k", "v", None)).await;
+    let _ = timeout(PATIENCE, client.watch("k", None)).await;
+    let _ = timeout(PATIENCE, client.lease_grant(60, None)).await;
+    server.signal(Signal::SIGCONT);
+    client.get("k", None).await.expect("behind them");
+    drop(client);
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        tokio::task::yield_now().await;
+        let metrics = get(server.metrics_port, "/metrics");
+        let open =
+            number(&metrics, "grpc_server_started_total").abs_diff(number(&metrics, "grpc_server_handled_total"));
+        let streams = number(&metrics, "etcd_debugging_mvcc_watch_stream_total");
+        if (open, streams) == (0, 0) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{open} calls and {streams} streams stay");
+    }
+}
+
+/// Any web page can have a browser send this to a port on its machine.
+#[tokio::test]
+async fn a_plain_post_writes_nothing() {
+    let server = Server::start(&[]);
+    let mut stream = connect_tls(&server, server.port, &TlsClient::default());
+    let head = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: x\r\nContent-Type: text/plain\r\nContent-Length: 8\r\n\r\n";
+    stream.write_all(format!("{head}\0\0\0\0\x03\x0a\x01k").as_bytes()).expect("sent");
+    // Who has said all is still answered.
+    stream.conn.send_close_notify();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("answered");
+    assert!(answer.starts_with("HTTP/1.1 40"), "{answer}");
+    assert_eq!(server.client().await.get("k", None).await.expect("read").count(), 0);
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! COXSWAIN_SEED=17 cargo test -p store simulation        # one seed
-//! COXSWAIN_SEEDS=10000 cargo test --release -p store simulation
+//! hack/test simulation --seeds 10000
 //! ```
 //!
 //! What happens: messages are lost, late, out of order and twice; networks are cut, one way too; processes are killed,
@@ -41,7 +41,7 @@ use figures::Figures;
 use parking_lot::Mutex;
 
 /// Enough to find what a change breaks; more by the variable.
-const SEEDS: u64 = 600;
+const SEEDS: u64 = 2_000;
 const FIRST_SEED: u64 = 1;
 
 /// What a run of this many seeds must have seen, else it shows nothing.

@@ -50,6 +50,7 @@ impl pb::watch_server::Watch for Watch {
         }
         let responses = Responses::default();
         let connection = r.extensions().get().copied().unwrap_or_default();
+        self.0.shared.hub.stream_opened();
         let task = Task {
             context: self.0.clone(),
             credentials: Credentials::of(&r),
@@ -109,13 +110,8 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self, requests: Streaming<pb::WatchRequest>) {
-        self.context.shared.hub.stream_opened();
-        // However it ends, and if it is not polled any more, the watches are unregistered by `drop`.
-        self.serve(requests).await;
-    }
-
-    async fn serve(&mut self, mut requests: Streaming<pb::WatchRequest>) {
+    /// However it ends, and if it is never polled, the watches are unregistered by `drop`.
+    async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) {
         let mut progress = tokio::time::interval(self.context.limits.progress_interval);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (drain, stream) = (self.context.drain.child_token(), self.stream.clone());
