@@ -6,7 +6,7 @@
 mod authorizer;
 mod budget;
 mod infer;
-mod pairs;
+pub(crate) mod macros;
 pub(crate) mod size;
 pub(crate) mod standard;
 mod tree;
@@ -24,7 +24,7 @@ use serde_json::Value as Json;
 
 pub use authorizer::{Check, Decide, Decision};
 use authorizer::{Question, Stage};
-pub use infer::{Models, Wanted};
+pub use infer::{Misfit, Models, Wanted};
 
 /// The longest message that an expression may make.
 const MAX_MESSAGE: usize = 5 << 10;
@@ -152,6 +152,7 @@ fn functions() -> &'static Context<'static> {
         let mut functions = Context::default().with_all();
         standard::register(&mut functions);
         authorizer::register(&mut functions);
+        macros::register(&mut functions);
         budget::register(&mut functions);
         functions
     })

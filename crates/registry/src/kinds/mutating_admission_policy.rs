@@ -1,7 +1,7 @@
 //! MutatingAdmissionPolicy: how objects are changed before they are written.
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation};
-use schema::cel::Scope;
+use schema::cel::{Scope, Wanted};
 
 use crate::defaults::fill_text;
 use crate::strategy::{Context, Strategy};
@@ -85,7 +85,7 @@ fn mutation(of: &Mutation, scope: Scope, path: &Path, errs: &mut ErrorList) {
         _ => return,
     };
     match given {
-        Some(given) => expression(given, scope, "", &at.child("expression"), errs),
+        Some(given) => expression(given, scope, Wanted::Any, "", &at.child("expression"), errs),
         None => errs.push(Error::required(&at, &format!("must be specified when patchType is {}", of.patch_type))),
     }
     if other {

@@ -7,7 +7,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     AuditAnnotation, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
     ValidatingAdmissionPolicyStatus, Validation,
 };
-use schema::cel::Scope;
+use schema::cel::{Scope, Wanted};
 
 use crate::defaults::fill_text;
 use crate::strategy::{Context, Strategy};
@@ -49,10 +49,11 @@ impl Strategy for Rules {
     fn validate_update(
         &self,
         new: &ValidatingAdmissionPolicy,
-        _old: &ValidatingAdmissionPolicy,
+        old: &ValidatingAdmissionPolicy,
         ctx: &Context,
     ) -> ErrorList {
-        if ctx.status { ErrorList::new() } else { self.validate_create(new, ctx) }
+        // What was accepted once is not refused by newer rules.
+        if ctx.status || new.spec == old.spec { ErrorList::new() } else { self.validate_create(new, ctx) }
     }
 
     fn has_generation(&self) -> bool {
@@ -83,7 +84,7 @@ fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList
 }
 
 fn validation(rule: &Validation, scope: Scope, path: &Path, errs: &mut ErrorList) {
-    expression(&rule.expression, scope, "expression is not specified", &path.child("expression"), errs);
+    expression(&rule.expression, scope, Wanted::Bool, "expression is not specified", &path.child("expression"), errs);
     let (message, at) = (text(&rule.message), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "message must be non-empty if specified"));
@@ -94,7 +95,7 @@ fn validation(rule: &Validation, scope: Scope, path: &Path, errs: &mut ErrorList
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
     } else if !message.is_empty() {
-        expression(message, scope, "", &at, errs);
+        expression(message, scope, Wanted::String, "", &at, errs);
     }
     maybe_one_of(text(&rule.reason), REASONS, &path.child("reason"), errs);
 }
@@ -126,7 +127,7 @@ fn audit_annotations(
         if value.len() > MAX_ANNOTATION_EXPRESSION {
             errs.push(Error::required(&at, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length")));
         } else {
-            expression(value, scope, "valueExpression is not specified", &at, errs);
+            expression(value, scope, Wanted::StringOrNull, "valueExpression is not specified", &at, errs);
         }
     }
 }

@@ -7,7 +7,7 @@ pub mod webhook;
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
-use schema::cel::{Expression, Scope};
+use schema::cel::{Models, Scope, Wanted};
 
 use super::{Error, ErrorList, Path, each, items};
 
@@ -16,11 +16,11 @@ pub(crate) const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];
 pub(crate) const REINVOCATION_POLICIES: &[&str] = &["IfNeeded", "Never"];
 const MAX_CONDITIONS: usize = 64;
 
-/// An expression that must be there, and must compile.
-pub(crate) fn expression(text: &str, scope: Scope, missing: &str, path: &Path, errs: &mut ErrorList) {
+/// An expression that must be there, and must compile. Of which kind its objects will be is not known here.
+pub(crate) fn expression(text: &str, scope: Scope, wanted: Wanted, missing: &str, path: &Path, errs: &mut ErrorList) {
     if text.trim().is_empty() {
         errs.push(Error::required(path, missing));
-    } else if let Err(error) = Expression::compile(text, scope) {
+    } else if let Err(error) = Models::default().admit(text, scope, wanted) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
@@ -31,7 +31,7 @@ pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path:
         errs.push(Error::too_many(path, given.len(), MAX_CONDITIONS));
     }
     for (at, (path, condition)) in items(list, path).enumerate() {
-        expression(&condition.expression, scope, "", &path.child("expression"), errs);
+        expression(&condition.expression, scope, Wanted::Bool, "", &path.child("expression"), errs);
         let (name, path) = (&condition.name, path.child("name"));
         if name.is_empty() {
             errs.push(Error::required(&path, ""));

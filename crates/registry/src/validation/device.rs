@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::resource::v1::{
     DeviceClassSpec, DeviceSelector, DeviceTaint, DeviceToleration, OpaqueDeviceConfiguration,
 };
-use schema::cel::{Expression, Scope};
+use schema::cel::{Misfit, Models, Scope, Wanted};
 use serde_json::Value;
 
 use super::{Error, ErrorList, Path, items, maybe_one_of, one_of, resources, text};
@@ -92,8 +92,13 @@ pub(crate) fn selectors(list: &Option<Vec<DeviceSelector>>, stored: bool, path: 
 fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     if text.len() > MAX_EXPRESSION {
         errs.push(Error::too_long(path, MAX_EXPRESSION));
-    } else if let Err(error) = Expression::compile(text, Scope { device: true, ..Scope::default() }) {
-        errs.push(Error::invalid(path, text, &error.to_string()));
+    } else if let Err(misfit) = Models::default().admit(text, Scope { device: true, ..Scope::default() }, Wanted::Bool)
+    {
+        let why = match misfit {
+            Misfit::Answer { found, .. } => format!("must evaluate to bool or the unknown type, not {found}"),
+            Misfit::Compile(error) => error.to_string(),
+        };
+        errs.push(Error::invalid(path, text, &why));
     }
 }
 

@@ -88,6 +88,8 @@ fn policies_are_checked() {
     let one = |pointer: &str, value: Value, expected: &str| {
         check("ValidatingAdmissionPolicy", with(policy(), pointer, value), expected);
     };
+    let no_bool = r#"spec.validations[0].expression: Invalid value: "1 + 1": must evaluate to bool but got int"#;
+    one("/spec/validations/0/expression", json!("1 + 1"), no_bool);
     one("/spec/matchConstraints", Value::Null, "spec.matchConstraints: Required value");
     one("/spec/matchConstraints/resourceRules", json!([]), "spec.matchConstraints.resourceRules: Required value");
     one(

@@ -1,16 +1,16 @@
-//! The walk that finds the type of an expression, and what cannot be of the type that it is used as. It refuses nothing:
-//! what it finds is told to whoever wrote the expression.
+//! The walk that finds the type of an expression, and what cannot be of the type that it is used as.
 
 use std::collections::BTreeMap;
 
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, LiteralValue, MapExpr, SelectExpr,
 };
 use kube_cel::cel::parser::Parser;
 
-use super::VARIABLES;
 use super::tree::is_operator;
 use super::types::{self, BOOL, INT, STRING, Type};
+use super::{CompileError, Expression, Scope, VARIABLES, macros};
 use crate::node::Node;
 
 /// The models of what an expression names; names without one can be anything.
@@ -25,12 +25,58 @@ pub struct Models<'n> {
 pub enum Wanted {
     Bool,
     String,
+    StringOrNull,
     Any,
+}
+
+impl Wanted {
+    fn takes(self, found: &Type<'_>) -> bool {
+        match self {
+            Wanted::Bool => found.fits(&BOOL),
+            Wanted::String => found.fits(&STRING),
+            Wanted::StringOrNull => found.fits(&STRING) || matches!(found, Type::Null),
+            Wanted::Any => true,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Wanted::Bool => "bool",
+            Wanted::String => "string",
+            Wanted::StringOrNull => "one of [string null_type]",
+            Wanted::Any => "any",
+        }
+    }
+}
+
+/// Why an expression is not taken.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Misfit {
+    #[error(transparent)]
+    Compile(#[from] CompileError),
+    #[error("must evaluate to {} but got {found}", wanted.name())]
+    Answer { wanted: Wanted, found: String },
 }
 
 impl<'n> Models<'n> {
     pub fn name(&mut self, name: &str, model: &'n Node) {
         self.names.insert(name.to_owned(), Type::of(model));
+    }
+
+    pub(crate) fn name_by_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
+        self.names.insert(name.to_owned(), Type::of_schema(schema));
+    }
+
+    /// Judges an expression that is about to be stored. What is stored already is compiled without regard to types.
+    pub fn admit(&self, text: &str, scope: Scope, wanted: Wanted) -> Result<(), Misfit> {
+        Expression::compile(text, scope)?;
+        let (found, errors) = self.infer(text);
+        match (errors.first(), found) {
+            (Some(error), _) => Err(CompileError(format!("ERROR: {error}")).into()),
+            (None, found) if wanted.takes(&found) => Ok(()),
+            (None, Type::Null) => Err(Misfit::Answer { wanted, found: "null_type".to_owned() }),
+            (None, found) => Err(Misfit::Answer { wanted, found: found.to_string() }),
+        }
     }
 
     /// `variables.name` from here on, and what is wrong with it.
@@ -43,13 +89,8 @@ impl<'n> Models<'n> {
     /// What is wrong with an expression.
     pub fn check(&self, text: &str, wanted: Wanted) -> Vec<String> {
         let (found, mut errors) = self.infer(text);
-        let name = match wanted {
-            Wanted::Bool => BOOL,
-            Wanted::String => STRING,
-            Wanted::Any => Type::Dyn,
-        };
-        if errors.is_empty() && !found.fits(&name) {
-            errors.push(format!("must evaluate to {name}"));
+        if errors.is_empty() && !wanted.takes(&found) {
+            errors.push(format!("must evaluate to {}", wanted.name()));
         }
         errors
     }
@@ -101,13 +142,13 @@ impl<'n> Walk<'n, '_> {
         let mut values = Vec::new();
         for entry in &map.entries {
             if let EntryExpr::MapEntry(entry) = &entry.expr {
-                if !self.visit(&entry.key).fits(&STRING) {
+                if !matches!(self.visit(&entry.key), Type::Plain("string")) {
                     return Type::Dyn;
                 }
                 values.push(self.visit(&entry.value));
             }
         }
-        Type::Map(Box::new(common(values)))
+        if values.is_empty() { Type::Dyn } else { Type::Map(Box::new(common(values))) }
     }
 
     fn select(&mut self, select: &SelectExpr) -> Type<'n> {
@@ -115,7 +156,7 @@ impl<'n> Walk<'n, '_> {
         let found = match &select.operand.expr {
             Expr::Ident(name) if name == VARIABLES => self.variables.get(field).cloned().unwrap_or(Type::Dyn),
             _ => match self.visit(&select.operand) {
-                Type::Object(node) => match member(node, field) {
+                Type::Object(fields) => match fields.get(field) {
                     Some(found) => found,
                     None => self.refuse(format!("undefined field '{field}'")),
                 },
@@ -132,7 +173,10 @@ impl<'n> Walk<'n, '_> {
         if is_operator(name) {
             return self.operator(name, &call.args);
         }
-        // `cel.bind(name, value, expression)` and `sets.contains(a, b)`: a family of functions is nobody's value.
+        if let Ok(Some(expanded)) = macros::expand(call) {
+            return self.visit(&expanded);
+        }
+        // `sets.contains(a, b)`: a family of functions is nobody's value.
         let family = |target: &IdedExpr| matches!(&target.expr, Expr::Ident(name) if !self.names.contains_key(name));
         if let Some(target) = &call.target
             && family(target)
@@ -149,7 +193,18 @@ impl<'n> Walk<'n, '_> {
 
     fn operator(&mut self, name: &str, operands: &[IdedExpr]) -> Type<'n> {
         let of: Vec<Type<'n>> = operands.iter().map(|operand| self.visit(operand)).collect();
-        match types::operator(name, &of) {
+        let is_collected = |at: usize| matches!(&operands[at].expr, Expr::Ident(name) if name == macros::RESULT);
+        let found = match (name, &of[..]) {
+            // A loop's list begins empty, and is of what is added to it.
+            ("_+_", [Type::List(_), added]) if is_collected(0) => Some(added.clone()),
+            ("_?_:_", [only, more, _]) if is_collected(2) && only.fits(&BOOL) => Some(more.clone()),
+            ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.fits(&BOOL)) {
+                Some(other) => return self.refuse(format!("expected type 'bool' but found '{other}'")),
+                None => Some(BOOL),
+            },
+            _ => types::operator(name, &of),
+        };
+        match found {
             Some(found) => found,
             None => {
                 let of: Vec<String> = of.iter().map(ToString::to_string).collect();
@@ -166,7 +221,11 @@ impl<'n> Walk<'n, '_> {
         let item = match range {
             Type::List(item) => *item,
             Type::Map(_) | Type::Object(_) => STRING,
-            _ => Type::Dyn,
+            Type::Plain(name) => {
+                let must = "must be list, map, or dynamic";
+                self.refuse(format!("expression of type '{name}' cannot be range of a comprehension ({must})"))
+            }
+            Type::Dyn | Type::Null => Type::Dyn,
         };
         self.names.insert(of.iter_var.clone(), item);
         self.names.extend(of.iter_var2.clone().map(|name| (name, Type::Dyn)));
@@ -201,18 +260,7 @@ fn of_literal(literal: &LiteralValue) -> Type<'static> {
 
 /// Of all items; of none, or of different ones, nothing is known.
 fn common(items: Vec<Type<'_>>) -> Type<'_> {
-    let mut items = items.into_iter();
-    let Some(first) = items.next() else { return Type::Dyn };
-    if items.all(|item| item.fits(&first)) { first } else { Type::Dyn }
-}
-
-/// Names that CEL keeps for itself may be written between underscores.
-fn member<'n>(node: &'n Node, name: &str) -> Option<Type<'n>> {
-    let object = node.object()?;
-    match object.field(name).or_else(|| object.field(&super::unescaped(name))) {
-        Some(field) => Some(Type::of(&field.node)),
-        None => object.open.then_some(Type::Dyn),
-    }
+    items.into_iter().reduce(|a, b| a.or(&b)).unwrap_or(Type::Dyn)
 }
 
 #[cfg(test)]

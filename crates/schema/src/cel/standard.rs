@@ -13,8 +13,11 @@ use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
 use crate::re2::Pattern;
 
+const DURATION: &str = "google.protobuf.Duration";
+const TIMESTAMP: &str = "google.protobuf.Timestamp";
 /// What `type()` can be compared with.
-const TYPES: [&str; 10] = ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint"];
+const TYPES: [&str; 12] =
+    ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint", DURATION, TIMESTAMP];
 /// The items of a list by number, or the members of a map by key.
 pub(super) const KEYS: &str = "@keys";
 
@@ -46,8 +49,8 @@ fn type_of(value: &Value) -> &str {
         Value::Null => "null_type",
         Value::String(_) => "string",
         Value::UInt(_) => "uint",
-        Value::Timestamp(_) => "google.protobuf.Timestamp",
-        Value::Duration(_) => "google.protobuf.Duration",
+        Value::Timestamp(_) => TIMESTAMP,
+        Value::Duration(_) => DURATION,
         Value::Opaque(opaque) => opaque.runtime_type_name(),
         Value::Function(..) => "function",
     }

@@ -33,6 +33,7 @@ fn conditions() {
 fn the_standard_library() {
     check("size('über') == 4 && 'é'.size() == 1 && b'é'.size() == 2", Ok(true));
     check("type(1) == int && type('a') != int && type([]) == list && type(type(1)) == type", Ok(true));
+    check("type(duration('1s')) == google.protobuf.Duration", Ok(true));
     check("dyn(object).metadata.name == 'a' && bool('true') && !bool('f')", Ok(true));
     check("timestamp('2020-02-03T04:05:06Z').getHours() == 4", Ok(true));
     check("timestamp('2020-02-03T04:05:06Z').getHours('America/New_York') == 23", Ok(true));
@@ -54,6 +55,27 @@ fn macros_with_two_variables() {
     check("[5, 6].exists(i, v, i == 1 && v == 6) && [5, 6].existsOne(i, v, v > 5)", Ok(true));
     check("[5, 6].transformList(i, v, i > 0, v + i) == [7]", Ok(true));
     check("object.metadata.labels.all(k, v, v == '1')", Ok(true));
+    check("[5].all(i, v, [7, 8].all(i, v == 5) && [9].all(i, v, v == 9))", Ok(true));
+    check("{'a': 1, 'b': 2}.transformMap(k, v, v > 1, v * 2) == {'b': 4}", Ok(true));
+    check("['a', 'b'].transformMapEntry(i, v, {v: i}) == {'a': 0, 'b': 1}", Ok(true));
+    check("['a', 'a'].transformMapEntry(i, v, {v: i}) == {}", Err("insert failed: key a already exists"));
+}
+
+#[test]
+fn macros_of_lists_and_optionals() {
+    check("['ccc', 'a', 'bb'].sortBy(s, -size(s)) == ['ccc', 'bb', 'a'] && [].sortBy(s, s) == []", Ok(true));
+    check("[1, 'a'].sortBy(s, s) == []", Err("list elements must be comparable"));
+    check("object.spec.?replicas.optMap(n, n + 1).value() == 4", Ok(true));
+    check("object.spec.?other.optMap(n, n + 1).hasValue()", Ok(false));
+    check("object.?spec.optFlatMap(s, s.?replicas).value() == 3", Ok(true));
+}
+
+/// What a macro was called on used to be written again for each use of its value.
+#[test]
+fn a_chain_of_macros_is_as_large_as_it_looks() {
+    let chain = format!("[1]{} == [65536]", ".transformList(i, v, v + v)".repeat(16));
+    let checking = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || check(&chain, Ok(true)));
+    checking.expect("a thread").join().expect("it holds");
 }
 
 #[test]

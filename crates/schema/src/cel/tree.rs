@@ -6,12 +6,12 @@
 //! `Object.spec{replicas: 1}`, cannot be evaluated at all; a map can, once the types have been checked.
 
 use kube_cel::cel::common::ast::{
-    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, ListExpr, LiteralValue, MapEntryExpr,
-    MapExpr, SelectExpr, StructExpr, operators,
+    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, LiteralValue, MapEntryExpr, MapExpr,
+    SelectExpr, StructExpr, operators,
 };
 use kube_cel::cel::{ExecutionError, Value};
 
-use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, budget, functions, pairs, standard, unescaped};
+use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, budget, functions, macros, standard, unescaped};
 
 const OBJECT: &str = "Object";
 const PATCH: &str = "JSONPatch";
@@ -76,6 +76,9 @@ impl Walk {
     }
 
     fn select(&mut self, select: SelectExpr) -> Result<Expr, String> {
+        if let Some(name) = type_name(&select) {
+            return Ok(Expr::Ident(name));
+        }
         let mut operand = *select.operand;
         if matches!(&operand.expr, Expr::Ident(name) if name == AUTHORIZER) && select.field == "requestResource" {
             return Ok(Expr::Ident(REQUEST_RESOURCE.to_owned()));
@@ -92,11 +95,7 @@ impl Walk {
     }
 
     fn call(&mut self, mut call: CallExpr) -> Result<Expr, String> {
-        if is_binding(&call) {
-            return self.binding(call.args);
-        }
-        if let Some(loop_over) = pairs::macro_of(&mut call)? {
-            let mut node = IdedExpr { id: 0, expr: loop_over };
+        if let Some(mut node) = macros::expand(&call)? {
             self.node(&mut node)?;
             return Ok(node.expr);
         }
@@ -120,29 +119,6 @@ impl Walk {
             operators::OPT_INDEX.clone_into(&mut call.func_name);
         }
         Ok(Expr::Call(call))
-    }
-
-    /// `cel.bind(name, value, expression)`: a loop over nothing, whose result the expression is.
-    fn binding(&mut self, args: Vec<IdedExpr>) -> Result<Expr, String> {
-        let Ok([name, value, result]) = <[IdedExpr; 3]>::try_from(args) else {
-            return Err("cel.bind() takes a name, a value and an expression".to_owned());
-        };
-        let Expr::Ident(name) = name.expr else {
-            return Err("cel.bind() variable names must be simple identifiers".to_owned());
-        };
-        let of = |expr: Expr| IdedExpr { id: 0, expr };
-        let mut comprehension = ComprehensionExpr {
-            iter_range: of(Expr::List(ListExpr::new(Vec::new()))),
-            iter_var: "@unused".to_owned(),
-            iter_var2: None,
-            accu_var: name.clone(),
-            accu_init: value,
-            loop_cond: of(Expr::Literal(LiteralValue::Boolean(false.into()))),
-            loop_step: of(Expr::Ident(name)),
-            result,
-        };
-        self.comprehension(&mut comprehension)?;
-        Ok(Expr::Comprehension(Box::new(comprehension)))
     }
 
     fn comprehension(&mut self, comprehension: &mut ComprehensionExpr) -> Result<(), String> {
@@ -205,9 +181,11 @@ fn undeclared(name: &str) -> String {
     format!("undeclared reference to '{name}' (in container '')")
 }
 
-fn is_binding(call: &CallExpr) -> bool {
-    let family = call.target.as_deref().map(|target| &target.expr);
-    call.func_name == "bind" && matches!(family, Some(Expr::Ident(name)) if name == "cel")
+/// `google.protobuf.Duration` reads like fields of something.
+fn type_name(select: &SelectExpr) -> Option<String> {
+    let Expr::Select(package) = &select.operand.expr else { return None };
+    let Expr::Ident(first) = &package.operand.expr else { return None };
+    Some(format!("{first}.{}.{}", package.field, select.field)).filter(|name| standard::is_type(name))
 }
 
 pub(super) fn is_operator(name: &str) -> bool {

@@ -1,15 +1,21 @@
 //! What an expression's parts are, as far as the models of its names tell. What nobody knows is `dyn`, which fits
-//! everywhere.
+//! everywhere. Expressions are refused for their types, so in doubt nothing is known.
 
 use std::fmt;
 
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+};
+
+use super::standard::KEYS;
+use super::unescaped;
 use crate::node::{Node, Scalar, Shape};
 
 pub(super) const BOOL: Type<'static> = Type::Plain("bool");
 pub(super) const INT: Type<'static> = Type::Plain("int");
 pub(super) const STRING: Type<'static> = Type::Plain("string");
-const DURATION: &str = "google.protobuf.Duration";
-const TIMESTAMP: &str = "google.protobuf.Timestamp";
+const DURATION: &str = "duration";
+const TIMESTAMP: &str = "timestamp";
 const NUMBERS: [&str; 3] = ["int", "uint", "double"];
 const ORDERED: [&str; 8] = ["int", "uint", "double", "string", "bool", "bytes", DURATION, TIMESTAMP];
 
@@ -21,8 +27,30 @@ pub(super) enum Type<'n> {
     Plain(&'static str),
     List(Box<Type<'n>>),
     Map(Box<Type<'n>>),
-    /// With the fields of a model.
-    Object(&'n Node),
+    Object(Fields<'n>),
+}
+
+/// Who tells an object's fields.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fields<'n> {
+    Model(&'n Node),
+    Schema(&'n JSONSchemaProps),
+}
+
+impl<'n> Fields<'n> {
+    /// Names that CEL keeps for itself may be written between underscores.
+    pub fn get(self, name: &str) -> Option<Type<'n>> {
+        match self {
+            Self::Model(node) => {
+                let object = node.object()?;
+                let field = object.field(name).or_else(|| object.field(&unescaped(name)));
+                field.map(|field| Type::of(&field.node)).or(object.open.then_some(Type::Dyn))
+            }
+            // A resource has them, whatever its schema says.
+            Self::Schema(_) if matches!(name, "apiVersion" | "kind" | "metadata") => Some(Type::Dyn),
+            Self::Schema(schema) => schema.properties.as_ref()?.get(&unescaped(name)).map(Type::of_schema),
+        }
+    }
 }
 
 impl fmt::Display for Type<'_> {
@@ -33,7 +61,10 @@ impl fmt::Display for Type<'_> {
             Self::Plain(name) => f.write_str(name),
             Self::List(of) => write!(f, "list({of})"),
             Self::Map(of) => write!(f, "map(string, {of})"),
-            Self::Object(node) => f.write_str(node.definition().map_or("object", |definition| definition.go_name())),
+            Self::Object(Fields::Schema(_)) => f.write_str("object"),
+            Self::Object(Fields::Model(node)) => {
+                f.write_str(node.definition().map_or("object", |definition| definition.go_name()))
+            }
         }
     }
 }
@@ -44,7 +75,7 @@ impl<'n> Type<'n> {
             Shape::Any | Shape::Ref(_) => Self::Dyn,
             Shape::List(of) => Self::List(Box::new(Self::of(of))),
             Shape::Map(of) => Self::Map(Box::new(Self::of(of))),
-            Shape::Object(_) => Self::Object(node),
+            Shape::Object(_) => Self::Object(Fields::Model(node)),
             Shape::Scalar(scalar) => match scalar {
                 Scalar::String => STRING,
                 Scalar::Bytes => Self::Plain("bytes"),
@@ -57,11 +88,36 @@ impl<'n> Type<'n> {
         }
     }
 
+    pub fn of_schema(schema: &'n JSONSchemaProps) -> Self {
+        match (schema.type_.as_deref().unwrap_or_default(), schema.format.as_deref().unwrap_or_default()) {
+            _ if schema.x_kubernetes_int_or_string == Some(true) => Self::Dyn,
+            ("array", _) => match &schema.items {
+                Some(JSONSchemaPropsOrArray::Schema(items)) => Self::List(Box::new(Self::of_schema(items))),
+                _ => Self::Dyn,
+            },
+            ("object", _) => match &schema.additional_properties {
+                Some(JSONSchemaPropsOrBool::Schema(values)) => Self::Map(Box::new(Self::of_schema(values))),
+                Some(JSONSchemaPropsOrBool::Bool(true)) => Self::Dyn,
+                _ => Self::Object(Fields::Schema(schema)),
+            },
+            ("string", "byte") => Self::Plain("bytes"),
+            ("string", "date" | "date-time") => Self::Plain(TIMESTAMP),
+            ("string", "duration") => Self::Plain(DURATION),
+            ("string", format) if format != "datetime" => STRING,
+            ("integer", _) => INT,
+            ("number", _) => Self::Plain("double"),
+            ("boolean", _) => BOOL,
+            _ => Self::Dyn,
+        }
+    }
+
     /// Whether a value could be of both.
     pub fn fits(&self, other: &Type<'_>) -> bool {
         match (self, other) {
             (Self::Dyn, _) | (_, Type::Dyn) | (Self::Object(_), Type::Object(_)) => true,
-            (Self::Null, other) | (other, Type::Null) => !matches!(other, Type::Plain(_)),
+            (Self::Null, other) | (other, Type::Null) => {
+                matches!(other, Type::Null | Type::Object(_) | Type::Plain(DURATION | TIMESTAMP))
+            }
             (Self::Plain(a), Type::Plain(b)) => a == b,
             (Self::List(a), Type::List(b)) | (Self::Map(a), Type::Map(b)) => a.fits(b),
             _ => false,
@@ -69,10 +125,12 @@ impl<'n> Type<'n> {
     }
 
     /// What is known of a value that is one or the other.
-    fn or(&self, other: &Self) -> Self {
+    pub fn or(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::List(a), Self::List(b)) => Self::List(Box::new(a.or(b))),
-            (Self::Dyn | Self::Null, known) | (known, _) => known.clone(),
+            (Self::Map(a), Self::Map(b)) => Self::Map(Box::new(a.or(b))),
+            (Self::Plain(a), Self::Plain(b)) if a == b => self.clone(),
+            _ => Self::Dyn,
         }
     }
 
@@ -91,7 +149,6 @@ pub(super) fn operator<'n>(name: &str, of: &[Type<'n>]) -> Option<Type<'n>> {
     match (name, of) {
         ("!_" | "@not_strictly_false", [a]) => given(a.is(&["bool"]), BOOL),
         ("-_", [a]) => given(a.is(&["int", "double"]), a.clone()),
-        ("_&&_" | "_||_", [a, b]) => given(a.is(&["bool"]) && b.is(&["bool"]), BOOL),
         ("_==_" | "_!=_", [a, b]) => given(a.fits(b), BOOL),
         ("_<_" | "_<=_" | "_>_" | "_>=_", [a, b]) => {
             let numbers = a.is(&NUMBERS) && b.is(&NUMBERS);
@@ -105,6 +162,8 @@ pub(super) fn operator<'n>(name: &str, of: &[Type<'n>]) -> Option<Type<'n>> {
         ("@in", [a, Type::List(of)]) => given(a.fits(of), BOOL),
         ("@in", [a, Type::Map(_) | Type::Object(_)]) => given(a.is(&["string"]), BOOL),
         ("@in", [_, b]) => given(matches!(b, Type::Dyn), BOOL),
+        (KEYS, [Type::List(_)]) => Some(Type::List(Box::new(INT))),
+        (KEYS, [Type::Map(_)]) => Some(Type::List(Box::new(STRING))),
         ("_[_]", [Type::List(of), at]) => given(at.is(&["int"]), (**of).clone()),
         ("_[_]", [Type::Map(of), key]) => given(key.is(&["string"]), (**of).clone()),
         ("_[_]", [of, _]) => given(!matches!(of, Type::Plain(_)), Type::Dyn),
@@ -119,6 +178,7 @@ fn sum<'n>(a: &Type<'n>, b: &Type<'n>) -> Option<Type<'n>> {
         }
         (Type::Plain(TIMESTAMP), Type::Plain(_)) | (Type::Plain("bool"), _) | (_, Type::Plain("bool")) => None,
         (Type::Object(_) | Type::Map(_) | Type::Null, _) | (_, Type::Object(_) | Type::Map(_) | Type::Null) => None,
+        (Type::Plain("string"), Type::Dyn) | (Type::Dyn, Type::Plain("string")) => Some(STRING),
         _ => a.fits(b).then(|| a.or(b)),
     }
 }

@@ -16,7 +16,8 @@ use super::typed::{self, Typed};
 use crate::cel::{Expression, Scope, Variables};
 use crate::node::Gvk;
 
-const SCOPE: Scope = Scope { params: false, variables: false, makes_objects: false, device: false, rule: true };
+pub(super) const SCOPE: Scope =
+    Scope { params: false, variables: false, makes_objects: false, device: false, rule: true };
 
 #[derive(Debug)]
 pub(super) struct Rules {

@@ -2,7 +2,7 @@
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef, Variable};
-use schema::cel::Scope;
+use schema::cel::{Scope, Wanted};
 
 use super::expression;
 use crate::validation::{Error, ErrorList, Path, each, items, one_of, selector, text};
@@ -95,7 +95,14 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
         } else if !names::c_identifier(name).is_empty() || RESERVED.contains(&name) {
             errs.push(Error::invalid(&at, name, "name is not a valid CEL identifier"));
         }
-        expression(&variable.expression, scope, "expression is not specified", &path.child("expression"), errs);
+        expression(
+            &variable.expression,
+            scope,
+            Wanted::Any,
+            "expression is not specified",
+            &path.child("expression"),
+            errs,
+        );
     }
 }
 

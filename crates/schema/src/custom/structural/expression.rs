@@ -9,7 +9,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, Expr, SelectExpr};
 
-use crate::cel::unescaped;
+use crate::cel::{macros, unescaped};
 
 /// Of one rule, as upstream's.
 pub(super) const COST_LIMIT: u64 = 10_000_000;
@@ -108,6 +108,9 @@ impl<'a> Walk<'a> {
     }
 
     fn call(&mut self, call: &CallExpr) -> (Type<'a>, u64) {
+        if let Ok(Some(expanded)) = macros::expand(call) {
+            return self.visit(&expanded.expr);
+        }
         let target = call.target.as_ref().map(|target| self.visit(&target.expr));
         let arguments: Vec<(Type<'a>, u64)> = call.args.iter().map(|argument| self.visit(&argument.expr)).collect();
         let cost = target.iter().chain(&arguments).map(|(_, cost)| *cost).fold(1, u64::saturating_add);
@@ -125,18 +128,15 @@ impl<'a> Walk<'a> {
         // A map is gone through by its keys.
         let is_list = matches!(range, Type::Of(schema) if schema.type_.as_deref() == Some("array"));
         let item = if is_list { items(range) } else { Type::Unknown };
-        let names = [Some(&comprehension.iter_var), comprehension.iter_var2.as_ref(), Some(&comprehension.accu_var)];
+        let (first, first_cost) = self.visit(&comprehension.accu_init.expr);
         let outer = self.names.clone();
-        for (at, name) in names.into_iter().enumerate() {
-            let of = if at == 0 { item } else { Type::Unknown };
-            self.names.extend(name.map(|name| (name.clone(), of)));
-        }
+        self.names.extend([(comprehension.iter_var.clone(), item), (comprehension.accu_var.clone(), first)]);
         let steps = [&comprehension.loop_cond, &comprehension.loop_step];
         let step = steps.into_iter().map(|step| self.visit(&step.expr).1).fold(0, u64::saturating_add);
         let result = self.visit(&comprehension.result.expr).1;
         self.names = outer;
         let all = size(range).saturating_mul(step);
-        (Type::Unknown, cost.saturating_add(all).saturating_add(result))
+        (Type::Unknown, [first_cost, all, result].into_iter().fold(cost, u64::saturating_add))
     }
 }
 
@@ -229,6 +229,7 @@ mod tests {
         check("self.spec.few.all(f, f.b != '')", Some("undefined field 'b'"), true);
         check("self.spec.few[0].b == ''", Some("undefined field 'b'"), true);
         check("self.spec.by__dash__name.x == 1 && self.spec.__namespace__ == ''", None, true);
+        check("self.spec.few.all(f, [{'b': 1}].all(i, f, f.b == 1))", None, true);
         check("self.spec.any.whatever == 1", None, true);
         check("self.spec.names.all(a, self.spec.names.all(b, a != b))", None, false);
         check("self.spec.few.all(a, self.spec.few.all(b, a.a.contains(b.a)))", None, true);

@@ -1,0 +1,190 @@
+//! Macros that the parser does not know, said with the one loop that the evaluator has. A loop over nothing gives a value
+//! a name; `m.all(key, value, ...)` is a loop over the keys, or over the numbers of a list's items, which names the value
+//! that stands there.
+//!
+//! No argument is written twice: an expression grows by a constant for each macro in it.
+
+use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use kube_cel::cel::common::ast::operators::{
+    ADD, CONDITIONAL, EQUALS, INDEX, LOGICAL_AND, LOGICAL_NOT, LOGICAL_OR, NOT_STRICTLY_FALSE, OPT_INDEX,
+};
+use kube_cel::cel::common::ast::{
+    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, ListExpr, LiteralValue, MapEntryExpr,
+    MapExpr,
+};
+use kube_cel::cel::objects::OptionalValue;
+use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
+
+use super::standard::KEYS;
+
+/// What a loop has collected so far, as the parser calls it in its own.
+pub(super) const RESULT: &str = "@result";
+/// What the macro is called on.
+const TARGET: &str = "@target";
+const LISTED: &str = "@listed";
+const MERGED: &str = "@merged";
+const SORTED: &str = "@sorted";
+
+/// What a call stands for, if it is a macro.
+pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
+    let Some(target) = call.target.as_deref() else { return Ok(None) };
+    let name = call.func_name.as_str();
+    let within = match (name, &call.args[..]) {
+        ("bind", args) if matches!(&target.expr, Expr::Ident(family) if family == "cel") => {
+            let [name, value, within] = args else {
+                return Err("cel.bind() takes a name, a value and an expression".to_owned());
+            };
+            let name = variable(name).map_err(|_| "cel.bind() variable names must be simple identifiers")?;
+            return Ok(Some(bind(name, value.clone(), within.clone())));
+        }
+        ("all" | "exists" | "existsOne" | "exists_one", [key, value, holds]) => {
+            quantified(name, holds.clone()).over_pairs(key, value)?
+        }
+        ("transformList" | "transformMap" | "transformMapEntry", [key, value, only @ .., made]) if only.len() < 2 => {
+            let item = if name == "transformMap" { entry(key.clone(), made.clone()) } else { made.clone() };
+            let end = if name == "transformList" { ident(RESULT) } else { function(MERGED, [ident(RESULT)]) };
+            collected(only.first().cloned(), item, end).over_pairs(key, value)?
+        }
+        ("sortBy", [item, key]) => {
+            let end = function(SORTED, [ident(TARGET), ident(RESULT)]);
+            collected(None, key.clone(), end).over(variable(item)?, ident(TARGET), RESULT)
+        }
+        ("optMap", [value, made]) => return if_present(target, value, list([made.clone()])).map(Some),
+        ("optFlatMap", [value, made]) => return if_present(target, value, function(LISTED, [made.clone()])).map(Some),
+        _ => return Ok(None),
+    };
+    Ok(Some(bind(TARGET, target.clone(), within)))
+}
+
+pub(super) fn register(context: &mut Context<'_>) {
+    context.add_function(LISTED, |optional: Value| listed(&optional));
+    context.add_function(MERGED, |maps: Arc<Vec<Value>>| merged(&maps));
+    context.add_function(SORTED, |items: Arc<Vec<Value>>, keys: Arc<Vec<Value>>| sorted(&items, &keys));
+}
+
+struct Loop {
+    first: IdedExpr,
+    goes_on: IdedExpr,
+    step: IdedExpr,
+    end: IdedExpr,
+}
+
+impl Loop {
+    fn over(self, item: &str, range: IdedExpr, collects: &str) -> IdedExpr {
+        of(Expr::Comprehension(Box::new(ComprehensionExpr {
+            iter_range: range,
+            iter_var: item.to_owned(),
+            iter_var2: None,
+            accu_var: collects.to_owned(),
+            accu_init: self.first,
+            loop_cond: self.goes_on,
+            loop_step: self.step,
+            result: self.end,
+        })))
+    }
+
+    fn over_pairs(self, key: &IdedExpr, value: &IdedExpr) -> Result<IdedExpr, String> {
+        let step = bind(variable(value)?, function(INDEX, [ident(TARGET), key.clone()]), self.step);
+        Ok(Loop { step, ..self }.over(variable(key)?, function(KEYS, [ident(TARGET)]), RESULT))
+    }
+}
+
+fn bind(name: &str, value: IdedExpr, within: IdedExpr) -> IdedExpr {
+    Loop { first: value, goes_on: truth(false), step: ident(name), end: within }.over("@unused", list([]), name)
+}
+
+fn quantified(name: &str, holds: IdedExpr) -> Loop {
+    let result = || ident(RESULT);
+    let (first, undecided, joined) = match name {
+        "all" => (truth(true), result(), LOGICAL_AND),
+        "exists" => (truth(false), function(LOGICAL_NOT, [result()]), LOGICAL_OR),
+        _ => {
+            let step = function(CONDITIONAL, [holds, function(ADD, [result(), number(1)]), result()]);
+            return Loop { first: number(0), goes_on: truth(true), step, end: function(EQUALS, [result(), number(1)]) };
+        }
+    };
+    let goes_on = function(NOT_STRICTLY_FALSE, [undecided]);
+    Loop { first, goes_on, step: function(joined, [result(), holds]), end: result() }
+}
+
+fn collected(only: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
+    let more = function(ADD, [ident(RESULT), list([item])]);
+    let step = match only {
+        Some(only) => function(CONDITIONAL, [only, more, ident(RESULT)]),
+        None => more,
+    };
+    Loop { first: list([]), goes_on: truth(true), step, end }
+}
+
+/// A loop over a list of at most one, which makes another such list: an optional that the evaluator gives a name, or that
+/// a loop ends with, is none any more.
+fn if_present(optional: &IdedExpr, value: &IdedExpr, made: IdedExpr) -> Result<IdedExpr, String> {
+    let once = Loop { first: list([]), goes_on: truth(true), step: made, end: ident(RESULT) };
+    Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))
+}
+
+fn listed(optional: &Value) -> ResolveResult {
+    Ok(Value::List(Arc::new(<&OptionalValue>::try_from(optional)?.value().into_iter().cloned().collect())))
+}
+
+fn merged(maps: &[Value]) -> ResolveResult {
+    let mut all = HashMap::new();
+    for map in maps {
+        let Value::Map(members) = map else { return Err(ExecutionError::NoSuchOverload) };
+        for (key, value) in members.map.iter() {
+            if all.insert(key.clone(), value.clone()).is_some() {
+                return Err(ExecutionError::function_error(MERGED, format!("insert failed: key {key} already exists")));
+            }
+        }
+    }
+    Ok(super::map(all))
+}
+
+fn sorted(items: &[Value], keys: &[Value]) -> ResolveResult {
+    if keys.iter().any(|key| key.partial_cmp(&keys[0]).is_none()) {
+        return Err(ExecutionError::function_error(SORTED, "list elements must be comparable"));
+    }
+    let mut pairs: Vec<_> = keys.iter().zip(items).collect();
+    pairs.sort_by(|(a, _), (b, _)| a.partial_cmp(b).unwrap_or(Ordering::Equal));
+    Ok(Value::List(Arc::new(pairs.into_iter().map(|(_, item)| item.clone()).collect())))
+}
+
+fn variable(argument: &IdedExpr) -> Result<&str, String> {
+    match &argument.expr {
+        Expr::Ident(name) => Ok(name),
+        _ => Err("argument must be a simple name".to_owned()),
+    }
+}
+
+fn of(expr: Expr) -> IdedExpr {
+    IdedExpr { id: 0, expr }
+}
+
+fn ident(name: &str) -> IdedExpr {
+    of(Expr::Ident(name.to_owned()))
+}
+
+fn number(value: i64) -> IdedExpr {
+    of(Expr::Literal(LiteralValue::Int(value.into())))
+}
+
+fn truth(value: bool) -> IdedExpr {
+    of(Expr::Literal(LiteralValue::Boolean(value.into())))
+}
+
+fn list<const N: usize>(items: [IdedExpr; N]) -> IdedExpr {
+    of(Expr::List(ListExpr::new(items.into())))
+}
+
+/// A map of one.
+fn entry(key: IdedExpr, value: IdedExpr) -> IdedExpr {
+    let expr = EntryExpr::MapEntry(MapEntryExpr { key, value, optional: false });
+    of(Expr::Map(MapExpr { entries: vec![IdedEntryExpr { id: 0, expr }] }))
+}
+
+fn function<const N: usize>(name: &str, args: [IdedExpr; N]) -> IdedExpr {
+    of(Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args: args.into() }))
+}
