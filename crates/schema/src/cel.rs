@@ -210,12 +210,21 @@ pub(crate) fn unescaped(name: &str) -> String {
     let reserved = inner.filter(|inner| inner.chars().all(|c| c.is_ascii_lowercase()));
     match reserved {
         Some(reserved) if !matches!(reserved, "dot" | "dash" | "slash" | "underscores") => reserved.to_owned(),
-        _ => name
-            .replace("__dot__", ".")
-            .replace("__dash__", "-")
-            .replace("__slash__", "/")
-            .replace("__underscores__", "__"),
+        _ => with_signs(name),
     }
+}
+
+/// From left to right: `x__dash__dot__dash__y` is `x-dot-y`.
+fn with_signs(name: &str) -> String {
+    const SIGNS: [(&str, &str); 4] =
+        [("__dot__", "."), ("__dash__", "-"), ("__slash__", "/"), ("__underscores__", "__")];
+    let (mut plain, mut rest) = (String::new(), name);
+    while let Some(at) = rest.find("__") {
+        let (word, sign) = SIGNS.into_iter().find(|(word, _)| rest[at..].starts_with(word)).unwrap_or(("_", "_"));
+        plain.extend([&rest[..at], sign]);
+        rest = &rest[at + word.len()..];
+    }
+    plain + rest
 }
 
 fn map(members: HashMap<Key, Value>) -> Value {

@@ -42,7 +42,17 @@ pub(super) fn paid(value: &mut IdedExpr) {
 
 fn weight(value: &Value) -> usize {
     match value {
+        _ if parts(value) > LIMIT => LIMIT,
         Value::List(items) => items.iter().map(length).fold(0, usize::saturating_add),
+        _ => length(value),
+    }
+}
+
+/// Of all levels: a value that is doubled again and again may look small on top.
+fn parts(value: &Value) -> usize {
+    1 + match value {
+        Value::List(items) => items.iter().map(parts).sum(),
+        Value::Map(members) => members.map.values().map(parts).sum(),
         _ => length(value),
     }
 }

@@ -15,6 +15,7 @@ use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, ListExpr, LiteralValue, MapEntryExpr,
     MapExpr,
 };
+use kube_cel::cel::extractors::This;
 use kube_cel::cel::objects::OptionalValue;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
@@ -60,7 +61,9 @@ pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
 }
 
 pub(super) fn register(context: &mut Context<'_>) {
-    context.add_function(LISTED, |optional: Value| listed(&optional));
+    context.add_function(LISTED, |optional: Value| present(&[optional]));
+    context.add_function("optional.unwrap", |optionals: Arc<Vec<Value>>| present(&optionals));
+    context.add_function("unwrapOpt", |This(optionals): This<Arc<Vec<Value>>>| present(&optionals));
     context.add_function(MERGED, |maps: Arc<Vec<Value>>| merged(&maps));
     context.add_function(SORTED, |items: Arc<Vec<Value>>, keys: Arc<Vec<Value>>| sorted(&items, &keys));
 }
@@ -126,8 +129,12 @@ fn if_present(optional: &IdedExpr, value: &IdedExpr, made: IdedExpr) -> Result<I
     Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))
 }
 
-fn listed(optional: &Value) -> ResolveResult {
-    Ok(Value::List(Arc::new(<&OptionalValue>::try_from(optional)?.value().into_iter().cloned().collect())))
+fn present(optionals: &[Value]) -> ResolveResult {
+    let mut values = Vec::new();
+    for optional in optionals {
+        values.extend(<&OptionalValue>::try_from(optional)?.value().cloned());
+    }
+    Ok(Value::List(Arc::new(values)))
 }
 
 fn merged(maps: &[Value]) -> ResolveResult {

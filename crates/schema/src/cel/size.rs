@@ -3,7 +3,7 @@
 
 /// Both as upstream's.
 const MAX_CODE_POINTS: usize = 100_000;
-const MAX_DEPTH: usize = 250;
+pub(super) const MAX_DEPTH: usize = 250;
 
 /// Operators one after the other between two brackets, by how tightly they bind: each is a level above those to its left.
 #[derive(Default)]
@@ -11,6 +11,10 @@ struct Chain {
     logical: usize,
     others: usize,
     members: usize,
+    /// Of the brackets among the operands: what follows them stands above all that is in them.
+    below: usize,
+    /// Of all that has been read between the two brackets.
+    deepest: usize,
 }
 
 impl Chain {
@@ -20,8 +24,8 @@ impl Chain {
 
     fn operator(&mut self, sign: char) {
         match sign {
-            ',' => *self = Chain::default(),
-            '&' | '|' | '?' | ':' => *self = Chain { logical: self.logical + 1, ..Chain::default() },
+            ',' => *self = Chain { deepest: self.deepest, ..Chain::default() },
+            '&' | '|' | '?' | ':' => *self = Chain { logical: self.logical + 1, others: 0, members: 0, ..*self },
             '+' | '-' | '*' | '/' | '%' | '<' | '>' | '=' | '!' => (self.others, self.members) = (self.others + 1, 0),
             '.' => self.members += 1,
             _ => {}
@@ -35,38 +39,59 @@ pub fn check(text: &str) -> Result<(), String> {
     if size > MAX_CODE_POINTS {
         return Err(format!("expression code point size exceeds limit: size: {size}, limit {MAX_CODE_POINTS}"));
     }
-    if is_deep(text) { Err(format!("expression recursion limit exceeded: {MAX_DEPTH}")) } else { Ok(()) }
+    if is_deep(text) { Err(too_deep()) } else { Ok(()) }
+}
+
+pub(super) fn too_deep() -> String {
+    format!("expression recursion limit exceeded: {MAX_DEPTH}")
 }
 
 fn is_deep(text: &str) -> bool {
     let mut around: Vec<Chain> = Vec::new();
     let (mut chain, mut outside) = (Chain::default(), 0);
-    let (mut quote, mut before) = (None, ' ');
-    for sign in text.chars() {
-        match (quote, sign) {
-            (Some(open), _) if sign == open && before != '\\' => quote = None,
-            (Some(_), _) => {}
-            (None, '"' | '\'') => quote = Some(sign),
-            (None, '(' | '[' | '{') => {
+    let (mut rest, mut before) = (text.chars(), ' ');
+    while let Some(sign) = rest.next() {
+        match sign {
+            '"' | '\'' => rest = behind_text(rest.as_str(), sign, matches!(before, 'r' | 'R')).chars(),
+            '/' if rest.as_str().starts_with('/') => _ = rest.find(|sign| *sign == '\n'),
+            '(' | '[' | '{' => {
                 outside += chain.depth() + 1;
                 around.push(std::mem::take(&mut chain));
             }
-            (None, ')' | ']' | '}') => {
-                chain = around.pop().unwrap_or_default();
+            ')' | ']' | '}' => {
+                let closed = std::mem::replace(&mut chain, around.pop().unwrap_or_default());
                 outside = outside.saturating_sub(chain.depth() + 1);
                 chain.members += 1;
+                chain.below = chain.below.max(closed.deepest);
             }
             // `&&`, `||` and `==` are one each.
-            (None, '&' | '|' | '=') if sign == before => {}
-            (None, _) => chain.operator(sign),
+            '&' | '|' | '=' if sign == before => {}
+            _ => chain.operator(sign),
         }
-        // A backslash that is itself escaped escapes nothing.
-        before = if before == '\\' && sign == '\\' { ' ' } else { sign };
-        if outside + chain.depth() > MAX_DEPTH {
+        before = sign;
+        chain.deepest = chain.deepest.max(chain.depth() + chain.below);
+        if outside + chain.deepest > MAX_DEPTH {
             return true;
         }
     }
     false
+}
+
+/// What follows a string whose first quote has been read. In a raw one a backslash escapes nothing.
+fn behind_text(rest: &str, quote: char, raw: bool) -> &str {
+    let three = quote.to_string().repeat(3);
+    let (within, end) = rest.strip_prefix(&three[1..]).map_or((rest, &three[2..]), |within| (within, &three));
+    let mut signs = within.chars();
+    while !signs.as_str().starts_with(end) {
+        match signs.next() {
+            Some('\\') if !raw => _ = signs.next(),
+            // It never ends, and the parser reads on.
+            Some('\n' | '\r') if end.len() == 1 => return signs.as_str(),
+            None => return "",
+            Some(_) => {}
+        }
+    }
+    &signs.as_str()[end.len()..]
 }
 
 #[cfg(test)]
@@ -81,6 +106,10 @@ mod tests {
             chained("1+", 251),
             chained("!", 251),
             nested(251),
+            format!("(({})+{})", chained("1+", 150), chained("1+", 150)),
+            format!("// it's\n{}", nested(251)),
+            format!(r"r'\' + {}", nested(251)),
+            format!("'''it's''' + {}", nested(251)),
             chained("a || ", 251),
             "a".to_owned() + &".a".repeat(251),
         ] {

@@ -16,8 +16,23 @@ use crate::re2::Pattern;
 const DURATION: &str = "google.protobuf.Duration";
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
 /// What `type()` can be compared with.
-const TYPES: [&str; 12] =
-    ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint", DURATION, TIMESTAMP];
+const TYPES: [&str; 15] = [
+    "bool",
+    "bytes",
+    "double",
+    "int",
+    "list",
+    "map",
+    "null_type",
+    "string",
+    "type",
+    "uint",
+    "optional_type",
+    "net.IP",
+    "net.CIDR",
+    DURATION,
+    TIMESTAMP,
+];
 /// The items of a list by number, or the members of a map by key.
 pub(super) const KEYS: &str = "@keys";
 

@@ -67,7 +67,26 @@ fn macros_of_lists_and_optionals() {
     check("[1, 'a'].sortBy(s, s) == []", Err("list elements must be comparable"));
     check("object.spec.?replicas.optMap(n, n + 1).value() == 4", Ok(true));
     check("object.spec.?other.optMap(n, n + 1).hasValue()", Ok(false));
+    check("[object.spec.?replicas, object.?a].unwrapOpt() == [3] && optional.unwrap([object.?a]) == []", Ok(true));
     check("object.?spec.optFlatMap(s, s.?replicas).value() == 3", Ok(true));
+}
+
+#[test]
+fn variables_and_fields_of_any_name() {
+    check("['::1'].all(ip, ip.isCanonical(ip) && ip.size() == 3) && type(ip('::1')) == net.IP", Ok(true));
+    check("object.metadata.labels.?x__dash__y__slash__z.hasValue()", Ok(true));
+    assert_eq!(unescaped("x__dash__dot__dash__y___dot__z"), "x-dot-y_.z");
+    Expression::compile("self.all(request, request != '')", Scope { rule: true, ..Scope::default() }).expect("bound");
+}
+
+#[test]
+fn macros_count_as_deep_as_they_are_evaluated() {
+    let all = || {
+        let chain = |times: usize| format!("object.?spec{}.hasValue()", ".optMap(v, v)".repeat(times));
+        check(&chain(48), Ok(true));
+        assert!(Expression::compile(&chain(120), ALL).is_err_and(|error| error.0.ends_with(&size::too_deep())));
+    };
+    std::thread::Builder::new().stack_size(STACK_BYTES).spawn(all).expect("a thread").join().expect("an end");
 }
 
 /// What a macro was called on used to be written again for each use of its value.
@@ -103,6 +122,7 @@ fn an_evaluation_costs_no_more_than_it_may() {
         let doubled = |times: usize| (0..times).fold(text.clone(), |text, _| format!("[{text}].map(a, a + a)[0]"));
         check(&format!("{} != ''", doubled(8)), true);
         check(&format!("{} != ''", doubled(50)), false);
+        check(&format!("['{}']{} != []", "a".repeat(20_000), ".map(v, {1: v, 2: v})".repeat(12)), false);
     };
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(all).expect("a thread").join().expect("an end");
 }

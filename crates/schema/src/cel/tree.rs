@@ -11,7 +11,7 @@ use kube_cel::cel::common::ast::{
 };
 use kube_cel::cel::{ExecutionError, Value};
 
-use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, budget, functions, macros, standard, unescaped};
+use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, budget, functions, macros, size, standard, unescaped};
 
 const OBJECT: &str = "Object";
 const PATCH: &str = "JSONPatch";
@@ -20,17 +20,25 @@ const DEVICE: &str = "device";
 const DEVICE_FIELDS: [&str; 4] = ["allowMultipleAllocations", "attributes", "capacity", "driver"];
 
 pub fn check(tree: &mut IdedExpr, scope: Scope) -> Result<(), String> {
-    Walk { scope, bound: Vec::new() }.node(tree)
+    Walk { scope, bound: Vec::new(), depth: 0 }.node(tree)
 }
 
 struct Walk {
     scope: Scope,
     /// By the comprehensions around.
     bound: Vec<String>,
+    /// Of the tree as it is evaluated, where a macro is several levels.
+    depth: usize,
 }
 
 impl Walk {
     fn node(&mut self, node: &mut IdedExpr) -> Result<(), String> {
+        if self.depth > size::MAX_DEPTH {
+            return Err(size::too_deep());
+        }
+        // A loop's parts are paid for, by a call around each.
+        let levels = if matches!(node.expr, Expr::Comprehension(_)) { 2 } else { 1 };
+        self.depth += levels;
         node.expr = match std::mem::take(&mut node.expr) {
             Expr::Unspecified => return Err("the expression is empty".to_owned()),
             Expr::Literal(literal) => Expr::Literal(literal),
@@ -57,11 +65,13 @@ impl Walk {
                 Expr::Map(map)
             }
         };
+        self.depth -= levels;
         Ok(())
     }
 
     fn knows(&self, name: &str) -> bool {
         match name {
+            _ if self.bound.iter().any(|bound| bound == name) => true,
             "object" | "oldObject" | "request" | "namespaceObject" | AUTHORIZER => {
                 !self.scope.device && !self.scope.rule
             }
@@ -71,12 +81,12 @@ impl Walk {
             VARIABLES => self.scope.variables,
             // Made by a macro.
             _ if name.starts_with('@') => true,
-            _ => self.bound.iter().any(|bound| bound == name) || standard::is_type(name),
+            _ => standard::is_type(name),
         }
     }
 
     fn select(&mut self, select: SelectExpr) -> Result<Expr, String> {
-        if let Some(name) = type_name(&select) {
+        if let Some(name) = dotted(&select).filter(|name| standard::is_type(name)) {
             return Ok(Expr::Ident(name));
         }
         let mut operand = *select.operand;
@@ -103,7 +113,10 @@ impl Walk {
             Expr::Ident(name) => Some(name.clone()),
             _ => None,
         };
-        let family = call.target.as_deref().and_then(named).filter(|name| !self.knows(name));
+        // In `ips.all(ip, ip.isCanonical(ip))` the function counts more than the variable.
+        let is_family =
+            |name: &String| !self.knows(name) || (!standard::is_type(name) && exists(Some(name), &call.func_name));
+        let family = call.target.as_deref().and_then(named).filter(is_family);
         match (&family, &mut call.target) {
             // `sets.contains(a, b)`
             (Some(family), _) if !exists(Some(family.as_str()), &call.func_name) => return Err(undeclared(family)),
@@ -117,6 +130,11 @@ impl Walk {
         call.args.iter_mut().try_for_each(|arg| self.node(arg))?;
         if call.func_name == operators::OPT_SELECT {
             operators::OPT_INDEX.clone_into(&mut call.func_name);
+            if let [_, field] = &mut call.args[..]
+                && let Expr::Literal(LiteralValue::String(name)) = &field.expr
+            {
+                *field = text(&unescaped(name.inner()));
+            }
         }
         Ok(Expr::Call(call))
     }
@@ -182,10 +200,12 @@ fn undeclared(name: &str) -> String {
 }
 
 /// `google.protobuf.Duration` reads like fields of something.
-fn type_name(select: &SelectExpr) -> Option<String> {
-    let Expr::Select(package) = &select.operand.expr else { return None };
-    let Expr::Ident(first) = &package.operand.expr else { return None };
-    Some(format!("{first}.{}.{}", package.field, select.field)).filter(|name| standard::is_type(name))
+fn dotted(select: &SelectExpr) -> Option<String> {
+    match &select.operand.expr {
+        Expr::Ident(first) => Some(format!("{first}.{}", select.field)),
+        Expr::Select(before) => Some(format!("{}.{}", dotted(before)?, select.field)),
+        _ => None,
+    }
 }
 
 pub(super) fn is_operator(name: &str) -> bool {
