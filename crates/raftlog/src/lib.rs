@@ -45,14 +45,15 @@ pub enum Error {
         source: io::Error,
     },
     #[error(
-        "{} is damaged at byte {offset}: {what}. Acknowledged writes follow the damage, so it \
-         cannot be cut off. Check the disk; then remove the member from its cluster and add it again \
-         with an empty data directory; a lone member can only be restored from a snapshot",
+        "{} is damaged at byte {offset}: {what}. No crash leaves that, and acknowledged writes may lie \
+         in it or behind it, so it cannot be cut off. Check the disk; then remove the member from its \
+         cluster and add it again with an empty data directory; a lone member can only be restored \
+         from a snapshot",
         path.display()
     )]
     Damaged { path: PathBuf, offset: u64, what: &'static str },
     #[error(
-        "{} is missing, though segments before and after it exist: bring the file back, or remove the \
+        "{} is missing, and may hold acknowledged writes: bring the file back, or remove the \
          member and add it again; a lone member can only be restored from a snapshot",
         path.display()
     )]

@@ -9,21 +9,33 @@ use crate::tail::Tail;
 use crate::{Error, io_error};
 
 const SUFFIX: &str = ".wal";
+/// Of an empty file with the number of the newest segment: nothing else would tell that this one is gone.
+const NEWEST_SUFFIX: &str = ".newest";
 
 pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}{SUFFIX}"))
 }
 
-/// The numbers of the segments in a directory, in order and without a gap.
-pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
+/// In order.
+fn numbers(dir: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io_error("list", dir))? {
         let name = entry.map_err(io_error("list", dir))?.file_name();
-        let stem = name.to_str().and_then(|name| name.strip_suffix(SUFFIX));
+        let stem = name.to_str().and_then(|name| name.strip_suffix(suffix));
         let number = stem.and_then(|stem| u64::from_str_radix(stem, 16).ok());
         numbers.extend(number);
     }
     numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// The numbers of the segments in a directory, in order, without a gap and up to the newest.
+pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
+    let newest = numbers(dir, NEWEST_SUFFIX)?.pop().unwrap_or_default();
+    let numbers = numbers(dir, SUFFIX)?;
+    if let Some(last) = numbers.last().filter(|last| **last < newest) {
+        return Err(Error::MissingSegment { path: path(dir, last + 1) });
+    }
     for pair in numbers.windows(2) {
         if pair[0] + 1 != pair[1] {
             let path = path(dir, pair[0] + 1);
@@ -48,8 +60,19 @@ pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare:
     tail.append(&buf)?;
     failpoint!("log-segment-before-rename");
     tail.rename(path(dir, number))?;
-    sync_dir(dir)?;
+    note_newest(dir, number)?;
     Ok(tail)
+}
+
+/// Makes a segment's name durable, and then notes it. The note need not be: an older one refuses nothing.
+pub(crate) fn note_newest(dir: &Path, number: u64) -> Result<(), Error> {
+    sync_dir(dir)?;
+    let note = |number: u64| dir.join(format!("{number:016x}{NEWEST_SUFFIX}"));
+    let noted = match numbers(dir, NEWEST_SUFFIX)?.pop() {
+        Some(before) => fs::rename(note(before), note(number)),
+        None => File::create(note(number)).map(drop),
+    };
+    noted.map_err(io_error("create", &note(number)))
 }
 
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {

@@ -127,6 +127,8 @@ impl Wal {
         }
         let tail = Tail::open(path, reader.salt(), reader.offset(), reader.last_block())?;
         spares::allocate(tail.file(), tail.path(), options.segment_bytes)?;
+        // Who began it may have been ended right then.
+        segment::note_newest(dir, last)?;
         spares.prepare(last + 1);
         let wal = Wal {
             dir: dir.to_owned(),

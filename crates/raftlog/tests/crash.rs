@@ -212,6 +212,26 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
+fn the_newest_segment_is_missed_too() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    drop(written(dir.path(), 40, SMALL));
+    let gone = segments(dir.path()).pop().expect("there are several");
+    fs::remove_file(&gone).expect("removable");
+    let error = Wal::open(dir.path(), 0, SMALL).expect_err("a shorter log is refused");
+    assert!(matches!(&error, Error::MissingSegment { path } if *path == gone));
+}
+
+#[test]
+fn opening_notes_the_newest_segment() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    drop(written(dir.path(), 40, SMALL));
+    fs::remove_file(&files(dir.path(), "newest")[0]).expect("removable");
+    drop(check(dir.path(), 0, SMALL, 1..=40));
+    fs::remove_file(segments(dir.path()).pop().expect("there are several")).expect("removable");
+    assert!(matches!(Wal::open(dir.path(), 0, SMALL), Err(Error::MissingSegment { .. })));
+}
+
+#[test]
 fn cutting_keeps_what_the_checkpoint_lacks() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 40, SMALL);
