@@ -39,10 +39,13 @@ pub fn main(cases: &[Case]) -> ExitCode {
         let cluster = &cluster;
         let killer =
             leader_killer::interval().map(|every| scope.spawn(move || leader_killer::run(cluster, every, &stop)));
-        let failures = run(&chosen, cluster);
+        let mut failures = run(&chosen, cluster);
         drop(running);
-        if let Some(killed) = killer.and_then(|killer| killer.join().ok()) {
+        if let Some(killed) = killer.map(|killer| killer.join().unwrap_or(0)) {
             println!("the store's leader was killed {killed} times");
+            if killed == 0 {
+                failures.push(("leader_killer", "no leader was killed: the run shows nothing".to_owned()));
+            }
         }
         failures
     });
@@ -53,7 +56,7 @@ pub fn main(cases: &[Case]) -> ExitCode {
     let verdict = if failures.is_empty() { "ok" } else { "FAILED" };
     println!(
         "\ntest result: {verdict}. {} passed; {} failed; 0 ignored; finished in {:.0} s",
-        chosen.len() - failures.len(),
+        chosen.len().saturating_sub(failures.len()),
         failures.len(),
         started.elapsed().as_secs_f64()
     );

@@ -1,10 +1,10 @@
-//! Kills the store's leader again and again while the cases run: `COXSWAIN_STORE=3 COXSWAIN_KILL_LEADER=20` does so every
+//! Kills the store's leader again and again while the cases run: `hack/test cluster --store 3 --kill-leader 20` does so every
 //! 20 seconds. What is killed is brought back, as a service manager would.
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
@@ -17,8 +17,9 @@ pub fn interval() -> Option<Duration> {
 
 /// Runs until the other end of `stop` is dropped; returns how many leaders it has killed.
 pub fn run(cluster: &Cluster, every: Duration, stop: &Receiver<()>) -> usize {
-    let mut killed = 0;
-    while stop.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
+    let (mut killed, mut last) = (0, Instant::now());
+    while stop.recv_timeout(every.saturating_sub(last.elapsed())) == Err(RecvTimeoutError::Timeout) {
+        last = Instant::now();
         match kill(cluster) {
             Ok(()) => killed += 1,
             Err(error) => println!("no leader was killed: {error:#}"),

@@ -46,7 +46,7 @@ fn value(n: usize, version: u64) -> Vec<u8> {
 /// Whether everything was there every time.
 pub async fn run(flags: &Flags, host: &Host) -> Result<bool> {
     let size = flags.members.unwrap_or(1);
-    let cluster = Cluster::start(host, size.into(), &["--snapshot-count", "5000"]).await?;
+    let cluster = Cluster::start(host, size.into(), &[]).await?;
     match Box::pin(attempt(&cluster, flags.restarts)).await {
         Ok((mut times, mut busy)) => {
             // Told and not judged: others use the machine too.
