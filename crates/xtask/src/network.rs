@@ -60,6 +60,8 @@ fn rules(cluster: &Cluster) -> Vec<(&'static str, Vec<String>)> {
     let bridge = cluster.bridge();
     let words = |text: String| text.split(' ').map(ToOwned::to_owned).collect();
     vec![
+        // The store's members must come from the address in their certificates.
+        ("nat", words(format!("POSTROUTING -s {} -o lo -j RETURN", cluster.subnet()))),
         ("nat", words(format!("POSTROUTING -s {} ! -o {bridge} -j MASQUERADE", cluster.subnet()))),
         ("filter", words(format!("FORWARD -i {bridge} -j ACCEPT"))),
         ("filter", words(format!("FORWARD -o {bridge} -j ACCEPT"))),

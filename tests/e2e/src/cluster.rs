@@ -38,7 +38,10 @@ impl Cluster {
         };
         let dir = tempfile::Builder::new().prefix("coxswain-e2e.").tempdir().context("temp dir")?;
         let cluster = Self { dir, bin, root, before: Snapshot::take()?, changing: ReentrantMutex::new(()) };
-        cluster.xtask_up(&[])?;
+        if let Err(error) = cluster.xtask_up(&[]) {
+            cluster.finish(false);
+            return Err(error);
+        }
         Ok(cluster)
     }
 

@@ -49,14 +49,14 @@ pub fn a_daemon_that_cannot_start_is_named(c: &Cluster) -> anyhow::Result<()> {
 }
 
 /// A second cluster comes while the first one is stopped, and takes nothing that is the first one's. It leaves nothing,
-/// though somebody has removed its bridge.
+/// though somebody has removed its bridge. Its store has three members, so that every run sees them find each other.
 pub fn a_stopped_cluster_keeps_its_addresses(c: &Cluster) -> anyhow::Result<()> {
     c.down()?;
     let other = tempfile::Builder::new().prefix("coxswain-e2e-other.").tempdir()?;
     // However the directory is named.
     let name = format!("{}/", other.path().display());
     let before = Snapshot::take()?;
-    let came = c.xtask(&["up", "--root", &c.root().display().to_string(), "--dir", &name]);
+    let came = c.xtask(&["up", "--root", &c.root().display().to_string(), "--dir", &name, "--store", "3"]);
     let cut_off = remove_bridge(&other.path().display().to_string());
     let went = c.xtask(&["down", "--wipe", "--dir", &name]);
     came?;
