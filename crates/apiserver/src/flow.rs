@@ -111,11 +111,13 @@ impl Flow {
         metrics: &Metrics,
     ) -> (Option<Classified>, Result<Option<Seat>, ApiError>) {
         let config = self.config.load_full();
-        let Some(schema) = config.schemas.iter().find(|schema| schema.matches(user, info)) else {
+        // A schema whose level is not there takes nothing.
+        let mut matching = config.schemas.iter().filter(|schema| schema.matches(user, info));
+        let Some((schema, level)) = matching.find_map(|schema| Some((schema, config.levels.get(&schema.level)?)))
+        else {
             // Before the configuration is there nobody waits.
             return (None, Ok(None));
         };
-        let Some(level) = config.levels.get(&schema.level) else { return (None, Ok(None)) };
         let header = |uid: &str| HeaderValue::from_str(uid).expect("a uid is a valid header value");
         let classified = Classified { schema_uid: header(&schema.uid), level_uid: header(&level.uid) };
         let labels = FlowLabels { priority_level: schema.level.clone(), flow_schema: schema.name.clone() };

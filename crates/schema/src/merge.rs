@@ -4,6 +4,8 @@
 mod list;
 mod order;
 
+use std::collections::HashSet;
+
 use api::ApiError;
 use serde_json::{Map, Value};
 
@@ -151,7 +153,8 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), MergeErr
         Some(Value::Array(kept)) => kept,
         Some(_) => return Err(MergeError::RetainKeys),
     };
-    let keeps = |key: &str| kept.iter().any(|k| k.as_str() == Some(key));
+    let kept: HashSet<&str> = kept.iter().filter_map(Value::as_str).collect();
+    let keeps = |key: &str| kept.contains(key);
     let foreign = |(key, value): (&String, &Value)| {
         !value.is_null() && !key.starts_with(SET_ORDER) && !key.starts_with(DELETE_FROM) && !keeps(key)
     };

@@ -16,14 +16,14 @@ pub struct Selection {
 }
 
 /// One term of a field selector, resolved against the resource's row.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct Field {
     source: Source,
     value: String,
     negated: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Source {
     Name,
     Namespace,
@@ -56,11 +56,14 @@ impl Selection {
         Ok(Self { namespace: namespace.to_owned(), labels, fields: fields.collect() })
     }
 
-    /// A single object, as a GET with `watch` asks for it.
-    #[must_use]
-    pub fn named(mut self, name: &str) -> Self {
-        self.fields.push(Field { source: Source::Name, value: name.to_owned(), negated: false });
-        self
+    /// A single object, as the path of a watch names it. A field selector beside that must ask for the same.
+    pub fn named(mut self, name: &str) -> Result<Self, ApiError> {
+        let named = Field { source: Source::Name, value: name.to_owned(), negated: false };
+        if !self.fields.is_empty() && !self.fields.contains(&named) {
+            return Err(ApiError::bad_request("fieldSelector metadata.name doesn't match requested name"));
+        }
+        self.fields.push(named);
+        Ok(self)
     }
 
     pub fn selects_content(&self) -> bool {

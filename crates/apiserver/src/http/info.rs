@@ -1,6 +1,7 @@
 //! What a request asks for, read from its method and path alone: the verb, and for resource requests the group,
 //! version, resource, subresource, namespace and name. Authorization and routing both work on this.
 
+use api::selector::FieldSelector;
 use http::Method;
 use percent_encoding::percent_decode_str;
 
@@ -110,9 +111,11 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
+/// By the grammar that the selection goes by: what is authorized must be what is served.
 fn equal_fields(selector: &str) -> Vec<(String, String)> {
-    let terms = selector.split(',').filter_map(|term| term.split_once('=')).filter(|(field, _)| !field.ends_with('!'));
-    terms.map(|(field, value)| (field.to_owned(), value.trim_start_matches('=').to_owned())).collect()
+    let selector = FieldSelector::parse(selector).unwrap_or_default();
+    let terms = selector.terms().iter().filter(|term| !term.negated);
+    terms.map(|term| (term.field.clone(), term.value.clone())).collect()
 }
 
 #[cfg(test)]

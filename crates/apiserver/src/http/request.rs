@@ -17,6 +17,9 @@ use crate::flow::Classified;
 
 /// More warnings than this are not sent: header space is bounded at the other end.
 const MAX_WARNINGS: usize = 64;
+/// Once all of them together are longer than the first, each is cut to the second; in characters, as upstream has it.
+const LONG_WARNINGS: usize = 4096;
+const CUT_WARNING: usize = 256;
 
 pub struct Request {
     pub method: Method,
@@ -78,7 +81,10 @@ impl Request {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().clone()
+        let warnings = self.warnings.lock();
+        let long = warnings.iter().flat_map(|text| text.chars()).nth(LONG_WARNINGS).is_some();
+        let length = if long { CUT_WARNING } else { LONG_WARNINGS };
+        warnings.iter().map(|text| text.chars().take(length).collect()).collect()
     }
 
     pub fn header(&self, name: &str) -> &str {

@@ -55,7 +55,8 @@ pub async fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError
         request.warn(&**warning);
     }
     if !info.subresource.is_empty() {
-        return subresource::handle(&call).await;
+        // Below `/watch/` any method is authorized as a watch.
+        return if info.verb == "watch" { nowhere(api, request) } else { subresource::handle(&call).await };
     }
     if kind.row.verbs == Verbs::Create {
         return match info.verb.as_str() {

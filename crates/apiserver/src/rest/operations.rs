@@ -1,12 +1,17 @@
 //! The operations of a JSON patch, carried out within bounds: each may copy all that there is, so that forty of them make a
-//! small object larger than any memory.
+//! small object larger than any memory, and each may move all that there is further down, deeper than any stack.
+//!
+//! Kubernetes is more lenient than RFC 6902, and clients and webhooks count on it: a member that is not there can be replaced
+//! and is equal to null, an index may count from the end, and a value that is left out is null.
 
-use json_patch::{PatchOperation, patch};
+use json_patch::jsonptr::PointerBuf;
+use json_patch::{AddOperation, Patch, PatchOperation, ReplaceOperation, patch};
 use serde_json::Value;
+
+use super::write::{MAX_DEPTH, fits};
 
 /// What the copies of one patch may add up to, as upstream has it.
 const MAX_COPIED: usize = 3 << 20;
-const MAX_STEPS: usize = 120;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
@@ -16,25 +21,74 @@ pub enum Refused {
         "Unable to complete json patch copy operation, the accumulated size increase of copy operations exceeds the limit {MAX_COPIED}"
     )]
     Copies,
-    #[error("a path of the json patch has more than {MAX_STEPS} steps")]
+    #[error("the json patch nests the object more than {MAX_DEPTH} levels deep")]
     Depth,
+}
+
+/// A patch from its list of operations.
+pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
+    for operation in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+        operation.entry("value").or_insert(Value::Null);
+    }
+    serde_json::from_value(list)
 }
 
 pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Refused> {
     let mut copied = 0;
     for operation in operations {
-        if let PatchOperation::Copy(copy) = operation {
-            copied += object.pointer(copy.from.as_str()).map_or(0, |value| value.to_string().len());
-        }
+        let Some(operation) = strict(object, operation.clone()) else { continue };
+        let steps = operation.path().count();
+        let (taken, given) = match &operation {
+            PatchOperation::Copy(copy) => (object.pointer(copy.from.as_str()), None),
+            // To measure it costs what a copy does.
+            PatchOperation::Move(moved) if steps > moved.from.count() => (object.pointer(moved.from.as_str()), None),
+            PatchOperation::Add(AddOperation { value, .. })
+            | PatchOperation::Replace(ReplaceOperation { value, .. }) => (None, Some(value)),
+            _ => (None, None),
+        };
+        copied += taken.map_or(0, |value| value.to_string().len());
         if copied > MAX_COPIED {
             return Err(Refused::Copies);
         }
-        if operation.path().as_str().matches('/').count() > MAX_STEPS {
+        if taken.or(given).is_some_and(|value| !fits(value, MAX_DEPTH.saturating_sub(steps))) {
             return Err(Refused::Depth);
         }
-        patch(object, std::slice::from_ref(operation))?;
+        patch(object, &[operation])?;
     }
     Ok(())
+}
+
+/// The operation of RFC 6902 that is meant; none where nothing is to be done.
+fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperation> {
+    let (path, inserts) = match &mut operation {
+        PatchOperation::Add(add) => (&mut add.path, true),
+        PatchOperation::Move(moved) => (&mut moved.path, true),
+        PatchOperation::Copy(copy) => (&mut copy.path, true),
+        PatchOperation::Remove(remove) => (&mut remove.path, false),
+        PatchOperation::Replace(replace) => (&mut replace.path, false),
+        PatchOperation::Test(test) => (&mut test.path, false),
+    };
+    let parent = path.parent().and_then(|parent| object.pointer(parent.as_str()));
+    if let Some(Value::Array(items)) = parent {
+        count_from_end(path, items.len() + usize::from(inserts));
+    }
+    let absent = parent.is_some_and(Value::is_object) && object.pointer(path.as_str()).is_none();
+    match operation {
+        PatchOperation::Test(test) if absent && test.value.is_null() => None,
+        PatchOperation::Replace(ReplaceOperation { path, value }) if absent => {
+            Some(PatchOperation::Add(AddOperation { path, value }))
+        }
+        other => Some(other),
+    }
+}
+
+/// `-1` is the last of so many places.
+fn count_from_end(path: &mut PointerBuf, places: usize) {
+    let back = path.last().and_then(|last| last.encoded().strip_prefix('-')?.parse().ok());
+    if let Some(index) = back.filter(|back| *back > 0).and_then(|back| places.checked_sub(back)) {
+        path.pop_back();
+        path.push_back(index);
+    }
 }
 
 #[cfg(test)]
@@ -43,14 +97,46 @@ mod tests {
 
     use super::*;
 
+    fn patched(operations: impl IntoIterator<Item = Value>) -> Result<Value, Refused> {
+        let mut object = json!({"data": {"a": "b"}, "list": [1, 2]});
+        carry_out(&mut object, &read(operations.into_iter().collect()).expect("a patch")).map(|()| object)
+    }
+
     #[test]
     fn copies_of_copies_are_bounded() {
         let copy = |n: usize| json!({"op": "copy", "from": "/data", "path": format!("/data/k{n}")});
-        let operations = |count: usize| -> json_patch::Patch {
-            serde_json::from_value((0..count).map(copy).collect()).expect("a patch")
+        patched((0..3).map(copy)).expect("small");
+        assert!(matches!(patched((0..40).map(copy)), Err(Refused::Copies)));
+    }
+
+    #[test]
+    fn short_paths_build_nothing_deep() {
+        let wrap = [
+            json!({"op": "add", "path": "/y", "value": {}}),
+            json!({"op": "move", "from": "/data", "path": "/y/a"}),
+            json!({"op": "move", "from": "/y", "path": "/data"}),
+        ];
+        let wrapped = |times: usize| patched(wrap.iter().cycle().take(3 * times).cloned());
+        wrapped(100).expect("shallow");
+        assert!(matches!(wrapped(MAX_DEPTH), Err(Refused::Depth)));
+    }
+
+    #[test]
+    fn what_kubernetes_lets_pass() {
+        let check = |op: &str, path: &str, value: Value, at: &str, expected: Option<Value>| {
+            let got = patched([json!({"op": op, "path": path, "value": value})]);
+            assert_eq!(got.ok().map(|object| object[at].clone()), expected, "{op} {path}");
         };
-        let mut object = json!({"data": {"a": "b"}});
-        carry_out(&mut object, &operations(3)).expect("small");
-        assert!(matches!(carry_out(&mut object, &operations(40)), Err(Refused::Copies)));
+        check("replace", "/new", json!(1), "new", Some(json!(1)));
+        check("replace", "/new/below", json!(1), "new", None);
+        check("replace", "/list/2", json!(3), "list", None);
+        check("test", "/new", Value::Null, "new", Some(Value::Null));
+        check("test", "/new", json!(1), "new", None);
+        check("test", "/data", Value::Null, "data", None);
+        check("add", "/list/-1", json!(3), "list", Some(json!([1, 2, 3])));
+        check("replace", "/list/-2", json!(3), "list", Some(json!([3, 2])));
+        check("remove", "/list/-1", Value::Null, "list", Some(json!([1])));
+        check("remove", "/list/-3", Value::Null, "list", None);
+        assert_eq!(patched([json!({"op": "add", "path": "/data"})]).expect("taken")["data"], Value::Null);
     }
 }

@@ -65,7 +65,7 @@ fn check_manager(manager: &str, errors: &mut ErrorList) {
 pub const MAX_MANAGER: usize = 128;
 
 fn dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut ErrorList) -> bool {
-    let values: Vec<&str> = values.filter(|v| !v.is_empty()).collect();
+    let values: Vec<&str> = values.collect();
     if values.iter().any(|value| *value != "All") {
         errors.push(Error::not_supported(&Path::new("dryRun"), values, &["All"]));
         return false;
@@ -197,6 +197,7 @@ mod tests {
     fn dry_runs() {
         check("", Ok(false));
         check("dryRun=All", Ok(true));
+        assert!(WriteOptions::parse(&Query::parse("dryRun="), "CreateOptions").is_err(), "it would be written");
         check(
             "dryRun=Some",
             Err(

@@ -185,7 +185,7 @@ fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
         )));
     }
     // An operation that there is not cannot be carried out.
-    serde_json::from_value(list).map_err(|_| patch_errors::rejected())
+    super::operations::read(list).map_err(|_| patch_errors::rejected())
 }
 
 fn strategic(form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {

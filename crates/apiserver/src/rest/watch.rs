@@ -30,6 +30,8 @@ const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Without timeoutSeconds a watch ends after a random time between this and its double.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
+/// Clocks cannot count to every time that a client can name.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// What the query asks of a watch.
@@ -76,7 +78,8 @@ impl Options {
         let seconds = query.integer("timeoutSeconds")?.filter(|s| *s > 0);
         let timeout = seconds
             .and_then(|s| u64::try_from(s).ok())
-            .map_or_else(|| MIN_TIMEOUT + MIN_TIMEOUT.mul_f64(rand::random::<f64>()), Duration::from_secs);
+            .map_or_else(|| MIN_TIMEOUT + MIN_TIMEOUT.mul_f64(rand::random::<f64>()), Duration::from_secs)
+            .min(MAX_TIMEOUT);
         Ok(Self { start, fresh, bookmarks, initial_end: initial == Some(true), timeout })
     }
 }
@@ -85,9 +88,9 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
     let options = Options::parse(&request.query)?;
     let mut selection = Selection::parse(&kind.row, &request.info.namespace, &request.query)?;
-    // A watch of one object, by its own path.
-    if request.query.filled("fieldSelector").is_none() && !request.info.name.is_empty() {
-        selection = selection.named(&request.info.name);
+    // That is the name for which it was authorized.
+    if !request.info.name.is_empty() {
+        selection = selection.named(&request.info.name)?;
     }
     match options.fresh {
         Fresh::Any => {}

@@ -172,9 +172,10 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
 const MAX_OBJECT: usize = (3 << 20) / 2 - 1024;
 
 /// Lists and watches put an object some levels deeper, and readers take 127.
-const MAX_DEPTH: usize = 120;
+pub const MAX_DEPTH: usize = 120;
 
-fn fits(value: &Value, levels: usize) -> bool {
+/// Whether a value has no more than so many levels.
+pub fn fits(value: &Value, levels: usize) -> bool {
     match value {
         Value::Object(members) => levels > 0 && members.values().all(|member| fits(member, levels - 1)),
         Value::Array(items) => levels > 0 && items.iter().all(|item| fits(item, levels - 1)),

@@ -35,6 +35,13 @@ async fn requests_are_classified_by_objects() {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     assert_eq!(header("x-kubernetes-pf-flowschema-uid"), uid(&schema));
     assert_eq!(header("x-kubernetes-pf-prioritylevel-uid"), uid(&level));
+
+    // Without its level a schema leaves its requests to the next one.
+    c.delete(&format!("{LEVELS}/mine"), &json!({})).await;
+    until_that(&c, &path, |_, s| s["status"]["conditions"][0]["status"] == "True").await;
+    let (_, headers, _) = ann.exchange(Method::GET, "/version", &[], Vec::new()).await;
+    let (_, next) = c.get(&format!("{SCHEMAS}/global-default")).await;
+    assert_eq!(headers["x-kubernetes-pf-flowschema-uid"].to_str().ok(), uid(&next).as_deref());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -159,3 +159,22 @@ async fn an_expired_page_says_how_to_go_on() {
     let names: Vec<_> = rest["items"].as_array().into_iter().flatten().map(|i| i["metadata"]["name"].clone()).collect();
     assert_eq!((code, names), (200, vec![json!("b"), json!("c")]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_shows_no_more_than_it_was_authorized_for() {
+    const WATCHED: &str = "/api/v1/watch/namespaces/default";
+    let h = Harness::start().await;
+    let c = h.admin();
+    for name in ["another", "mine"] {
+        c.post(MAPS, &config_map(name, json!({}))).await;
+    }
+    for selector in ["metadata.name=another", "metadata.namespace=default", "metadata.name!=mine"] {
+        let (code, body) = c.get(&format!("{WATCHED}/configmaps/mine?timeoutSeconds=1&fieldSelector={selector}")).await;
+        assert_eq!(code, 400, "{selector}: {body}");
+    }
+    for selector in ["", ",", "metadata.name=mine"] {
+        let path = format!("{WATCHED}/configmaps/mine?timeoutSeconds={}&fieldSelector={selector}", i64::MAX);
+        assert_eq!(Events::open(&c, &path).await.text().await, "ADDED mine", "{selector}");
+    }
+    assert_eq!(c.post(&format!("{WATCHED}/services/kubernetes/proxy/"), &json!({})).await.0, 404);
+}

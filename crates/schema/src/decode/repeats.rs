@@ -1,22 +1,24 @@
 //! Fields that a text of JSON has twice, wherever they are: a patch has no model that would lead through it.
 
 use std::collections::BTreeSet;
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::walk::report;
 
 /// `duplicate field "spec.replicas"`, for each; nothing for what is no JSON.
 pub fn repeats(text: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let walk = Walk { path: "", found: &mut found };
+    let walk = Walk { path: &mut String::new(), found: &mut found };
     // A syntax error is somebody else's to report.
     let _ = walk.deserialize(&mut deserializer);
     found
 }
 
 struct Walk<'a> {
-    path: &'a str,
+    path: &'a mut String,
     found: &'a mut Vec<String>,
 }
 
@@ -36,26 +38,30 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let mut seen = BTreeSet::new();
+        let (mut seen, length) = (BTreeSet::new(), self.path.len());
         while let Some(key) = map.next_key::<String>()? {
-            let path = if self.path.is_empty() { key.clone() } else { format!("{}.{key}", self.path) };
-            if !seen.insert(key) {
-                self.found.push(format!("duplicate field {path:?}"));
+            if seen.contains(&key) {
+                report(self.found, "duplicate", self.path, &key);
             }
-            map.next_value_seed(Walk { path: &path, found: self.found })?;
+            self.path.extend([if length == 0 { "" } else { "." }, &key]);
+            seen.insert(key);
+            map.next_value_seed(Walk { path: self.path, found: self.found })?;
+            self.path.truncate(length);
         }
         Ok(())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
-        let mut index = 0;
-        loop {
-            let path = format!("{}[{index}]", self.path);
-            if seq.next_element_seed(Walk { path: &path, found: self.found })?.is_none() {
-                return Ok(());
+        let length = self.path.len();
+        for index in 0.. {
+            let _ = write!(self.path, "[{index}]");
+            let item = seq.next_element_seed(Walk { path: self.path, found: self.found })?;
+            self.path.truncate(length);
+            if item.is_none() {
+                break;
             }
-            index += 1;
         }
+        Ok(())
     }
 
     fn visit_bool<E>(self, _: bool) -> Result<(), E> {
@@ -94,5 +100,12 @@ mod tests {
         check(r#"{"a": 1, "a": 2}"#, &[r#"duplicate field "a""#]);
         check(r#"{"s": {"l": [{"x": 1, "x": null}]}}"#, &[r#"duplicate field "s.l[0].x""#]);
         check("{", &[]);
+    }
+
+    #[test]
+    fn what_is_said_is_less_than_what_was_sent() {
+        let pairs: Vec<String> = (0..3000).map(|n| format!(r#""{n}":1,"{n}":1"#)).collect();
+        let text = format!(r#"{{"{}":{{{}}}}}"#, "k".repeat(100_000), pairs.join(","));
+        assert!((1..text.len()).contains(&repeats(text.as_bytes()).concat().len()));
     }
 }

@@ -1,6 +1,6 @@
 //! The walk: a serde visitor that takes whatever comes and compares it with the node it should be.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
@@ -11,6 +11,20 @@ use crate::node::{Node, Object, Shape};
 
 /// How many unknown or duplicate fields are reported.
 const STRICT_MAX: usize = 100;
+/// How many characters of the path to one of them.
+const PATH_MAX: usize = 512;
+
+/// Notes `unknown field "spec.foo"`, or the like.
+pub(super) fn report(found: &mut Vec<String>, what: &str, path: &str, name: &str) {
+    if found.len() >= STRICT_MAX {
+        return;
+    }
+    let dot = if path.is_empty() { "" } else { "." };
+    let text = format!("{what} field \"{path:.PATH_MAX$}{dot}{name}\"");
+    if !found.contains(&text) {
+        found.push(text);
+    }
+}
 
 /// What was found on the way, and where the walk is.
 #[derive(Default)]
@@ -28,11 +42,7 @@ pub(super) struct State<'n> {
 
 impl State<'_> {
     fn report(&mut self, what: &str, name: &str) {
-        let dot = if self.path.is_empty() { "" } else { "." };
-        let text = format!("{what} field \"{}{dot}{name}\"", self.path);
-        if self.strict.len() < STRICT_MAX && !self.strict.contains(&text) {
-            self.strict.push(text);
-        }
+        report(&mut self.strict, what, &self.path, name);
     }
 
     fn refuse(&mut self, error: String) {
@@ -119,8 +129,9 @@ impl<'n> Seed<'_, 'n> {
             };
             if seen.contains(&&*field.name) {
                 self.state.report("duplicate", &key);
+            } else {
+                seen.push(&field.name);
             }
-            seen.push(&field.name);
             let outer = std::mem::replace(&mut self.state.holder, holder);
             self.state.fields.push(&field.name);
             let value = self.child(&mut map, &key, &field.node)?;
@@ -200,7 +211,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let mut items = Vec::new();
         let length = state.path.len();
         loop {
-            state.path.push_str(&format!("[{}]", items.len()));
+            let _ = write!(state.path, "[{}]", items.len());
             let item = seq.next_element_seed(Seed { state, node: element });
             state.path.truncate(length);
             match item? {

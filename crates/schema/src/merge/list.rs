@@ -22,6 +22,7 @@ pub(super) fn merge_list(
     }
     if !of_objects(&original, &patch)? {
         if deletes {
+            let patch: HashSet<Value> = patch.into_iter().collect();
             return Ok(original.into_iter().filter(|item| !patch.contains(item)).collect());
         }
         let mut seen = HashSet::new();
@@ -53,20 +54,20 @@ fn special_items(
     key: &str,
 ) -> Result<(Vec<Value>, Vec<Value>), MergeError> {
     let mut kept = Vec::with_capacity(patch.len());
-    let mut replaces = false;
+    let (mut replaces, mut deleted) = (false, HashSet::new());
     for item in patch {
         let Some(map) = item.as_object() else { return Err(MergeError::Mixed) };
         match map.get(PATCH).map(|directive| directive.as_str().unwrap_or_default()) {
             None => kept.push(item),
             Some("delete") => {
-                let wanted = map.get(key).ok_or_else(|| no_key(map, key))?;
-                original.retain(|item| item.get(key) != Some(wanted));
+                deleted.insert(map.get(key).ok_or_else(|| no_key(map, key))?.clone());
             }
             Some("replace") => replaces = true,
             Some("merge") => return Err(MergeError::MergeDirective),
             Some(other) => return Err(MergeError::Directive { directive: other.to_owned(), map: go_map(map) }),
         }
     }
+    original.retain(|item| item.get(key).is_none_or(|name| !deleted.contains(name)));
     if replaces { Ok((kept, Vec::new())) } else { Ok((original, kept)) }
 }
 
