@@ -3,30 +3,33 @@
 //! A LIST clones pointers under a read lock and streams the bytes afterwards; a WATCH is a cursor into the ring of
 //! events, so a watcher holds no buffer of its own and one that falls behind the ring is ended.
 
+mod bells;
 pub mod caches;
 mod customs;
 mod entry;
 mod feed;
 mod message;
+mod pages;
 mod ring;
 pub mod selection;
 mod watcher;
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 pub use caches::Caches;
 pub use entry::{Entry, Event, message_frame};
+pub use pages::Listed;
 pub use selection::Selection;
 pub use watcher::{Start, WatchLost, Watcher};
 
 use crate::catalog::Kind;
 use crate::object::EventType;
+use bells::Bells;
 use entry::ByKey;
 use ring::Ring;
 
@@ -34,7 +37,9 @@ use ring::Ring;
 pub struct Cache {
     pub kind: Arc<Kind>,
     state: RwLock<State>,
-    /// Counts applied batches; watchers sleep on it.
+    /// Of watchers; locked after the state by who needs both.
+    bells: Mutex<Bells>,
+    /// Counts applied batches, for the server's own loops.
     changed: watch::Sender<u64>,
     /// The newest revision of this resource that this server itself has written.
     written: AtomicU64,
@@ -54,21 +59,12 @@ struct State {
     epoch: u64,
 }
 
-/// One page of a list.
-pub struct Listed {
-    pub items: Vec<Arc<Entry>>,
-    /// The last change of this resource that the items include.
-    pub revision: u64,
-    /// The key after which the next page begins.
-    pub next_after: Option<String>,
-    pub remaining: Option<u64>,
-}
-
 impl Cache {
     pub fn new(kind: Arc<Kind>) -> Self {
         Self {
             kind,
             state: RwLock::default(),
+            bells: Mutex::default(),
             changed: watch::Sender::new(0),
             written: AtomicU64::new(0),
             retired: AtomicBool::new(false),
@@ -78,6 +74,7 @@ impl Cache {
     /// Ends the watches.
     pub(super) fn retire(&self) {
         self.retired.store(true, Ordering::Release);
+        self.bells.lock().wake_all();
         self.changed.send_modify(|n| *n += 1);
     }
 
@@ -124,28 +121,13 @@ impl Cache {
     /// What the selection takes, in key order after `after`, at most `limit` (0: all).
     pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
         let state = self.state.read();
-        let prefix = selection.key_prefix();
-        let start = match after {
-            Some(after) => Bound::Excluded(after),
-            None => Bound::Included(prefix.as_str()),
-        };
-        let mut range = state
-            .objects
-            .range::<str, _>((start, Bound::Unbounded))
-            .take_while(|o| o.0.key.starts_with(&prefix))
-            .map(|o| &o.0);
-        let mut items: Vec<Arc<Entry>> = Vec::new();
-        for entry in range.by_ref().filter(|e| selection.matches(e)) {
-            items.push(entry.clone());
-            if limit > 0 && items.len() == limit {
-                break;
-            }
-        }
-        let full = limit > 0 && items.len() == limit;
-        let rest = if full { range.filter(|e| selection.matches(e)).count() } else { 0 };
-        let next_after = items.last().filter(|_| rest > 0).map(|e| e.key.to_string());
-        let remaining = (rest > 0 && selection.is_plain()).then_some(rest as u64);
-        Listed { items, revision: state.revision, next_after, remaining }
+        state.page(selection, after, limit, state.revision)
+    }
+
+    /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
+    pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
+        let state = self.state.read();
+        (revision >= state.ring.floor()).then(|| state.page(selection, after, limit, revision))
     }
 
     /// Replaces everything, as read from the store at `revision`.
@@ -157,19 +139,24 @@ impl Cache {
         state.loaded = revision;
         state.epoch += 1;
         drop(state);
+        self.bells.lock().wake_all();
         self.changed.send_modify(|n| *n += 1);
     }
 
     /// Applies what the store told, in order; all of one revision become visible together.
     pub(crate) fn apply(&self, changes: Vec<RawChange>) {
-        let mut state = self.state.write();
+        let (mut state, mut events) = (self.state.write(), Vec::with_capacity(changes.len()));
         for change in changes {
-            if let Some(event) = state.apply(&self.kind, change) {
+            if let Some(event) = state.apply(&self.kind, change).map(Arc::new) {
                 state.revision = event.revision;
-                state.ring.push(Arc::new(event));
+                events.push((state.ring.end(), event.clone()));
+                state.ring.push(event);
             }
         }
+        // Those who wake can read at once. The feed does not call a revision reached before this has returned.
         drop(state);
+        let bells = self.bells.lock();
+        events.iter().for_each(|(cursor, event)| bells.ring(event, *cursor));
         self.changed.send_modify(|n| *n += 1);
     }
 }
@@ -206,3 +193,6 @@ impl State {
         Some(Event::new(event_type, entry, previous, change.revision, frame))
     }
 }
+
+#[cfg(test)]
+mod tests;

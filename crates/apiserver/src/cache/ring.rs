@@ -56,6 +56,11 @@ impl Ring {
         Some(self.first + self.events.partition_point(|e| e.revision <= revision) as u64)
     }
 
+    /// Those that are kept of the events after a revision.
+    pub fn after(&self, revision: u64) -> impl Iterator<Item = &Arc<Event>> {
+        self.events.range(self.events.partition_point(|e| e.revision <= revision)..)
+    }
+
     /// Up to `max` events from a cursor on; `None` when the cursor has fallen off the ring.
     pub fn read(&self, cursor: u64, max: usize) -> Option<Vec<Arc<Event>>> {
         let skip = usize::try_from(cursor.checked_sub(self.first)?).ok()?;

@@ -5,6 +5,7 @@ use api::selector::{FieldSelector, Selector};
 use api::table::Resource;
 
 use super::Entry;
+use super::bells::Topic;
 use crate::http::query::Query;
 
 #[derive(Clone, Debug)]
@@ -23,11 +24,22 @@ struct Field {
     negated: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Source {
+/// What of an object a field selector can ask for; what fewer objects have in common comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
     Name,
-    Namespace,
     Selectable(usize),
+    Namespace,
+}
+
+impl Source {
+    pub fn read(self, entry: &Entry) -> &str {
+        match self {
+            Self::Name => entry.name(),
+            Self::Selectable(i) => entry.fields.get(i).map_or("", |f| f),
+            Self::Namespace => entry.namespace(),
+        }
+    }
 }
 
 impl Default for Selection {
@@ -87,6 +99,14 @@ impl Selection {
         if self.namespace.is_empty() { String::new() } else { format!("{}/", self.namespace) }
     }
 
+    /// Something that all of its objects have.
+    pub(super) fn topic(&self) -> Topic {
+        let fields = self.fields.iter().filter(|field| !field.negated).map(|field| (field.source, &field.value));
+        let namespace = (!self.namespace.is_empty()).then_some((Source::Namespace, &self.namespace));
+        let narrowest = fields.chain(namespace).min();
+        narrowest.map(|(source, value)| Topic { source: Some(source), value: value.clone() }).unwrap_or_default()
+    }
+
     pub fn matches(&self, entry: &Entry) -> bool {
         (self.namespace.is_empty() || entry.namespace() == self.namespace)
             && self.fields.iter().all(|field| field.matches(entry))
@@ -96,12 +116,7 @@ impl Selection {
 
 impl Field {
     fn matches(&self, entry: &Entry) -> bool {
-        let value = match self.source {
-            Source::Name => entry.name(),
-            Source::Namespace => entry.namespace(),
-            Source::Selectable(i) => entry.fields.get(i).map_or("", |f| f),
-        };
-        (value == self.value) != self.negated
+        (self.source.read(entry) == self.value) != self.negated
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
-
+use super::bells::Bell;
 use super::{Cache, Entry, Event, Selection};
 
 /// Events handed out at once.
@@ -28,11 +27,12 @@ pub struct WatchLost {
 
 pub struct Watcher {
     cache: Arc<Cache>,
+    /// Events before this one have been handed out, or were of no concern.
     cursor: u64,
     epoch: u64,
     /// Events up to here are skipped: the client has seen them.
     after: u64,
-    changed: watch::Receiver<u64>,
+    bell: Arc<Bell>,
 }
 
 impl Watcher {
@@ -42,32 +42,26 @@ impl Watcher {
         start: Start,
         selection: &Selection,
     ) -> Result<(Self, Vec<Arc<Entry>>, u64), WatchLost> {
-        let changed = cache.changed.subscribe();
         let state = cache.state.read();
         let (cursor, after, initial) = match start {
-            Start::Now => {
-                let prefix = selection.key_prefix();
-                let range = state
-                    .objects
-                    .range::<str, _>((std::ops::Bound::Included(prefix.as_str()), std::ops::Bound::Unbounded));
-                let within = range.take_while(|o| o.0.key.starts_with(&prefix));
-                let initial = within.filter(|o| selection.matches(&o.0)).map(|o| o.0.clone()).collect();
-                (state.ring.end(), 0, initial)
-            }
+            Start::Now => (state.ring.end(), 0, state.page(selection, None, 0, state.revision).items),
             Start::After(revision) => {
                 let lost = WatchLost { asked: revision, oldest: state.ring.floor() };
                 (state.ring.cursor_after(revision).ok_or(lost)?, revision, Vec::new())
             }
         };
         let (epoch, revision) = (state.epoch, state.revision);
+        let bell = cache.bells.lock().hang(selection.topic());
+        if cursor < state.ring.end() {
+            bell.ring(cursor);
+        }
         drop(state);
-        Ok((Self { cache: cache.clone(), cursor, epoch, after, changed }, initial, revision))
+        Ok((Self { cache: cache.clone(), cursor, epoch, after, bell }, initial, revision))
     }
 
     /// Waits for events; never returns an empty batch. `None`: there will be no more.
     pub async fn next(&mut self) -> Result<Option<Vec<Arc<Event>>>, WatchLost> {
         loop {
-            self.changed.borrow_and_update();
             let mut batch = self.poll()?;
             batch.retain(|e| e.revision > self.after);
             if !batch.is_empty() {
@@ -76,16 +70,13 @@ impl Watcher {
             if self.cache.is_retired() {
                 return Ok(None);
             }
-            if self.changed.changed().await.is_err() {
-                return Err(WatchLost { asked: self.after, oldest: u64::MAX });
-            }
+            self.bell.rung.notified().await;
         }
     }
 
-    /// Whether there is nothing that this watcher has yet to see.
+    /// Whether this watcher has seen all that concerns it, up to the revision that the caches had reached before the call.
     pub fn is_drained(&self) -> bool {
-        let state = self.cache.state.read();
-        state.epoch == self.epoch && state.ring.end() == self.cursor
+        self.cache.state.read().epoch == self.epoch && self.bell.is_silent()
     }
 
     fn poll(&mut self) -> Result<Vec<Arc<Event>>, WatchLost> {
@@ -94,8 +85,20 @@ impl Watcher {
         if state.epoch != self.epoch {
             return Err(lost);
         }
+        let Some(news) = self.bell.take() else { return Ok(Vec::new()) };
+        // A bell may ring for what was read along with something earlier.
+        self.cursor = self.cursor.max(news);
         let batch = state.ring.read(self.cursor, BATCH).ok_or(lost)?;
         self.cursor += batch.len() as u64;
+        if self.cursor < state.ring.end() {
+            self.bell.ring(self.cursor);
+        }
         Ok(batch)
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.cache.bells.lock().remove(&self.bell);
     }
 }

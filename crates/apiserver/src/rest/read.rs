@@ -56,6 +56,10 @@ struct Continue {
 }
 
 impl Continue {
+    fn after(key: &str, revision: u64) -> Self {
+        Self { v: "meta.k8s.io/v1".to_owned(), rv: revision, start: format!("{key}\0") }
+    }
+
     fn encode(&self) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).expect("three plain fields encode"))
     }
@@ -98,14 +102,6 @@ impl Wanted {
     }
 }
 
-/// A page and the revision it is of.
-struct Page {
-    items: Vec<Arc<Entry>>,
-    revision: u64,
-    next_after: Option<String>,
-    remaining: Option<u64>,
-}
-
 pub async fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
     let query = &request.query;
@@ -146,17 +142,18 @@ pub async fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
     };
     let mut items = versions::entries(api, kind, page.items).await?;
     items.retain(|entry| !late || wanted.matches(entry));
-    write(call, Page { items, ..page })
+    write(call, Listed { items, ..page })
 }
 
-fn cached(call: &Call<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Page {
+fn cached(call: &Call<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Listed {
     // Read first: the list can only be newer than this.
     let progress = call.api.caches.revision();
-    let Listed { items, revision, next_after, remaining } = cache.list(selection, None, limit);
-    Page { items, revision: revision.max(progress), next_after, remaining }
+    let listed = cache.list(selection, None, limit);
+    Listed { revision: listed.revision.max(progress), ..listed }
 }
 
-/// A list as of a revision: from the cache while nothing of the kind has changed since, else from the store.
+/// A list as of a revision: from the cache as far back as its events go, else from the store. It expires when the store is
+/// compacted, whoever has it.
 async fn at_revision(
     call: &Call<'_>,
     cache: &Cache,
@@ -164,13 +161,17 @@ async fn at_revision(
     after: Option<String>,
     revision: u64,
     limit: usize,
-) -> Result<Page, ApiError> {
-    let listed = cache.list(selection, after.as_deref(), limit);
-    if listed.revision <= revision && call.api.caches.revision() >= revision {
-        let Listed { items, next_after, remaining, .. } = listed;
-        return Ok(Page { items, revision, next_after, remaining });
+) -> Result<Listed, ApiError> {
+    let Call { api, .. } = call;
+    match api.store.check_revision(revision).await {
+        Err(store::Error::Compacted) => return Err(expired(call, after).await),
+        checked => checked?,
     }
-    from_store(call, selection, after, revision, limit).await
+    let reached = api.caches.revision() >= revision;
+    match reached.then(|| cache.list_at(selection, after.as_deref(), limit, revision)).flatten() {
+        Some(listed) => Ok(listed),
+        None => from_store(call, selection, after, revision, limit).await,
+    }
 }
 
 async fn from_store(
@@ -179,15 +180,15 @@ async fn from_store(
     after: Option<String>,
     revision: u64,
     limit: usize,
-) -> Result<Page, ApiError> {
+) -> Result<Listed, ApiError> {
     let Call { api, kind, .. } = call;
     let base = format!("{}/{}/", api.store.prefix(), kind.storage_path);
     let prefix = format!("{base}{}", selection.key_prefix());
-    let mut start = after.map_or_else(|| prefix.clone(), |after| format!("{base}{after}\0"));
+    let mut start = after.as_ref().map(|after| format!("{base}{after}\0")).unwrap_or_default().max(prefix.clone());
     let mut items: Vec<Arc<Entry>> = Vec::new();
     loop {
         let page = match api.store.page(&prefix, &start, revision, STORE_PAGE).await {
-            Err(store::Error::Compacted) => return Err(expired(call, &start, &base)),
+            Err(store::Error::Compacted) => return Err(expired(call, after).await),
             page => page?,
         };
         let total = page.items.len() as u64;
@@ -203,28 +204,22 @@ async fn from_store(
                 let left = page.count.saturating_sub(at as u64 + 1).max(u64::from(page.more || total > at as u64 + 1));
                 let next_after = (left > 0).then(|| key.to_owned());
                 let remaining = next_after.as_ref().filter(|_| selection.is_plain()).map(|_| left);
-                return Ok(Page { items, revision, next_after, remaining });
+                return Ok(Listed { items, revision, next_after, remaining });
             }
         }
         if !page.more {
-            return Ok(Page { items, revision, next_after: None, remaining: None });
+            return Ok(Listed { items, revision, next_after: None, remaining: None });
         }
     }
 }
 
 /// The 410 carries a token with which the client may go on, inconsistently.
-fn expired(call: &Call<'_>, start: &str, base: &str) -> ApiError {
-    if call.request.query.filled("continue").is_none() {
-        return ApiError::expired(store::TOO_OLD);
+async fn expired(call: &Call<'_>, after: Option<String>) -> ApiError {
+    let Some(after) = after else { return ApiError::expired(store::TOO_OLD) };
+    match call.api.caches.fresh().await {
+        Ok(revision) => ApiError::expired(store::EXPIRED).with_continue(Continue::after(&after, revision).encode()),
+        Err(error) => error,
     }
-    let error = ApiError::expired(store::EXPIRED);
-    let after = start.strip_prefix(base).unwrap_or_default().trim_end_matches('\0');
-    if after.is_empty() {
-        return error;
-    }
-    let token =
-        Continue { v: "meta.k8s.io/v1".to_owned(), rv: call.api.caches.revision(), start: format!("{after}\0") };
-    error.with_continue(token.encode())
 }
 
 /// A list of objects that are made when they are asked for.
@@ -238,15 +233,15 @@ pub fn computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
     let items: Result<Vec<Arc<Entry>>, _> = objects.iter().map(entry).collect();
     let mut items = items.map_err(ApiError::internal)?;
     items.retain(|entry| selection.matches(entry));
-    write(call, Page { items, revision: 0, next_after: None, remaining: None })
+    write(call, Listed { items, revision: 0, next_after: None, remaining: None })
 }
 
-fn write(call: &Call<'_>, page: Page) -> Result<Reply, ApiError> {
+fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let mut metadata = Map::new();
     metadata.insert("resourceVersion".to_owned(), page.revision.to_string().into());
     if let Some(after) = page.next_after {
-        let token = Continue { v: "meta.k8s.io/v1".to_owned(), rv: page.revision, start: format!("{after}\0") };
+        let token = Continue::after(&after, page.revision);
         metadata.insert("continue".to_owned(), token.encode().into());
     }
     if let Some(remaining) = page.remaining {

@@ -1,6 +1,7 @@
 //! WATCH: the initial state when it is asked for, then events as they come. A watcher whose selector passes an event
 //! gets the very bytes that every other watcher gets.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use futures::Stream;
 use jiff::Timestamp;
 use schema::Node;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::present::{self, Include};
 use super::{Call, list_options, versions};
@@ -80,7 +82,7 @@ impl Options {
             .and_then(|s| u64::try_from(s).ok())
             .map_or_else(|| MIN_TIMEOUT + MIN_TIMEOUT.mul_f64(rand::random::<f64>()), Duration::from_secs)
             .min(MAX_TIMEOUT);
-        Ok(Self { start, fresh, bookmarks, initial_end: initial == Some(true), timeout })
+        Ok(Self { start, fresh, bookmarks, initial_end: bookmarks && initial == Some(true), timeout })
     }
 }
 
@@ -106,6 +108,8 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let encoder = Encoder::new(kind, request)?;
     let content_type = encoder.content_type();
     let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
+    // Read first: a bookmark must not stand for events that have yet to be sent.
+    let reached = api.caches.revision();
     match Watcher::open(&cache, start, &first) {
         Ok((watcher, initial, revision)) => {
             // Others are turned as they are sent.
@@ -117,7 +121,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
                 }
                 None => initial,
             };
-            let revision = revision.max(api.caches.revision());
+            let revision = revision.max(reached);
             let session = Session::new(api, watcher, selection, encoder, &options, initial, revision);
             Ok(Reply::stream(content_type, session.stream()))
         }
@@ -136,7 +140,9 @@ struct Session {
     encoder: Encoder,
     bookmarks: bool,
     deadline: Instant,
-    next_bookmark: Instant,
+    /// For the next bookmark, or the deadline.
+    timer: Pin<Box<Sleep>>,
+    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Frames ready to be sent.
     ready: std::collections::VecDeque<Bytes>,
     initial: std::vec::IntoIter<Arc<Entry>>,
@@ -162,7 +168,9 @@ impl Session {
             selection,
             bookmarks: options.bookmarks,
             deadline: now + options.timeout,
-            next_bookmark: now + BOOKMARK_INTERVAL,
+            timer: Box::pin(tokio::time::sleep_until(now + BOOKMARK_INTERVAL.min(options.timeout))),
+            // One of its own: to look at a token takes its lock.
+            stopped: Box::pin(api.stop.child_token().cancelled_owned()),
             ready: std::collections::VecDeque::new(),
             initial: initial.into_iter(),
             initial_end: options.initial_end.then_some(revision),
@@ -201,14 +209,14 @@ impl Session {
     async fn wait(&mut self) {
         tokio::select! {
             biased;
-            () = self.api.stop.cancelled() => self.done = true,
+            () = &mut self.stopped => self.done = true,
+            () = &mut self.timer => self.tick(),
             batch = self.watcher.next() => match batch {
                 // The kind is served no longer.
                 Ok(None) => self.done = true,
                 Ok(Some(batch)) => self.take(batch).await,
                 Err(lost) => self.end(self.encoder.lost(&lost)),
             },
-            () = tokio::time::sleep_until(self.next_bookmark.min(self.deadline)) => self.tick(),
         }
     }
 
@@ -237,7 +245,7 @@ impl Session {
                 self.ready.push_back(self.encoder.bookmark(revision, false));
             }
         }
-        self.next_bookmark = now + BOOKMARK_INTERVAL;
+        self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
     }
 }
 

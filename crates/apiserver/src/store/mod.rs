@@ -158,6 +158,12 @@ impl Store {
         answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)
     }
 
+    /// Fails with [`Error::Compacted`] if the store has a revision no longer.
+    pub async fn check_revision(&self, revision: u64) -> Result<(), Error> {
+        let options = GetOptions::new().with_count_only().with_revision(signed(revision));
+        persist(read_error, |_| self.range(&self.prefix, Some(options.clone()))).await.map(drop)
+    }
+
     /// Whether the store answers, at the first try.
     pub async fn probe(&self) -> Result<(), Error> {
         let answer = tokio::time::timeout(PROBE_TIMEOUT, self.ask_revision()).await.map_err(|_| Error::Timeout)?;

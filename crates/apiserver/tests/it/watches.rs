@@ -148,7 +148,8 @@ async fn an_expired_page_says_how_to_go_on() {
     }
     let (_, first) = c.get(&format!("{MAPS}?limit=1")).await;
     let token = first["metadata"]["continue"].as_str().expect("more").to_owned();
-    let (_, later) = c.put(&format!("{MAPS}/b"), &config_map("b", json!({"k": "v"}))).await;
+    // Though nothing of its own resource has changed.
+    let (_, later) = c.post("/api/v1/namespaces", &json!({"metadata": {"name": "later"}})).await;
     let newest = later["metadata"]["resourceVersion"].as_str().and_then(|v| v.parse().ok()).expect("a version");
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
     store.compact(newest, None).await.expect("compacted");
