@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use schema::{Gvk, Node, Schemas, Shape};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cache::Entry;
 use crate::catalog::Kind;
@@ -27,6 +27,8 @@ pub fn object(value: &Value) -> Option<Vec<u8>> {
 fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
     let items = value.get("items").and_then(Value::as_array);
     if let (Some(of), Some(items)) = (kind.strip_suffix("List"), items) {
+        // Though there be no item.
+        message(&json!({"metadata": {}}), version, of)?;
         let mut raw = list_head(&value["metadata"])?;
         for item in items {
             raw.extend(protobuf::field(ITEMS, &message(item, version, of)?));
@@ -79,8 +81,6 @@ pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &[Arc<Entry>]) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::catalog::Catalog;
     use crate::object::{self as json_object, EventType};
@@ -127,5 +127,6 @@ mod tests {
         assert!(object(&status).is_some());
         assert_eq!(object(&json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": []})), None);
         assert_eq!(object(&json!({})), None);
+        assert_eq!(object(&json!({"kind": "BoatList", "apiVersion": "x.io/v1", "metadata": {}, "items": []})), None);
     }
 }

@@ -15,3 +15,9 @@ pub use informer::{Change, Informer, Key};
 pub use kube;
 pub use queue::Queue;
 pub use recorder::Recorder;
+
+/// Whether a patch that names a uid was refused because another object has that name by now.
+pub fn is_replaced(refusal: &kube::core::Status) -> bool {
+    let mut causes = refusal.details.iter().flat_map(|details| &details.causes);
+    refusal.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
+}

@@ -287,7 +287,7 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
         _ if gone => Ok(None),
         409 if op.is_delete() => Ok(None),
         409 if exists && op.exists_is_ok => Ok(None),
-        409 => Err(Error::Conflict { what, exists }),
+        code if code == 409 || client::is_replaced(status) => Err(Error::Conflict { what, exists }),
         _ => Err(Error::Refused {
             what,
             message: status.message.clone(),

@@ -96,7 +96,9 @@ impl Pods {
         match done {
             Ok(()) => Outcome::Done,
             // Gone, or another one by the same name.
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Outcome::Done,
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => {
+                Outcome::Done
+            }
             Err(error) => {
                 tracing::debug!(%key, %error, "will try again");
                 Outcome::Retry

@@ -137,7 +137,8 @@ fn element(of: &Node, wire: Wire<'_>, depth: usize) -> Result<Value, Error> {
 
 fn scalar(kind: Scalar, wire: Wire<'_>) -> Result<Option<Value>, Error> {
     Ok(match kind {
-        Scalar::String => Some(wire.text()?.into()),
+        // Go does not look at what is in a string until it writes JSON.
+        Scalar::String => Some(String::from_utf8_lossy(wire.bytes()?).into()),
         Scalar::Bytes => Some(BASE64_STANDARD.encode(wire.bytes()?).into()),
         Scalar::Boolean => Some((wire.integer()? != 0).into()),
         Scalar::Int32 | Scalar::Int64 => Some(wire.integer()?.into()),

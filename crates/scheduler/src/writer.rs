@@ -208,7 +208,7 @@ impl Writer {
         let result = self.pods(pod).patch_status(&pod.name, &PatchParams::default(), &Patch::Strategic(patch)).await;
         match result {
             Ok(_) => {}
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => {}
             Err(error) => tracing::warn!(pod = pod.key(), %error, "cannot update the status"),
         }
     }

@@ -80,7 +80,9 @@ impl FieldSelector {
                 || resource.selectable.iter().any(|(name, _)| name == field)
         };
         self.check(known).map_err(|error| match error {
-            FieldError::Unsupported(field) if resource.selectable.is_empty() => FieldError::Unknown(field),
+            FieldError::Unsupported(field) if resource.selectable.is_empty() && resource.custom.is_none() => {
+                FieldError::Unknown(field)
+            }
             error => error,
         })
     }

@@ -165,10 +165,6 @@ impl Parser {
             Token::Open => {}
             other => return Err(expected(&other, "'('")),
         }
-        if *self.peek() == Token::Close {
-            self.next();
-            return Ok(Vec::new());
-        }
         let mut values = Vec::new();
         loop {
             let value = match self.peek() {

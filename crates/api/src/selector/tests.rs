@@ -45,7 +45,7 @@ fn selectors_refused() {
     check("a in (x", "found '', expected: ',' or ')'");
     check("a=b=c", "found '=', expected: ',' or 'end of string'");
     check("!", "found '', expected: identifier");
-    check("a in ()", "values: Invalid value: []: for 'in', 'notin' operators, values set can't be empty");
+    assert_eq!(Selector::parse("a in ()").expect("the empty value").to_string(), "a in ()");
     check("a>x", r#"values[0]: Invalid value: "x": for 'Gt', 'Lt' operators, the value must be an integer"#);
     check("/a=b", r#"<nil>: Invalid value: "/a": prefix part must be non-empty"#);
     check(

@@ -1,6 +1,7 @@
 //! A verified client certificate as a user: common name and organizations.
 
 use rustls_pki_types::CertificateDer;
+use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::User;
@@ -14,5 +15,8 @@ pub fn user(certificate: &CertificateDer<'_>) -> Option<User> {
         return None;
     }
     let groups = subject.iter_organization().filter_map(|o| o.as_str().ok()).map(str::to_owned).collect();
-    Some(User { name, groups, ..User::default() })
+    let digest: String = Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect();
+    let extra =
+        [("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={digest}")])].into();
+    Some(User { name, groups, extra, ..User::default() })
 }

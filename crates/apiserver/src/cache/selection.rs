@@ -59,8 +59,7 @@ impl Selection {
         let labels = Selector::parse(labels).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = query.get("fieldSelector").unwrap_or_default();
         let fields = FieldSelector::parse(fields).map_err(|e| ApiError::bad_request(e.to_string()))?;
-        let known = |name: &str| source(row, name).is_some();
-        fields.check(known).map_err(|e| ApiError::bad_request(e.to_string()))?;
+        fields.check_for(row).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = fields.terms().iter().filter_map(|term| {
             let source = source(row, &term.field)?;
             Some(Field { source, value: term.value.clone(), negated: term.negated })

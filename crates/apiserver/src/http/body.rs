@@ -68,7 +68,7 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 }
 
 pub fn encoding(headers: &HeaderMap) -> Result<Encoding, ApiError> {
-    match media_type(headers) {
+    match media_type(headers).to_ascii_lowercase().as_str() {
         "" | "application/json" => Ok(Encoding::Json),
         "application/yaml" => Ok(Encoding::Yaml),
         protobuf::MEDIA_TYPE => Ok(Encoding::Protobuf),

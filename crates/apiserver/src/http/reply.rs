@@ -14,6 +14,7 @@ use super::accept::{Accept, Encoding};
 use super::gzip::GzipBody;
 use super::parts::Parts;
 use super::rope::Rope;
+use crate::rest::yaml;
 use crate::wire;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -158,7 +159,7 @@ fn reshape(reply: &mut Reply, accept: Accept) {
     };
     let parsed = serde_json::from_slice::<Value>(&joined);
     let written = parsed.ok().and_then(|value| match accept.encoding {
-        Encoding::Yaml => serde_saphyr::to_string(&value).ok().map(|text| (YAML, text.into_bytes())),
+        Encoding::Yaml => Some((YAML, yaml::write(&value))),
         Encoding::Protobuf => wire::object(&value).map(|bytes| (protobuf::MEDIA_TYPE, bytes)),
         Encoding::Json => serde_json::to_vec_pretty(&value).ok().map(|bytes| (JSON, bytes)),
     });

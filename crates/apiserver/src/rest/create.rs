@@ -78,11 +78,10 @@ async fn once(
     writer: &Writer<'_>,
     mut object: Value,
 ) -> Result<Result<Bytes, String>, ApiError> {
-    let uid = uuid::Uuid::new_v4().to_string();
-    stamp(&mut object, &uid, writer, kind);
-    if admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await? {
-        stamp(&mut object, &uid, writer, kind);
-    }
+    // Webhooks and policies know a new object by the lack of these.
+    unstamp(&mut object);
+    admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
+    stamp(&mut object, writer, kind);
     let ctx = write::context(&object, writer, Rules::Main, "");
     kind.strategy.prepare_create(&mut object, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;
     meta::set_type(&mut object, &kind.row);
@@ -117,13 +116,20 @@ async fn check_and_write(
     }
 }
 
-/// Metadata that only the server decides.
-fn stamp(object: &mut Value, uid: &str, writer: &Writer<'_>, kind: &Kind) {
+/// Takes away the metadata that only the server decides.
+fn unstamp(object: &mut Value) {
     let metadata = meta::metadata_mut(object);
-    for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "generation"] {
+    for field in
+        ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "generation"]
+    {
         metadata.remove(field);
     }
-    metadata.insert("uid".to_owned(), uid.into());
+}
+
+fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
+    unstamp(object);
+    let metadata = meta::metadata_mut(object);
+    metadata.insert("uid".to_owned(), uuid::Uuid::new_v4().to_string().into());
     metadata.insert("creationTimestamp".to_owned(), meta::format_time(writer.now).into());
     if kind.strategy.has_generation() {
         metadata.insert("generation".to_owned(), 1.into());

@@ -1,5 +1,7 @@
 //! A request's body as an object of the kind that its path names.
 
+use std::fmt::Display;
+
 use api::ApiError;
 use api::meta;
 use api::table::Resource;
@@ -7,6 +9,7 @@ use bytes::Bytes;
 use schema::{FieldValidation, Gvk, Schemas};
 use serde_json::Value;
 
+use super::yaml;
 use crate::form::Form;
 use crate::http::body::{self, Encoding};
 use crate::http::request::Request;
@@ -16,8 +19,8 @@ pub async fn object(request: &Request, form: Form<'_>, validation: FieldValidati
     let encoding = body::encoding(&request.headers)?;
     let bytes = request.read_body().await?;
     match encoding {
-        Encoding::Json => from_json(request, form, &bytes, validation),
-        Encoding::Yaml => from_json(request, form, &yaml_to_json(&bytes)?, validation),
+        Encoding::Json => from_json(request, form, &as_text(bytes), validation),
+        Encoding::Yaml => from_yaml(request, form, &bytes, validation),
         Encoding::Protobuf => from_protobuf(form, &bytes),
     }
 }
@@ -42,7 +45,7 @@ pub async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
     }
     match body::encoding(&request.headers)? {
         Encoding::Json => Ok(bytes),
-        Encoding::Yaml => Ok(yaml_to_json(&bytes)?.into()),
+        Encoding::Yaml => Ok(yaml_to_json(&bytes)?.0.into()),
         Encoding::Protobuf => {
             let undecodable = |e: protobuf::Error| ApiError::bad_request(e.to_string());
             let unknown = protobuf::envelope(&bytes).map_err(undecodable)?;
@@ -54,13 +57,31 @@ pub async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
     }
 }
 
-pub fn yaml_to_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let text =
-        std::str::from_utf8(bytes).map_err(|e| ApiError::bad_request(format!("error converting YAML to JSON: {e}")))?;
-    let value: Value = daemon::config::yaml(text).map_err(|error| {
-        ApiError::bad_request(format!("error converting YAML to JSON: {}", daemon::config::yaml_fault(&error)))
-    })?;
-    serde_json::to_vec(&value).map_err(|e| ApiError::bad_request(format!("error converting YAML to JSON: {e}")))
+/// As Go reads it: what is no UTF-8, such as a message that was cut in a character, is replaced.
+pub fn as_text(bytes: Bytes) -> Bytes {
+    match std::str::from_utf8(&bytes) {
+        Ok(_) => bytes,
+        Err(_) => String::from_utf8_lossy(&bytes).into_owned().into(),
+    }
+}
+
+/// With what is to be said of a repeated key.
+fn yaml_to_json(bytes: &[u8]) -> Result<(String, Option<String>), ApiError> {
+    let (value, repeated) =
+        yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error converting YAML to JSON: {why}")))?;
+    Ok((value.to_string(), repeated))
+}
+
+fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
+    let (json, repeated) = yaml_to_json(bytes)?;
+    match (repeated, validation) {
+        (Some(why), FieldValidation::Strict) => return Err(misfit(form.row, &format!("strict decoding error: {why}"))),
+        (Some(why), FieldValidation::Warn) => {
+            request.warn(why.trim_start_matches("yaml: unmarshal errors:").trim_start())
+        }
+        _ => {}
+    }
+    from_json(request, form, json.as_bytes(), validation)
 }
 
 fn from_json(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
@@ -74,7 +95,7 @@ fn unrecognized(row: &Resource, bytes: &[u8], error: &str) -> ApiError {
 }
 
 /// A value that does not fit its kind's type.
-pub fn misfit(row: &Resource, error: &serde_json::Error) -> ApiError {
+pub fn misfit(row: &Resource, error: &impl Display) -> ApiError {
     let (kind, version) = (&row.kind, &row.version);
     ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
 }

@@ -20,6 +20,7 @@ pub mod update;
 pub mod versions;
 pub mod watch;
 pub mod write;
+pub mod yaml;
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //! and is equal to null, an index may count from the end, and a value that is left out is null.
 
 use json_patch::jsonptr::PointerBuf;
-use json_patch::{AddOperation, Patch, PatchOperation, ReplaceOperation, patch};
+use json_patch::{AddOperation, Patch, PatchOperation, ReplaceOperation, TestOperation, patch};
 use serde_json::Value;
 
 use super::write::{MAX_DEPTH, fits};
@@ -25,12 +25,12 @@ pub enum Refused {
     Depth,
 }
 
-/// A patch from its list of operations.
+/// A patch from its list of operations; null is how Go writes an empty one.
 pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
     for operation in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         operation.entry("value").or_insert(Value::Null);
     }
-    serde_json::from_value(list)
+    serde_json::from_value(list).map(Option::unwrap_or_default)
 }
 
 pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Refused> {
@@ -75,6 +75,8 @@ fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperatio
     let absent = parent.is_some_and(Value::is_object) && object.pointer(path.as_str()).is_none();
     match operation {
         PatchOperation::Test(test) if absent && test.value.is_null() => None,
+        // It fails as any test does, not for its path: no object is null.
+        PatchOperation::Test(_) if absent => Some(PatchOperation::Test(TestOperation::default())),
         PatchOperation::Replace(ReplaceOperation { path, value }) if absent => {
             Some(PatchOperation::Add(AddOperation { path, value }))
         }

@@ -1,9 +1,8 @@
 //! PATCH: JSON patch, merge patch, strategic merge patch and server-side apply, on whatever the object is at that
 //! moment.
 
-use std::fmt;
-
-use api::{ApiError, meta};
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
 use bytes::Bytes;
 use http::StatusCode;
 use schema::{DecodeError, FieldValidation};
@@ -13,7 +12,7 @@ use super::operations::{Refused, carry_out};
 use super::options::WriteOptions;
 use super::update::{self, Owns, Rules, Target};
 use super::write::{self, Writer};
-use super::{Call, create, decode, ownership, patch_errors, present, versions};
+use super::{Call, create, decode, ownership, patch_errors, present, versions, yaml};
 use crate::authz::Attributes;
 use crate::form::Form;
 use crate::http::body;
@@ -46,16 +45,22 @@ pub struct Patch {
 
 impl Patch {
     pub fn parse(media_type: &str, bytes: &Bytes) -> Result<Self, ApiError> {
-        let content = match media_type {
+        let mut repeats = schema::repeats(bytes);
+        let mut content = match media_type {
             JSON_PATCH => Content::Json(operations(bytes)?),
             MERGE_PATCH => Content::Merge(map(bytes)?),
+            STRATEGIC if bytes.trim_ascii() == b"null" => Content::Strategic(Value::Null),
             STRATEGIC => Content::Strategic(map(bytes)?),
-            APPLY => Content::Apply(configuration(bytes)?),
+            APPLY => Content::Apply(configuration(bytes, &mut repeats)?),
             _ => {
                 return Err(ApiError::new(415, "UnsupportedMediaType", "415: Unsupported Media Type").without_details());
             }
         };
-        Ok(Self { content, repeats: schema::repeats(bytes) })
+        // Upstream reads these without a type, and 2.0 is 2 then.
+        if let Content::Strategic(value) | Content::Apply(value) = &mut content {
+            meta::whole_numbers(value);
+        }
+        Ok(Self { content, repeats })
     }
 
     /// What is to be applied, if it is an apply.
@@ -76,14 +81,14 @@ impl Patch {
     }
 
     fn apply(&self, form: Form<'_>, old: &Value) -> Result<Value, ApiError> {
-        let mut new = old.clone();
+        let mut new = if matches!(self.content, Content::Strategic(_)) { Value::Null } else { old.clone() };
         match &self.content {
             Content::Json(patch) => carry_out(&mut new, patch).map_err(|error| match error {
                 Refused::Patch(_) => patch_errors::rejected(),
                 Refused::Copies | Refused::Depth => ApiError::too_large(error.to_string()),
             })?,
             Content::Merge(patch) => json_patch::merge(&mut new, patch),
-            Content::Strategic(patch) => new = strategic(form, &new, patch)?,
+            Content::Strategic(patch) => new = strategic(form, old, patch)?,
             Content::Apply(_) => return Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, STRATEGIC])),
         }
         if !new.is_object() {
@@ -107,7 +112,11 @@ impl Patch {
             Ok((_, _)) if validation == FieldValidation::Strict && !self.repeats.is_empty() => {
                 Err(self.refused(&new, &format!("strict decoding error: {}", self.repeats.join(", "))))
             }
-            Ok((object, warnings)) => {
+            Ok((mut object, warnings)) => {
+                // Decoding drops empty lists; this one says that nobody is to own anything.
+                if new["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
+                    object["metadata"]["managedFields"] = Value::Array(Vec::new());
+                }
                 let repeats = self.repeats.iter().filter(|_| validation == FieldValidation::Warn).cloned();
                 repeats.chain(warnings).for_each(|w| request.warn(w));
                 Ok(object)
@@ -138,13 +147,14 @@ impl Patch {
 }
 
 /// YAML, of which JSON is a part.
-fn configuration(bytes: &[u8]) -> Result<Value, ApiError> {
+fn configuration(bytes: &[u8], repeats: &mut Vec<String>) -> Result<Value, ApiError> {
     let value = match serde_json::from_slice(bytes) {
         Ok(value) => value,
         Err(_) => {
-            let undecodable = |error: &dyn fmt::Display| ApiError::bad_request(format!("error decoding YAML: {error}"));
-            let text = std::str::from_utf8(bytes).map_err(|error| undecodable(&error))?;
-            daemon::config::yaml(text).map_err(|error| undecodable(&daemon::config::yaml_fault(&error)))?
+            let (value, repeated) =
+                yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error decoding YAML: {why}")))?;
+            repeats.extend(repeated);
+            value
         }
     };
     match value {
@@ -178,7 +188,8 @@ fn malformed(bytes: &[u8], wanted: &str) -> ApiError {
 
 fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
     let list: Value = serde_json::from_slice(bytes).map_err(|_| malformed(bytes, "jsonpatch.Patch"))?;
-    let count = list.as_array().ok_or_else(|| malformed(bytes, "jsonpatch.Patch"))?.len();
+    let count =
+        if list.is_null() { 0 } else { list.as_array().ok_or_else(|| malformed(bytes, "jsonpatch.Patch"))?.len() };
     if count > MAX_OPERATIONS {
         return Err(ApiError::too_large(format!(
             "The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {count}"
@@ -189,10 +200,11 @@ fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
 }
 
 fn strategic(form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
-    match form.typed() {
-        Some(node) => Ok(schema::strategic_merge(old, patch, node)?),
-        None => Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY])),
-    }
+    let node = form.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
+    let mut new = schema::strategic_merge(old, patch, node)?;
+    // A patch that was made from an old manifest may name another version.
+    meta::set_type(&mut new, form.row);
+    Ok(new)
 }
 
 pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
@@ -247,12 +259,13 @@ async fn make(call: &Call<'_>, config: &Value, options: &WriteOptions, writer: &
     write::settle_namespace(kind, &mut object, &request.info.namespace)?;
     kind.strategy.default(&mut object).map_err(|e| decode::misfit(&kind.row, &e))?;
     meta::set_type(&mut object, &kind.row);
+    meta::metadata_mut(&mut object).remove("resourceVersion");
     create::owned_object(api, kind, writer, object).await
 }
 
 pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
     let media_type = body::media_type(&call.request.headers);
-    let patch = Patch::parse(media_type, &call.request.read_body().await?)?;
+    let patch = Patch::parse(media_type, &decode::as_text(call.request.read_body().await?))?;
     if patch.config().is_some() && !patch.repeats.is_empty() {
         let words = format!("error strict decoding YAML: {}", patch.repeats.join(", "));
         match WriteOptions::of_apply(&call.request.query)?.field_validation {
@@ -278,6 +291,12 @@ pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptio
             meta::namespace(&new),
             meta::namespace(old)
         )));
+    }
+    // In a patch a uid is no precondition but a field that cannot change; a stale version is refused before it.
+    let (uid, is_current) = (meta::uid(&new), meta::resource_version(&new) == meta::resource_version(old));
+    if is_current && !uid.is_empty() && uid != meta::uid(old) {
+        let error = Error::invalid(&Path::new("metadata.uid"), uid, "field is immutable");
+        write::refuse(kind, old, &ErrorList::from_iter([error]))?;
     }
     Ok(new)
 }

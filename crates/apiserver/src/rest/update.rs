@@ -83,12 +83,13 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         conditional: names_version(&object),
         owns: Owns::Changes,
     };
-    let put = object.clone();
-    match update_served(api, &writer, &target, &move |_| Ok(put.clone())).await {
+    let updated = update_served(api, &writer, &target, &|_| Ok(object.clone())).await;
+    match updated {
         Err(error) if error.code() == 404 && !status && kind.strategy.allow_create_on_update() => {
             // Whoever may only change must not make.
             let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
             api.authorizer.authorize(&request.user, &asked)?;
+            meta::metadata_mut(&mut object).remove("resourceVersion");
             let created = create::new_object(api, kind, &writer, object).await?;
             present::object(call, StatusCode::CREATED, versions::bytes(api, kind, &created).await?)
         }
@@ -98,9 +99,9 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
 
 pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
     match meta::name(object) {
-        "" => Err(ApiError::bad_request(
-            "the name of the object (based on URL) was undeterminable: name must be provided",
-        )),
+        "" => Err(ApiError::bad_request(format!(
+            "the name of the object ({name} based on URL) was undeterminable: name must be provided"
+        ))),
         given if given == name => Ok(()),
         given => Err(ApiError::bad_request(format!(
             "the name of the object ({given}) does not match the name on the URL ({name})"

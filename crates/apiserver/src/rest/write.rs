@@ -146,12 +146,10 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
     if !fits(object, MAX_DEPTH) {
         return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
     }
-    let encoded = object::encode(object);
-    if encoded.len() > MAX_OBJECT {
-        return Err(ApiError::too_large("etcdserver: request is too large"));
-    }
+    let encoded = encoded(object)?;
     if dry_run {
-        return Ok(Swapped::Done(object::with_revision(&encoded, at)).strip_zero(at, object));
+        // What would be made has no resourceVersion.
+        return Ok(Swapped::Done(if at == 0 { encoded.into() } else { object::with_revision(&encoded, at) }));
     }
     let key = store_key(api, kind, meta::namespace(object), meta::name(object));
     let ttl = ttl(api, kind);
@@ -183,13 +181,16 @@ pub fn fits(value: &Value, levels: usize) -> bool {
     }
 }
 
-impl Swapped {
-    /// A dry-run creation has no resourceVersion.
-    fn strip_zero(self, at: u64, object: &Value) -> Self {
-        if at != 0 {
-            return self;
-        }
-        Self::Done(Bytes::from(object::encode(object)))
+/// For the store. An object that is too large with the owners of its fields goes without, unless an applier counts on them.
+fn encoded(object: &Value) -> Result<Vec<u8>, ApiError> {
+    let whole = object::encode(object);
+    if whole.len() <= MAX_OBJECT {
+        return Ok(whole);
+    }
+    let mut bare = object.clone();
+    match meta::metadata_mut(&mut bare).remove("managedFields") {
+        Some(Value::Array(owners)) if owners.iter().all(|owner| owner["operation"] != "Apply") => encoded(&bare),
+        _ => Err(ApiError::too_large("etcdserver: request is too large")),
     }
 }
 

@@ -15,6 +15,7 @@ mod fuzz;
 mod harness;
 mod hooks;
 mod kubectl;
+mod lenience;
 mod limits;
 mod pod_security;
 mod policies;

@@ -98,7 +98,9 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
 }
 
 fn operations(patch: &str) -> Result<json_patch::Patch, String> {
-    let bytes = base64::prelude::BASE64_STANDARD.decode(patch).map_err(|e| format!("response.patch: {e}"))?;
+    let bytes = base64::prelude::BASE64_STANDARD
+        .decode(patch.replace(['\r', '\n'], ""))
+        .map_err(|e| format!("response.patch: {e}"))?;
     serde_json::from_slice(&bytes).and_then(crate::rest::operations::read).map_err(|e| format!("response.patch: {e}"))
 }
 

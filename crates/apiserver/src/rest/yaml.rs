@@ -1,0 +1,58 @@
+//! YAML in requests and answers.
+
+use serde_json::Value;
+use serde_saphyr::{DuplicateKeyPolicy, Error};
+
+use crate::http::body::MAX_BODY;
+
+/// What a text says, and what is to be said of a key that it has twice; of those the last one counts.
+pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
+    let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+    let words = |error: Error| daemon::config::yaml_fault(&error);
+    let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
+        Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => {
+            (parse(text, DuplicateKeyPolicy::LastWins).map_err(words)?, Some(words(error)))
+        }
+        parsed => (parsed.map_err(words)?, None),
+    };
+    api::meta::whole_numbers(&mut value);
+    Ok((value, repeated))
+}
+
+/// Aliases are bounded by what they come to, not by how many there are of one anchor.
+fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
+    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_total_scalar_bytes: 2 * MAX_BODY };
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: repeated, budget: bounds };
+    serde_saphyr::from_str_with_options(text, options)
+}
+
+/// Texts of several lines are quoted: Go reads no block that begins with a tab.
+pub fn write(value: &Value) -> Vec<u8> {
+    let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    serde_saphyr::to_string_with_options(value, options).expect("all JSON is YAML").into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_last_of_two_keys_counts() {
+        let (value, repeated) = read(b"a: 1\na: 2.0\n").expect("YAML");
+        assert_eq!(value, json!({"a": 2}));
+        assert!(repeated.is_some_and(|words| words.ends_with("line 2: key \"a\" already set in map")));
+    }
+
+    #[test]
+    fn aliases_are_bounded_by_what_they_come_to() {
+        let aliased = |bytes: usize| read(format!("- &a {}\n{}", "x".repeat(bytes), "- *a\n".repeat(150)).as_bytes());
+        assert!(aliased(1).is_ok() && aliased(100_000).is_err());
+    }
+
+    #[test]
+    fn lines_are_quoted() {
+        assert_eq!(write(&json!({"a": "\ta\nb"})), b"a: \"\\ta\\nb\"\n");
+    }
+}
