@@ -74,6 +74,11 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
     (before.iter().filter(|b| **b == b':').count() == 2).then_some(at + METADATA.len())
 }
 
+/// Served bytes from the brace of their metadata on.
+pub fn from_metadata(served: &[u8]) -> &[u8] {
+    &served[splice_point(served).expect("what is served is in the canonical order") - 1..]
+}
+
 /// The served bytes of a stored object.
 pub fn with_revision(stored: &[u8], revision: u64) -> Bytes {
     let mut out = BytesMut::new();

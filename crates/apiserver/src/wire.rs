@@ -6,6 +6,7 @@ use bytes::Bytes;
 use schema::{Gvk, Node, Schemas, Shape};
 use serde_json::{Value, json};
 
+use crate::busy;
 use crate::cache::Entry;
 use crate::catalog::Kind;
 use crate::http::parts::Parts;
@@ -16,6 +17,8 @@ const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 /// Of every list's message.
 const METADATA: u32 = 1;
 const ITEMS: u32 = 2;
+/// Other requests do not wait while more than these are encoded.
+const MANY_ITEMS: usize = 1000;
 
 /// An object in its envelope; `None` for a kind that has no message.
 pub fn object(value: &Value) -> Option<Vec<u8>> {
@@ -59,24 +62,48 @@ fn named(definition: &str) -> Option<Node> {
 
 /// A list in its envelope, whose objects are sent as they keep them; `None` for a kind that has no message.
 pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
-    let node = kind.message.as_ref()?;
-    let metadata = list_head(metadata)?;
-    let before = |length: usize| {
-        let mut head = Vec::with_capacity(6);
-        protobuf::field_head(ITEMS, length, &mut head);
-        head
+    let node = kind.message.clone()?;
+    let length = items_length(items, |entry| entry.message_length(&node));
+    let messages = Vec::from(items).into_iter().map(move |entry| entry.message(&node));
+    enveloped(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
+}
+
+/// A `PartialObjectMetadataList`. Each message is made twice, so that none is held until all are measured.
+pub fn metadata_list(metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
+    let node = named(OBJECT_META)?;
+    let message = move |entry: &Entry| {
+        let encoded = protobuf::encode(entry.metadata().get().as_bytes(), &node).expect("it was just read as JSON");
+        Bytes::from(protobuf::field(METADATA, &encoded))
     };
-    let lengths = items.iter().map(|entry| entry.message_length(node)).map(|length| before(length).len() + length);
-    let length = metadata.len() + lengths.sum::<usize>();
-    let mut head = protobuf::envelope_head(&kind.row.api_version(), &kind.row.list_kind(), length);
-    let whole = head.len() + length;
+    let length = items_length(items, |entry| message(entry).len());
+    let messages = Vec::from(items).into_iter().map(move |entry| message(&entry));
+    enveloped("meta.k8s.io/v1", "PartialObjectMetadataList", metadata, length, messages)
+}
+
+/// What stands before an item of this length.
+fn before(length: usize) -> Vec<u8> {
+    let mut head = Vec::with_capacity(6);
+    protobuf::field_head(ITEMS, length, &mut head);
+    head
+}
+
+fn items_length(items: &[Arc<Entry>], length: impl Fn(&Entry) -> usize) -> usize {
+    let sum = || items.iter().map(|entry| length(entry)).map(|length| before(length).len() + length).sum();
+    if items.len() > MANY_ITEMS { busy::apart(sum) } else { sum() }
+}
+
+fn enveloped(
+    version: &str,
+    kind: &str,
+    metadata: &Value,
+    items_length: usize,
+    messages: impl Iterator<Item = Bytes> + Send + 'static,
+) -> Option<Payload> {
+    let metadata = list_head(metadata)?;
+    let mut head = protobuf::envelope_head(version, kind, metadata.len() + items_length);
     head.extend(metadata);
-    let (kind, items) = (kind.clone(), items.to_vec());
-    let pieces = items.into_iter().flat_map(move |entry| {
-        let message = kind.message.as_ref().map_or_else(Bytes::new, |node| entry.message(node));
-        [before(message.len()).into(), message]
-    });
-    Some(Payload::Parts(Parts::sized(whole, std::iter::once(head.into()).chain(pieces))))
+    let pieces = messages.flat_map(|message| [before(message.len()).into(), message]);
+    Some(Payload::Parts(Parts::sized(head.len() + items_length, std::iter::once(head.into()).chain(pieces))))
 }
 
 #[cfg(test)]
@@ -112,6 +139,12 @@ mod tests {
         let node = kind.message.as_ref().expect("a message");
         assert_eq!(protobuf::decode(&pieces[4], node).expect("a message")["metadata"], entries[1].value()["metadata"]);
         assert_eq!(entries[0].message(node).as_ptr(), pieces[2].as_ptr(), "no object is copied");
+
+        let Some(Payload::Parts(pieces)) = metadata_list(&metadata, &entries) else { panic!("a list in parts") };
+        let pieces: Vec<Bytes> = pieces.collect();
+        assert!(raw(&pieces.concat(), "PartialObjectMetadataList").ends_with(&pieces[4]));
+        let last = Value::Object(protobuf::decode(&pieces[4], node).expect("a message"));
+        assert_eq!(last, json!({"metadata": {"name": "b", "resourceVersion": "7"}}));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use api::table::Resource;
 use bytes::Bytes;
 use schema::Node;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::message::Message;
 use crate::catalog::Kind;
@@ -102,6 +103,12 @@ impl Entry {
 
     pub fn message_length(&self, node: &Node) -> usize {
         self.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
+    }
+
+    /// That part of the body.
+    pub fn metadata(&self) -> &RawValue {
+        let mut rest = serde_json::Deserializer::from_slice(object::from_metadata(&self.body));
+        serde::Deserialize::deserialize(&mut rest).expect(PARSED)
     }
 
     /// The object, decoded anew.

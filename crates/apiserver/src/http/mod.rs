@@ -4,6 +4,7 @@ pub mod accept;
 pub mod body;
 pub mod chain;
 pub mod gzip;
+mod indent;
 pub mod info;
 pub mod parts;
 pub mod query;

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::accept::{Accept, Encoding};
 use super::gzip::GzipBody;
+use super::indent::Indent;
 use super::parts::Parts;
 use super::rope::Rope;
 use crate::rest::yaml;
@@ -111,7 +112,16 @@ pub fn respond(
     warnings: &[String],
 ) -> Response<Sent> {
     let mut reply = result.unwrap_or_else(|error| Reply::failure(&error));
-    reshape(&mut reply, accept);
+    match accept.encoding {
+        _ if reply.content_type != JSON => {}
+        Encoding::Json if accept.pretty => reply.payload = indented(reply.payload),
+        Encoding::Yaml => recode(&mut reply, YAML, |value| Some(yaml::write(value))),
+        // A list that is still JSON is of a kind without a message.
+        Encoding::Protobuf if matches!(reply.payload, Payload::Bytes(_)) => {
+            recode(&mut reply, protobuf::MEDIA_TYPE, wire::object)
+        }
+        Encoding::Json | Encoding::Protobuf => {}
+    }
     let (body, gzipped) = body(reply.payload, accept.gzip);
     let mut response = Response::new(body);
     *response.status_mut() = reply.code;
@@ -142,13 +152,17 @@ pub fn respond(
     response
 }
 
-/// Pretty JSON and YAML are for people: the answer is decoded and written again. So is what is asked for as protobuf and
-/// is not kept as such, if its kind has a message.
-fn reshape(reply: &mut Reply, accept: Accept) {
-    let json = reply.content_type.as_bytes() == JSON.as_bytes();
-    if !json || !(accept.pretty || accept.encoding != Encoding::Json) {
-        return;
+fn indented(payload: Payload) -> Payload {
+    let mut indent = Indent::default();
+    match payload {
+        Payload::Bytes(bytes) => Payload::Bytes(indent.piece(&bytes)),
+        Payload::Parts(parts) => Parts::written(parts.map(move |piece| indent.piece(&piece))),
+        stream @ Payload::Stream(_) => stream,
     }
+}
+
+/// Decodes JSON and writes it again, if `encode` can. Lists of objects do not come here: they are in their encoding already.
+fn recode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) -> Option<Vec<u8>>) {
     let joined = match &mut reply.payload {
         Payload::Bytes(bytes) => bytes.clone(),
         Payload::Parts(parts) => Bytes::from(parts.by_ref().fold(Vec::new(), |mut all, piece| {
@@ -158,12 +172,8 @@ fn reshape(reply: &mut Reply, accept: Accept) {
         Payload::Stream(_) => return,
     };
     let parsed = serde_json::from_slice::<Value>(&joined);
-    let written = parsed.ok().and_then(|value| match accept.encoding {
-        Encoding::Yaml => Some((YAML, yaml::write(&value))),
-        Encoding::Protobuf => wire::object(&value).map(|bytes| (protobuf::MEDIA_TYPE, bytes)),
-        Encoding::Json => serde_json::to_vec_pretty(&value).ok().map(|bytes| (JSON, bytes)),
-    });
-    let (content_type, bytes) = written.map_or((JSON, joined), |(kind, bytes)| (kind, Bytes::from(bytes)));
+    let written = parsed.ok().as_ref().and_then(encode);
+    let (content_type, bytes) = written.map_or((JSON, joined), |bytes| (content_type, Bytes::from(bytes)));
     reply.content_type = HeaderValue::from_static(content_type);
     reply.payload = Payload::Bytes(bytes);
 }

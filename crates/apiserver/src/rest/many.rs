@@ -7,11 +7,12 @@ use std::sync::Arc;
 use api::table::{Cells, Resource};
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
 
 use super::present::{Include, Table};
+use super::yaml;
 use crate::cache::Entry;
 use crate::catalog::Kind;
 use crate::http::parts::Parts;
@@ -34,6 +35,18 @@ pub fn objects(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) -> Payload
         [Bytes::from_static(brace), item.body.slice_ref(untyped(&item.body, &type_meta))]
     });
     Payload::Parts(Parts::sized(length, around(head, pieces, tail)))
+}
+
+/// The same as YAML, of at least one.
+pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) -> Payload {
+    let (row, is_custom) = (&kind.row, kind.custom.is_some());
+    let head = yaml::write(&json!({"apiVersion": row.api_version(), "kind": row.list_kind(), "metadata": metadata}));
+    let pieces = items.into_iter().map(move |item| {
+        let mut object: Map<String, Value> = item.typed().expect(KEPT);
+        object.retain(|name, _| is_custom || !matches!(name.as_str(), "kind" | "apiVersion"));
+        yaml::write(&Value::Array(vec![object.into()])).into()
+    });
+    Parts::written([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
 }
 
 /// What follows the brace of an object, and its kind and version where these are left out.
@@ -97,22 +110,12 @@ impl<'a> Partial<'a> {
     fn new(metadata: &'a RawValue) -> Self {
         Self { kind: "PartialObjectMetadata", api_version: "meta.k8s.io/v1", metadata }
     }
-
-    fn of(entry: &'a Entry) -> Self {
-        #[derive(Deserialize)]
-        struct Object<'a> {
-            #[serde(borrow)]
-            metadata: &'a RawValue,
-        }
-        let object: Object = serde_json::from_slice(&entry.body).expect(KEPT);
-        Self::new(object.metadata)
-    }
 }
 
 /// A `PartialObjectMetadataList`.
 pub fn metadata(list: &Value, items: Vec<Arc<Entry>>) -> Payload {
     let list = List::new("PartialObjectMetadataList", "meta.k8s.io/v1", list);
-    written(&list, items, |entry, out| serde_json::to_writer(out, &Partial::of(entry)).expect(ENCODES))
+    written(&list, items, |entry, out| serde_json::to_writer(out, &Partial::new(entry.metadata())).expect(ENCODES))
 }
 
 #[derive(Serialize)]

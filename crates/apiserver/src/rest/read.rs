@@ -14,7 +14,7 @@ use super::{Call, list_options, many, versions};
 use crate::cache::{Cache, Entry, Listed, Selection};
 use crate::http::accept::{Encoding, Shape};
 use crate::http::query::Query;
-use crate::http::reply::{JSON, Reply};
+use crate::http::reply::{JSON, Reply, YAML};
 use crate::object::{self, EventType};
 use crate::store;
 use crate::wire;
@@ -248,10 +248,15 @@ fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
         metadata.insert("remainingItemCount".to_owned(), remaining.into());
     }
     let metadata = Value::Object(metadata);
-    if request.accept.shape == Shape::Object
-        && request.accept.encoding == Encoding::Protobuf
-        && let Some(list) = wire::list(kind, &metadata, &page.items)
-    {
+    let list = match (request.accept.shape, request.accept.encoding) {
+        (Shape::Object, Encoding::Yaml) if !page.items.is_empty() => {
+            return Ok(Reply::new(StatusCode::OK, YAML, many::objects_as_yaml(kind, &metadata, page.items)));
+        }
+        (Shape::Object, Encoding::Protobuf) => wire::list(kind, &metadata, &page.items),
+        (Shape::Metadata, Encoding::Protobuf) => wire::metadata_list(&metadata, &page.items),
+        _ => None,
+    };
+    if let Some(list) = list {
         return Ok(Reply::new(StatusCode::OK, protobuf::MEDIA_TYPE, list));
     }
     let payload = match request.accept.shape {

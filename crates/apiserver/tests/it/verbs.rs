@@ -219,6 +219,9 @@ async fn lists_in_pages_tables_and_selections() {
     assert_eq!(names(&c.get(&format!("{MAPS}?labelSelector=half%3Dlow")).await.1), ["m0", "m1", "m2"]);
     assert_eq!(names(&c.get(&format!("{MAPS}?fieldSelector=metadata.name%3Dm5")).await.1), ["m5"]);
     assert_eq!(c.get(&format!("{MAPS}?fieldSelector=spec.nope%3D1")).await.0, 400);
+    let (_, _, yaml) = c.exchange(http::Method::GET, MAPS, &[("accept", "application/yaml")], Vec::new()).await;
+    let yaml: Value = daemon::config::yaml(yaml.as_str().expect("no JSON")).expect("YAML");
+    assert_eq!((names(&yaml).len(), &yaml["items"]), (6, &c.get(&format!("{MAPS}?pretty=true")).await.1["items"]));
     let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io,application/json")];
     let (_, _, table) = c.exchange(http::Method::GET, MAPS, &table, Vec::new()).await;
     assert_eq!((&table["kind"], table["rows"].as_array().map(Vec::len)), (&json!("Table"), Some(6)));
