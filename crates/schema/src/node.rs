@@ -86,6 +86,8 @@ pub struct Field {
     pub always: bool,
     /// Of a text that can only be one of few; empty where any will do.
     pub values: Box<[&'static str]>,
+    /// What it is when it is left out, where the schema says so.
+    pub default: Option<Box<Value>>,
     pub node: Node,
     /// Most fields say nothing about merging.
     pub merge: Option<Box<Merge>>,

@@ -104,23 +104,22 @@ impl<'a> Form<'a> {
     /// Which item of its list a value is.
     pub fn item(&self, item: &Value) -> Result<Element, String> {
         match self {
-            Form::Keyed(keys, _) => keyed(keys, item),
+            Form::Keyed(keys, of) => keyed(keys, *of, item),
             _ => of_set(item),
         }
     }
 }
 
-fn keyed(keys: &[Arc<str>], item: &Value) -> Result<Element, String> {
+fn keyed(keys: &[Arc<str>], of: Type<'_>, item: &Value) -> Result<Element, String> {
     let object = match item {
         Value::Object(object) => object,
         Value::Null => return Err("associative list with keys may not have a null element".to_owned()),
         _ => return Err("associative list with keys may not have non-map elements".to_owned()),
     };
-    let defaults: Vec<(&Arc<str>, Value)> = keys.iter().filter_map(|key| Some((key, key_default(key)?))).collect();
     let pairs: Vec<(&str, &Value)> = keys
         .iter()
         .filter_map(|key| {
-            let default = || defaults.iter().find(|(k, _)| *k == key).map(|(_, value)| value);
+            let default = || of.node?.field(key)?.default.as_deref();
             Some((&**key, object.get(&**key).filter(|v| !v.is_null()).or_else(default)?))
         })
         .collect();
@@ -133,11 +132,6 @@ fn keyed(keys: &[Arc<str>], item: &Value) -> Result<Element, String> {
         ));
     }
     Ok(Element::key(pairs.into_iter()))
-}
-
-/// The keys that the API fills in when they are absent: those of ports.
-fn key_default(key: &str) -> Option<Value> {
-    (key == "protocol").then(|| "TCP".into())
 }
 
 fn of_set(item: &Value) -> Result<Element, String> {

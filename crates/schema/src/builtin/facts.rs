@@ -1,7 +1,9 @@
 //! What the generated types do not carry of Kubernetes 1.36: how fields merge, one line per fact, which zeros count,
-//! and which values a text can have.
+//! which values a text can have, and defaults.
 
 use std::collections::{HashMap, HashSet};
+
+use serde_json::Value;
 
 use crate::node::{ListType, Merge, Strategy};
 
@@ -9,12 +11,14 @@ const TABLE: &str = include_str!("../../data/merge-facts.tsv");
 const ZEROS: &str = include_str!("../../data/zeros.txt");
 const PARTS: &str = include_str!("../../data/parts.txt");
 const ENUMS: &str = include_str!("../../data/enums.txt");
+const DEFAULTS: &str = include_str!("../../data/defaults.txt");
 
 pub(super) struct Facts {
     /// Definition and field.
     zeros: HashSet<(&'static str, &'static str)>,
     parts: HashSet<(&'static str, &'static str)>,
     enums: HashMap<(&'static str, &'static str), Vec<&'static str>>,
+    defaults: HashMap<(&'static str, &'static str), Value>,
     definitions: HashMap<&'static str, HashMap<&'static str, Merge>>,
 }
 
@@ -28,7 +32,13 @@ impl Facts {
             };
             record(definitions.entry(definition).or_default().entry(field).or_default(), fact, value);
         }
-        Self { zeros: zeros().collect(), parts: parts().collect(), enums: enums().collect(), definitions }
+        Self {
+            zeros: zeros().collect(),
+            parts: parts().collect(),
+            enums: enums().collect(),
+            defaults: defaults().collect(),
+            definitions,
+        }
     }
 
     pub fn zero_counts(&self, definition: &str, field: &str) -> bool {
@@ -42,6 +52,10 @@ impl Facts {
     /// Empty where any text will do.
     pub fn values(&self, definition: &str, field: &str) -> Vec<&'static str> {
         self.enums.get(&(definition, field)).cloned().unwrap_or_default()
+    }
+
+    pub fn default<'a>(&'a self, definition: &'a str, field: &'a str) -> Option<&'a Value> {
+        self.defaults.get(&(definition, field))
     }
 
     pub fn field(&self, definition: &str, field: &str) -> Option<&Merge> {
@@ -74,6 +88,14 @@ pub(super) fn enums() -> impl Iterator<Item = ((&'static str, &'static str), Vec
         let mut words = line.split(' ').map(|word| if word == "\"\"" { "" } else { word });
         let mut next = || words.next().expect("the table is built in and names a field on each line");
         ((next(), next()), words.collect())
+    })
+}
+
+pub(super) fn defaults() -> impl Iterator<Item = ((&'static str, &'static str), Value)> {
+    DEFAULTS.lines().filter(|line| !line.starts_with('#')).map(|line| {
+        let mut words = line.splitn(3, ' ');
+        let mut next = || words.next().expect("the table is built in and has three columns");
+        ((next(), next()), next().parse().expect("the table is built in and its values are JSON"))
     })
 }
 

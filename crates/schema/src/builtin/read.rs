@@ -118,6 +118,7 @@ impl Reader<'_> {
                 zero: self.facts.zero_counts(owner, name),
                 always: is_required || self.facts.is_always_there(owner, name),
                 values: self.facts.values(owner, name).into(),
+                default: self.facts.default(owner, name).cloned().map(Box::new),
                 node: self.node(owner, property),
                 merge: self.facts.field(owner, name).cloned().map(Box::new),
             });

@@ -78,3 +78,11 @@ fn every_zero_that_counts_is_of_an_optional_field() {
     let wrong: Vec<_> = facts::zeros().chain(facts::parts()).filter(|fact| !optional(fact)).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
 }
+
+#[test]
+fn every_default_is_of_a_known_field() {
+    for ((definition, field), value) in facts::defaults() {
+        let found = Schemas::builtin().definition(definition).and_then(|found| found.node().field(field));
+        assert_eq!(found.and_then(|field| field.default.as_deref()), Some(&value), "{definition} {field}");
+    }
+}

@@ -16,7 +16,16 @@ fn plain(shape: Shape) -> Node {
 }
 
 fn field(name: &str, node: Node) -> Field {
-    Field { name: name.into(), required: false, zero: true, always: false, values: Box::default(), node, merge: None }
+    Field {
+        name: name.into(),
+        required: false,
+        zero: true,
+        always: false,
+        values: Box::default(),
+        default: None,
+        node,
+        merge: None,
+    }
 }
 
 fn metadata() -> Node {
@@ -46,7 +55,12 @@ pub(super) fn node(root: &JSONSchemaProps) -> Node {
 
 fn fields(schema: &JSONSchemaProps) -> Vec<Field> {
     let fields = schema.properties.iter().flatten();
-    fields.map(|(name, schema)| Field { merge: merge(schema).map(Box::new), ..field(name, below(schema)) }).collect()
+    let described = |(name, schema): (&String, &JSONSchemaProps)| Field {
+        merge: merge(schema).map(Box::new),
+        default: schema.default.as_ref().map(|value| Box::new(value.0.clone())),
+        ..field(name, below(schema))
+    };
+    fields.map(described).collect()
 }
 
 fn below(schema: &JSONSchemaProps) -> Node {

@@ -105,6 +105,10 @@ fn collect_node<'a>(node: &'a Node, found: &mut Found<'a>) {
 
 fn definition_body(dialect: Dialect, definition: &Definition, table: &Table) -> Value {
     let mut body = node_body(dialect, definition.node());
+    // These may be of several types.
+    if definition.short_name() == "JSON" || definition.short_name().starts_with("JSONSchemaPropsOr") {
+        body.remove("type");
+    }
     let mut gvks: Vec<Value> = definition.gvks.iter().map(|g| gvk(&g.group, &g.version, &g.kind)).collect();
     if &*definition.name == DELETE_OPTIONS {
         // It is accepted in every group; upstream names those that are built in.
@@ -172,7 +176,8 @@ fn node_body(dialect: Dialect, node: &Node) -> Map<String, Value> {
             let mut body = object_with("type", "object");
             let fields = object.fields.iter().map(|f| (f.name.to_string(), field_body(dialect, f).into()));
             body.insert("properties".to_owned(), Value::Object(fields.collect()));
-            let required: Vec<&str> = object.fields.iter().filter(|f| f.required).map(|f| &*f.name).collect();
+            let required: Vec<&str> =
+                object.fields.iter().filter(|f| f.required && f.default.is_none()).map(|f| &*f.name).collect();
             if !required.is_empty() {
                 body.insert("required".to_owned(), required.into());
             }
@@ -192,6 +197,9 @@ fn field_body(dialect: Dialect, field: &Field) -> Map<String, Value> {
     let mut body = node_body(dialect, &field.node);
     if let Some(merge) = &field.merge {
         add_extensions(merge, &mut body);
+    }
+    if let (Some(default), Dialect::V3) = (&field.default, dialect) {
+        body.insert("default".to_owned(), Value::clone(default));
     }
     if !field.values.is_empty() {
         body.insert("enum".to_owned(), field.values.iter().copied().collect());

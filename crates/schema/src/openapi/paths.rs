@@ -27,6 +27,12 @@ const LISTING: &[&str] = &[
     "watch",
 ];
 
+const DELETING: &[&str] = &["dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy"];
+const LOG: &[&str] = &["container", "follow", "limitBytes", "previous", "sinceSeconds", "tailLines", "timestamps"];
+const EXEC: &[&str] = &["command", "container", "stderr", "stdin", "stdout", "tty"];
+const STREAM_METHODS: &[&str] = &["get", "post"];
+const PROXY_METHODS: &[&str] = &["delete", "get", "head", "options", "patch", "post", "put"];
+
 pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>]) -> Value {
     let mut paths = Map::new();
     for row in rows {
@@ -49,6 +55,11 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
         }
         for &sub in &row.subresources {
             paths.insert(format!("{collection}/{{name}}/{}", sub.name()), at.subresource(sub, &named));
+        }
+        if row.has(Sub::Proxy) {
+            let operations = at.connects(Sub::Proxy, "ProxyWithPath", PROXY_METHODS, &[]);
+            let below = at.with_parameters(operations, &[named, vec![in_path("path")]].concat());
+            paths.insert(format!("{collection}/{{name}}/proxy/{{path}}"), below);
         }
     }
     Value::Object(paths)
@@ -74,7 +85,8 @@ impl Place<'_> {
             operations.insert("get".to_owned(), self.read("list", ""));
         }
         if self.row.verbs == Verbs::Stored && self.row.delete_collection {
-            operations.insert("delete".to_owned(), self.delete("deletecollection", "Collection"));
+            let query = [DELETING, &["fieldSelector", "labelSelector", "limit"]].concat();
+            operations.insert("delete".to_owned(), self.delete("deletecollection", "delete collection", &query));
         }
         if self.row.verbs != Verbs::Read {
             operations.insert("post".to_owned(), self.write("post", "create", &self.own(), ""));
@@ -110,7 +122,7 @@ impl Place<'_> {
             ("get", self.read("get", "")),
             ("put", self.write("put", "replace", &own, "")),
             ("patch", self.patch(&own, "")),
-            ("delete", self.delete("delete", "")),
+            ("delete", self.delete("delete", "delete", DELETING)),
         ];
         let reads = |method: &str| method == "get" || self.row.verbs == Verbs::Stored;
         let operations = operations.into_iter().filter(|(method, _)| reads(method));
@@ -118,27 +130,37 @@ impl Place<'_> {
     }
 
     fn subresource(&self, sub: Sub, named: &Parameters) -> Value {
-        let (group, version, kind) = sub.kind(self.row);
-        let target = Target::new(self.schemas, self.row, &group, &version, &kind);
-        let suffix = capitalized(sub.name());
-        let mut operations = Map::new();
-        for verb in sub.verbs() {
+        let (target, suffix) = (self.spoken(sub), capitalized(sub.name()));
+        let plain = |verb: &&str| {
             let (method, operation) = match *verb {
-                "get" if matches!(sub, Sub::Exec | Sub::Attach | Sub::PortForward | Sub::Proxy) => {
-                    ("get", self.operation("connect", "connectGet", &target, &suffix, &[]))
-                }
-                "get" => ("get", self.operation("get", "read", &target, &suffix, &[])),
-                "create" if matches!(sub, Sub::Exec | Sub::Attach | Sub::PortForward | Sub::Proxy) => {
-                    ("post", self.operation("connect", "connectPost", &target, &suffix, &[]))
+                "get" => {
+                    ("get", self.operation("get", "read", &target, &suffix, if sub == Sub::Log { LOG } else { &[] }))
                 }
                 "create" => ("post", self.write("post", "create", &target, &suffix)),
-                "update" if sub != Sub::Proxy => ("put", self.write("put", "replace", &target, &suffix)),
-                "patch" if sub != Sub::Proxy => ("patch", self.patch(&target, &suffix)),
-                _ => continue,
+                "update" => ("put", self.write("put", "replace", &target, &suffix)),
+                _ => ("patch", self.patch(&target, &suffix)),
             };
-            operations.insert(method.to_owned(), operation);
-        }
+            (method.to_owned(), operation)
+        };
+        let operations = match sub {
+            Sub::Exec => self.connects(sub, &suffix, STREAM_METHODS, EXEC),
+            Sub::Attach => self.connects(sub, &suffix, STREAM_METHODS, &EXEC[1..]),
+            Sub::PortForward => self.connects(sub, &suffix, STREAM_METHODS, &["ports"]),
+            Sub::Proxy => self.connects(sub, &suffix, PROXY_METHODS, &["path"]),
+            _ => sub.verbs().iter().map(plain).collect(),
+        };
         self.with_parameters(operations, named)
+    }
+
+    fn connects(&self, sub: Sub, suffix: &str, methods: &[&str], query: &[&str]) -> Map<String, Value> {
+        let operation =
+            |method| self.operation("connect", &format!("connect {method}"), &self.spoken(sub), suffix, query);
+        methods.iter().map(|method| ((*method).to_owned(), operation(method))).collect()
+    }
+
+    fn spoken(&self, sub: Sub) -> Target {
+        let (group, version, kind) = sub.kind(self.row);
+        Target::new(self.schemas, self.row, &group, &version, &kind)
     }
 
     fn own(&self) -> Target {
@@ -172,24 +194,29 @@ impl Place<'_> {
         operation
     }
 
-    fn delete(&self, action: &str, suffix: &str) -> Value {
+    fn delete(&self, action: &str, verb: &str, query: &[&str]) -> Value {
         let mut target = self.own();
         target.definition = Some(format!("{META}.Status"));
-        let query = ["dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy"];
-        let mut operation = self.operation(action, "delete", &target, suffix, &query);
+        let mut operation = self.operation(action, verb, &target, "", query);
         self.add_body(&mut operation, Some(&format!("{META}.DeleteOptions")), &["*/*"]);
         operation
     }
 
+    /// Generated clients name their methods after its id, in which group and version follow the first word of `verb`.
     fn operation(&self, action: &str, verb: &str, target: &Target, suffix: &str, query: &[&str]) -> Value {
         let group = match &self.row.custom {
             Some(_) => self.row.group.split('.').map(capitalized).collect(),
-            None => self.row.group.split('.').next().filter(|g| !g.is_empty()).unwrap_or("core").to_owned(),
+            None if self.row.group.is_empty() => "core".to_owned(),
+            None => {
+                let mut words = self.row.group.trim_end_matches(".k8s.io").split('.');
+                words.next().map(str::to_owned).into_iter().chain(words.map(capitalized)).collect::<String>()
+            }
         };
         let tag = format!("{group}_{}", self.row.version);
         let space = if self.row.namespaced() && !suffix.ends_with("ForAllNamespaces") { "Namespaced" } else { "" };
-        let id =
-            format!("{verb}{}{}{space}{}{suffix}", capitalized(&group), capitalized(&self.row.version), self.row.kind);
+        let (verb, second) = verb.split_once(' ').unwrap_or((verb, ""));
+        let middle = [&*group, &self.row.version, second].map(capitalized).concat();
+        let id = format!("{verb}{middle}{space}{}{suffix}", self.row.kind);
         let parameters: Vec<Value> = query.iter().map(|name| self.parameter("query", name)).collect();
         let mut operation = json!({
             "tags": [tag],
@@ -245,8 +272,20 @@ impl Place<'_> {
 
     fn parameter(&self, place: &str, name: &str) -> Value {
         let kind = match name {
-            "limit" | "timeoutSeconds" | "gracePeriodSeconds" => "integer",
-            "watch" | "allowWatchBookmarks" | "sendInitialEvents" | "force" | "orphanDependents" => "boolean",
+            "limit" | "timeoutSeconds" | "gracePeriodSeconds" | "limitBytes" | "sinceSeconds" | "tailLines"
+            | "ports" => "integer",
+            "watch"
+            | "allowWatchBookmarks"
+            | "sendInitialEvents"
+            | "force"
+            | "orphanDependents"
+            | "follow"
+            | "previous"
+            | "timestamps"
+            | "stderr"
+            | "stdin"
+            | "stdout"
+            | "tty" => "boolean",
             _ => "string",
         };
         let mut parameter = json!({"name": name, "in": place, "uniqueItems": true});

@@ -51,6 +51,8 @@ static PATH_ITEM: Message = Message {
         ("put", 3, Kind::One(&OPERATION)),
         ("post", 4, Kind::One(&OPERATION)),
         ("delete", 5, Kind::One(&OPERATION)),
+        ("options", 6, Kind::One(&OPERATION)),
+        ("head", 7, Kind::One(&OPERATION)),
         ("patch", 8, Kind::One(&OPERATION)),
         ("parameters", 9, Kind::Many(&Kind::Parameter)),
     ],

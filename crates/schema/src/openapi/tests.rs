@@ -93,3 +93,17 @@ fn what_can_be_done_and_what_comes_back() {
     assert_eq!(codes("/api/v1/nodes", "post"), expected(&["200", "201", "202", "401"]));
     assert_eq!(codes("/api/v1/nodes/{name}", "delete"), expected(&["200", "202", "401"]));
 }
+
+#[test]
+fn what_generated_clients_go_by() {
+    let check = |group: &str, path: &str, method: &str, id: &str| {
+        assert_eq!(document(group, "v1")["paths"][path][method]["operationId"], id);
+    };
+    check("", "/api/v1/namespaces/{namespace}/pods", "delete", "deleteCoreV1CollectionNamespacedPod");
+    check("", "/api/v1/nodes/{name}/proxy/{path}", "head", "connectCoreV1HeadNodeProxyWithPath");
+    let rbac = "rbac.authorization.k8s.io";
+    check(rbac, &format!("/apis/{rbac}/v1/clusterroles"), "get", "listRbacAuthorizationV1ClusterRole");
+    let schemas = &document("", "v1")["components"]["schemas"];
+    assert_eq!(schemas["io.k8s.api.core.v1.ContainerPort"]["properties"]["protocol"]["default"], "TCP");
+    assert_eq!(schemas["io.k8s.api.core.v1.SecretKeySelector"]["required"], json!(["key"]));
+}
