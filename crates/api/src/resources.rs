@@ -119,7 +119,8 @@ impl Resource {
 
 /// The text of a field for a field selector: numbers and booleans as Go prints them, absence as nothing.
 fn text(object: &Value, pointer: &str) -> String {
-    match object.pointer(pointer) {
+    // `Value::pointer` allocates twice for each step.
+    match pointer.split('/').skip(1).try_fold(object, |value, name| value.get(name)) {
         Some(Value::String(s)) => s.clone(),
         Some(Value::Number(n)) => n.to_string(),
         Some(Value::Bool(b)) => b.to_string(),

@@ -159,7 +159,7 @@ impl Cells {
     }
 }
 
-/// Reads a selectable field out of an object (`spec.nodeName`); absent is the empty string.
+/// Reads a selectable field out of an object (`spec.nodeName`); absent is the empty string. It is shown no lists.
 pub type FieldReader = fn(object: &Value) -> String;
 
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ const CANONICAL_START: &[u8] = b"{\"kind\":\"";
 pub fn encode(object: &Value) -> Vec<u8> {
     let empty = Map::new();
     let object = object.as_object().unwrap_or(&empty);
-    let mut out = Vec::with_capacity(1024);
+    let mut out = Vec::with_capacity(4096);
     out.extend_from_slice(b"{\"kind\":");
     write(&mut out, object.get("kind").unwrap_or(&Value::String(String::new())));
     out.extend_from_slice(b",\"apiVersion\":");
@@ -53,13 +53,13 @@ fn members<'a>(out: &mut Vec<u8>, members: impl Iterator<Item = (&'a String, &'a
         if !std::mem::take(&mut first) {
             out.push(b',');
         }
-        write(out, &Value::String(key.clone()));
+        write(out, key);
         out.push(b':');
         write(out, value);
     }
 }
 
-fn write(out: &mut Vec<u8>, value: &Value) {
+fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     serde_json::to_writer(out, value).expect("a JSON value with string keys always encodes into memory");
 }
 

@@ -14,6 +14,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use x509_parser::certificate::Validity;
 
 use crate::direct::{self, Authorities, Purpose};
 use crate::revoked::Revoked;
@@ -151,6 +152,8 @@ impl ClientTrust {
 pub struct Shown {
     trust: Arc<ClientTrust>,
     chain: Vec<CertificateDer<'static>>,
+    /// Of the client's own certificate.
+    validity: Option<Validity>,
     /// The generation of the authorities that has believed it, and when. A refusal is not kept: a certificate may become
     /// valid.
     known: Mutex<Option<(u64, Instant)>>,
@@ -158,8 +161,10 @@ pub struct Shown {
 
 impl Shown {
     pub fn new(trust: Arc<ClientTrust>, chain: Option<&[CertificateDer<'_>]>) -> Self {
+        let own = chain.and_then(|chain| x509_parser::parse_x509_certificate(chain.first()?).ok());
+        let validity = own.map(|(_, parsed)| parsed.validity().clone());
         let chain = chain.unwrap_or_default().iter().map(|c| c.clone().into_owned()).collect();
-        Self { trust, chain, known: Mutex::default() }
+        Self { trust, chain, validity, known: Mutex::default() }
     }
 
     /// The client's own certificate.
@@ -175,12 +180,8 @@ impl Shown {
         if known.is_none_or(|(by, at)| by != generation || at.elapsed() > VERIFIED_FOR) {
             *known = self.trust.believes(&self.chain).then(|| (generation, Instant::now()));
         }
-        known.is_some() && self.certificate().is_some_and(is_valid_now)
+        known.is_some() && self.validity.as_ref().is_some_and(Validity::is_valid)
     }
-}
-
-fn is_valid_now(certificate: &CertificateDer<'_>) -> bool {
-    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.validity().is_valid())
 }
 
 /// Takes any certificate whose key the client has; who is believed is asked later.

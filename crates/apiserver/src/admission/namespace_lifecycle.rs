@@ -27,7 +27,7 @@ pub async fn admit(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         }
     };
     let found = found.ok_or_else(|| ApiError::not_found(NAMESPACES, namespace))?;
-    let found = found.value();
+    let found = found.outline();
     let phase = found.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
     if phase == "Terminating" || meta::is_deleting(&found) {
         return Err(terminating(a, object, namespace));

@@ -11,6 +11,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::message::Message;
+use super::outline;
 use crate::catalog::Kind;
 use crate::object::{self, EventType};
 
@@ -43,7 +44,7 @@ impl Entry {
         stored: &[u8],
         revision: u64,
     ) -> Result<(Self, Bytes), serde_json::Error> {
-        let parsed: Value = serde_json::from_slice(stored)?;
+        let parsed = if kind.custom.is_some() { serde_json::from_slice(stored)? } else { outline::read(stored)? };
         let refreshed = kind.refreshed(&parsed);
         let anew = refreshed.as_ref().map(object::encode);
         let (frame, body) = object::frame(event_type, anew.as_deref().unwrap_or(stored), revision);
@@ -114,6 +115,11 @@ impl Entry {
     /// The object, decoded anew.
     pub fn value(&self) -> Value {
         serde_json::from_slice(&self.body).expect(PARSED)
+    }
+
+    /// The same without its lists, for a fraction of the time.
+    pub fn outline(&self) -> Value {
+        outline::read(&self.body).expect(PARSED)
     }
 
     pub fn typed<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {

@@ -9,6 +9,7 @@ mod customs;
 mod entry;
 mod feed;
 mod message;
+mod outline;
 mod pages;
 mod ring;
 pub mod selection;

@@ -31,13 +31,13 @@ impl FieldSet {
 }
 
 fn encode(set: &FieldSet) -> Map<String, Value> {
-    let branches = set.0.iter().map(|(step, branch)| {
-        let mut below = Map::new();
-        if branch.member && !branch.below.is_empty() {
+    let mut fields = Map::new();
+    for (step, branch) in &set.0 {
+        let mut below = encode(&branch.below);
+        if branch.member && !below.is_empty() {
             below.insert(SELF.to_owned(), Value::Object(Map::new()));
         }
-        below.extend(encode(&branch.below));
-        (step.encode(), Value::Object(below))
-    });
-    branches.collect()
+        fields.insert(step.encode(), Value::Object(below));
+    }
+    fields
 }

@@ -59,7 +59,7 @@ struct Changes {
 
 impl From<Comparison> for Changes {
     fn from(compared: Comparison) -> Self {
-        Self { changed: compared.modified.union(&compared.added), removed: compared.removed }
+        Self { changed: compared.added.union(&compared.modified), removed: compared.removed }
     }
 }
 

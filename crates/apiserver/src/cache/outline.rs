@@ -1,0 +1,84 @@
+//! An object without its lists, which are most of it and in which no selector looks.
+
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+
+/// Every list is null. It fails wherever decoding the whole would.
+pub fn read(json: &[u8]) -> Result<Value, serde_json::Error> {
+    serde_json::from_slice(json).map(|outline: Outline<true>| outline.0)
+}
+
+/// Null unless it is kept.
+struct Outline<const KEPT: bool>(Value);
+
+impl<'de, const KEPT: bool> Deserialize<'de> for Outline<KEPT> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Reader::<KEPT>).map(Self)
+    }
+}
+
+struct Reader<const KEPT: bool>;
+
+impl<'de, const KEPT: bool> Visitor<'de> for Reader<KEPT> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        let mut kept = Map::new();
+        while let Some((name, value)) = members.next_entry::<Outline<KEPT>, Outline<KEPT>>()? {
+            if let Value::String(name) = name.0 {
+                kept.insert(name, value.0);
+            }
+        }
+        Ok(if KEPT { kept.into() } else { Value::Null })
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        while items.next_element::<Outline<false>>()?.is_some() {}
+        Ok(Value::Null)
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(KEPT.then_some(text).into())
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(KEPT.then_some(value).into())
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(KEPT.then_some(number).into())
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(KEPT.then_some(number).into())
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(KEPT.then_some(number).into())
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn lists_are_checked_and_left_out() {
+        let outline = read(br#"{"a": {"b": "c", "d": -1, "e": true, "f": [{"g": 1}]}}"#).expect("JSON");
+        assert_eq!(outline, json!({"a": {"b": "c", "d": -1, "e": true, "f": null}}));
+        assert!(read(b"{\"a\": [\"\xff\"]}").is_err());
+        assert!(read(("[".repeat(200) + &"]".repeat(200)).as_bytes()).is_err());
+    }
+}
