@@ -13,7 +13,7 @@ use crate::workloads::{Client, Clients};
 
 const MAX_WARM_UP: Duration = Duration::from_millis(500);
 /// A request that takes longer than this beyond the window is stuck.
-const STUCK: Duration = Duration::from_secs(30);
+pub const STUCK: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 struct Window {
@@ -58,6 +58,25 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
         stolen,
     };
     Round::new(all.latencies_us, length, all.writes, spent)
+}
+
+/// A round of one request by each client, all at once: for requests of which a window would hold too few.
+pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usage)>) -> Result<Round> {
+    let (start, processors, (server_before, client_before)) = (Instant::now(), Processors::now()?, usage()?);
+    let patience = STUCK * u32::try_from(clients.len())?;
+    let asking = clients.iter_mut().map(async |client| {
+        client.request().await?;
+        anyhow::Ok(u32::try_from(start.elapsed().as_micros()).unwrap_or(u32::MAX))
+    });
+    let answered = tokio::time::timeout(patience, futures::future::try_join_all(asking));
+    let latencies_us = answered.await.context("requests are stuck")??;
+    let (server_after, client_after) = usage()?;
+    let spent = Spent {
+        server: server_after.cpu.saturating_sub(server_before.cpu),
+        client: client_after.cpu.saturating_sub(client_before.cpu),
+        stolen: Processors::now()?.stolen_since(processors),
+    };
+    Round::new(latencies_us, start.elapsed(), 0, spent)
 }
 
 async fn drive(mut client: Box<dyn Client>, window: Window) -> Result<(Box<dyn Client>, Samples)> {

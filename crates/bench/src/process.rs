@@ -81,6 +81,12 @@ impl Process {
         Usage::of(self.child.id())
     }
 
+    /// Its peak of memory is what it has now.
+    pub fn forget_peak(&self) -> Result<()> {
+        let path = format!("/proc/{}/clear_refs", self.child.id());
+        std::fs::write(&path, "5").with_context(|| format!("cannot write {path}"))
+    }
+
     /// Fails if it has ended, with its last words.
     pub fn check_running(&mut self) -> Result<()> {
         match self.child.try_wait()? {

@@ -15,6 +15,9 @@ pub struct Flags {
     /// Where kube-apiserver and kube-store are
     #[arg(long, value_name = "DIR")]
     bin: PathBuf,
+    /// Another kube-apiserver, such as upstream's, to measure after ours in the same way
+    #[arg(long, value_name = "FILE")]
+    peer: Option<PathBuf>,
     /// Where the store's data is put; it is removed afterwards
     #[arg(long, default_value = ".")]
     dir: PathBuf,
@@ -42,6 +45,7 @@ pub struct Flags {
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub bin: PathBuf,
+    pub peer: Option<PathBuf>,
     pub dir: PathBuf,
     pub objects: Vec<usize>,
     pub clients: Vec<usize>,
@@ -56,6 +60,7 @@ impl Flags {
         for name in ["kube-apiserver", "kube-store"] {
             ensure!(self.bin.join(name).is_file(), "there is no {}", self.bin.join(name).display());
         }
+        ensure!(self.peer.as_ref().is_none_or(|peer| peer.is_file()), "--peer must name a kube-apiserver binary");
         ensure!(self.dir.is_dir(), "--dir {} is no directory", self.dir.display());
         ensure!(self.objects.iter().all(|n| (1..=1_000_000).contains(n)), "--objects must be between 1 and 1000000");
         ensure!(self.clients.iter().all(|n| (1..=10_000).contains(n)), "--clients must be between 1 and 10000");
@@ -67,6 +72,7 @@ impl Flags {
             chart: self.chart,
             kinds: requests::named(&self.only)?,
             bin: self.bin,
+            peer: self.peer,
             dir: self.dir,
             objects: self.objects,
             clients: self.clients,

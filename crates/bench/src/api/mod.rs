@@ -11,7 +11,11 @@ mod requests;
 pub mod server;
 mod watchers;
 
+use std::path::Path;
+use std::time::Duration;
+
 use anyhow::{Context, Result};
+use tokio::time::Instant;
 
 use self::connection::Connection;
 use self::flags::Plan;
@@ -31,15 +35,19 @@ pub async fn run(plan: Plan) -> Result<()> {
 }
 
 async fn measure_all(plan: &Plan) -> Result<()> {
-    let progress = Progress::new(plan.objects.len() * (plan.kinds.len() * plan.clients.len() + plan.watchers.len()));
+    let each = plan.kinds.len() * plan.clients.len() + watchers::ROWS.len() * plan.watchers.len();
+    let progress = Progress::new(plan.objects.len() * each * (1 + usize::from(plan.peer.is_some())));
     let (mut rows, mut memory) = (Vec::new(), Vec::new());
     for &objects in &plan.objects {
-        let measured = Box::pin(Bench::start(plan, objects, &progress)).await;
-        let mut bench = measured.with_context(|| format!("cannot bring up an API server with {objects} pods"))?;
-        Box::pin(bench.requests()).await?;
-        Box::pin(bench.fan_outs()).await?;
-        rows.append(&mut bench.rows);
-        memory.push(bench.memory);
+        let (mut ours, held) = measure(plan, &plan.bin.join("kube-apiserver"), objects, &progress).await?;
+        memory.push(held);
+        if let Some(peer) = &plan.peer {
+            progress.say("the peer:");
+            let (theirs, held) = measure(plan, peer, objects, &progress).await?;
+            ours.iter_mut().zip(theirs).for_each(|(row, theirs)| row.peer = Some(theirs.round));
+            memory.push(Memory { of_peer: true, ..held });
+        }
+        rows.append(&mut ours);
     }
     drop(progress);
     println!("\n{}", report::table(&rows, &memory));
@@ -53,6 +61,14 @@ async fn measure_all(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
+async fn measure(plan: &Plan, binary: &Path, objects: usize, progress: &Progress) -> Result<(Vec<Row>, Memory)> {
+    let started = Box::pin(Bench::start(plan, binary, objects, progress)).await;
+    let mut bench = started.with_context(|| format!("cannot bring up {} with {objects} pods", binary.display()))?;
+    Box::pin(bench.requests()).await?;
+    Box::pin(bench.fan_outs()).await?;
+    Ok((bench.rows, bench.memory))
+}
+
 /// One server with its pods, and what was measured of it.
 struct Bench<'a> {
     plan: &'a Plan,
@@ -64,12 +80,12 @@ struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    async fn start(plan: &'a Plan, objects: usize, progress: &'a Progress) -> Result<Bench<'a>> {
+    async fn start(plan: &'a Plan, binary: &Path, objects: usize, progress: &'a Progress) -> Result<Bench<'a>> {
         progress.doing(format!("creating {objects} pods"));
-        let server = Server::start(&plan.bin, &plan.dir).await?;
+        let server = Server::start_as(binary, &plan.bin, &plan.dir).await?;
         let empty = server.usage()?.memory_bytes;
         let connections = server.connections(pods::WRITERS).await?;
-        let begun = tokio::time::Instant::now();
+        let begun = Instant::now();
         let pods = Pods::create(&connections, objects).await?;
         let took = begun.elapsed().as_secs_f64();
         progress.say(&format!("{objects} pods created, {:.0} a second", objects as f64 / took));
@@ -83,10 +99,14 @@ impl<'a> Bench<'a> {
             for &count in &plan.clients {
                 let connections = self.server.connections(count).await?;
                 let clients = requests::clients(kind, &self.pods, &connections, count).await?;
+                self.server.forget_peak()?;
+                let before = self.server.usage()?.memory_bytes;
                 self.row(kind.name, "1/s", count, clients).await?;
-            }
-            if kind.lists_all {
-                self.memory.listing = self.memory.listing.max(self.server.usage()?.peak_memory_bytes);
+                if kind.lists_all {
+                    let rise = self.server.usage()?.peak_memory_bytes.saturating_sub(before);
+                    let most = self.memory.listing.entry(count).or_default();
+                    *most = rise.max(*most);
+                }
             }
         }
         Ok(())
@@ -94,13 +114,16 @@ impl<'a> Bench<'a> {
 
     async fn fan_outs(&mut self) -> Result<()> {
         let plan = self.plan;
-        for &count in &plan.watchers {
-            let connections = self.server.connections(count).await?;
-            let before = self.server.usage()?.memory_bytes;
-            let clients = watchers::open(&self.pods, &connections, count).await?;
-            let after = self.server.usage()?.memory_bytes;
-            self.memory.watcher = after.saturating_sub(before) / u64::try_from(count)?;
-            self.row("watch-fan-out", "ms", count, clients).await?;
+        for (name, watched) in watchers::ROWS {
+            for &count in &plan.watchers {
+                let connections = self.server.connections(count).await?;
+                let before = self.server.usage()?.memory_bytes;
+                let clients = watchers::open(watched, &self.pods, &connections, count).await?;
+                // Some fit into what others have left.
+                let each = self.server.usage()?.memory_bytes.saturating_sub(before) / u64::try_from(count)?;
+                self.memory.watcher = self.memory.watcher.max(each);
+                self.row(name, "ms", count, clients).await?;
+            }
         }
         Ok(())
     }
@@ -108,14 +131,31 @@ impl<'a> Bench<'a> {
     async fn row(&mut self, name: &'static str, unit: &'static str, count: usize, mut clients: Clients) -> Result<()> {
         self.progress.doing(format!("{name}, {count} clients, {} pods", self.memory.objects));
         let usage = || Ok((self.server.usage()?, Usage::of(std::process::id())?));
-        let measured = load::run(&mut clients, self.plan.window, usage).await;
+        let measured = if is_slow(&mut clients, self.plan.window).await? {
+            load::once(&mut clients, usage).await
+        } else {
+            load::run(&mut clients, self.plan.window, usage).await
+        };
         let round = measured.with_context(|| format!("{name} by {count} clients"))?;
-        let row = Row { name, unit, clients: count, objects: self.memory.objects, round };
+        let row = Row { name, unit, clients: count, objects: self.memory.objects, round, peer: None };
         self.progress.say(&row.line());
         self.progress.round_done();
         self.rows.push(row);
         Ok(())
     }
+}
+
+/// Whether a request by each client, one after the other, would take much of a window. One may be slow by chance, or for
+/// being the first.
+async fn is_slow(clients: &mut Clients, window: Duration) -> Result<bool> {
+    for _ in 0..3 {
+        let begun = Instant::now();
+        tokio::time::timeout(load::STUCK, clients[0].request()).await.context("a request is stuck")??;
+        if begun.elapsed() * u32::try_from(clients.len())? < window / 3 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Of the connections that so many clients share.

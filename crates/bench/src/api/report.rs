@@ -1,10 +1,12 @@
 //! What was measured, for people and for programs.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::json;
 
-use crate::measure::Round;
+use crate::measure::{Round, ratio};
+use crate::workloads::Unit;
 
 #[derive(Debug, Clone)]
 pub struct Row {
@@ -13,46 +15,61 @@ pub struct Row {
     pub clients: usize,
     pub objects: usize,
     pub round: Round,
+    pub peer: Option<Round>,
 }
 
 impl Row {
     fn value(&self) -> f64 {
-        if self.unit == "ms" { self.round.p50_ms } else { self.round.per_second }
+        self.value_of(&self.round)
+    }
+
+    fn value_of(&self, round: &Round) -> f64 {
+        if self.unit == "ms" { round.p50_ms } else { round.per_second }
+    }
+
+    /// The peer's value, and how many times better ours is.
+    fn compared(&self) -> Option<(f64, f64)> {
+        let unit = if self.unit == "ms" { Unit::Milliseconds } else { Unit::PerSecond };
+        let peer = self.value_of(self.peer.as_ref()?);
+        Some((peer, ratio(unit, self.value(), peer)))
     }
 
     pub fn line(&self) -> String {
         let Round { p50_ms, p99_ms, server_cpu_us, client_share, .. } = &self.round;
         format!(
             "{:<15} {:>7} pods {:>6} clients {:>10.1} {:<3}  p50 {p50_ms:>8.2} ms  p99 {p99_ms:>8.2} ms  server {server_cpu_us:>9.0} µs  \
-             client {:>3.0} %",
+             client {:>3.0} %{}",
             self.name,
             self.objects,
             self.clients,
             self.value(),
             self.unit,
             client_share * 1e2,
+            self.compared().map(|(peer, ratio)| format!("  peer {peer:>8.1}  ratio {ratio:.2}")).unwrap_or_default(),
         )
     }
 
     pub fn json(&self) -> String {
         let Round { p50_ms, p99_ms, server_cpu_us, client_share, stolen, .. } = &self.round;
+        let (peer, ratio) = self.compared().unzip();
         let line = json!({
             "bench": self.name, "clients": self.clients, "objects": self.objects, "ours": self.value(), "unit": self.unit,
             "ours_p50_ms": p50_ms, "ours_p99_ms": p99_ms, "ours_cpu_us_per_request": server_cpu_us,
-            "ours_client_cpu_share": client_share, "ours_stolen_share": stolen,
+            "ours_client_cpu_share": client_share, "ours_stolen_share": stolen, "peer": peer, "ratio": ratio,
         });
         line.to_string()
     }
 }
 
 /// Of the API server, in bytes.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Memory {
+    pub of_peer: bool,
     pub objects: usize,
     pub empty: u64,
     pub full: u64,
-    /// The most there ever was while everything was listed.
-    pub listing: u64,
+    /// The most by which it rose while so many clients listed everything.
+    pub listing: BTreeMap<usize, u64>,
     /// For each.
     pub watcher: u64,
 }
@@ -64,21 +81,25 @@ impl Memory {
 
     fn line(&self) -> String {
         let mib = |bytes: u64| bytes >> 20;
+        let rises: Vec<_> =
+            self.listing.iter().map(|(clients, rise)| format!("by {clients} +{} MiB", mib(*rise))).collect();
         format!(
-            "memory with {} pods: {} MiB, {} B each; empty {} MiB; at most {} MiB while all were listed; {} B per watcher",
+            "{}memory with {} pods: {} MiB, {} B each; empty {} MiB; while all were listed {}; {} B per watcher",
+            if self.of_peer { "the peer's " } else { "" },
             self.objects,
             mib(self.full),
             self.per_object(),
             mib(self.empty),
-            mib(self.listing),
+            rises.join(", "),
             self.watcher,
         )
     }
 
     pub fn json(&self) -> String {
+        let side = if self.of_peer { "peer" } else { "ours" };
         let line = json!({
-            "bench": "memory", "objects": self.objects, "ours": self.full, "unit": "B", "empty": self.empty,
-            "per_object": self.per_object(), "peak_while_listing": self.listing, "per_watcher": self.watcher,
+            "bench": "memory", "objects": self.objects, side: self.full, "unit": "B", "empty": self.empty,
+            "per_object": self.per_object(), "rise_while_listing": self.listing, "per_watcher": self.watcher,
         });
         line.to_string()
     }
@@ -98,14 +119,17 @@ pub fn markdown(rows: &[Row], memory: &[Memory], chart: &Path) -> String {
          the store and the clients. TLS, client certificates, RBAC; one member of kube-store.\n\n![cost]({chart})\n\n",
         jiff::Zoned::now().date()
     );
-    page.push_str("| bench | pods | clients | ours | unit | p50 ms | p99 ms | server µs/request | client CPU |\n");
-    page.push_str("|---|---|---|---|---|---|---|---|---|\n");
+    page.push_str(
+        "| bench | pods | clients | ours | unit | p50 ms | p99 ms | server µs/request | client CPU | peer | ratio |\n",
+    );
+    page.push_str("|---|---|---|---|---|---|---|---|---|---|---|\n");
     for row in rows {
         let Round { p50_ms, p99_ms, server_cpu_us, client_share, .. } = &row.round;
         let (value, client) = (row.value(), client_share * 1e2);
         let Row { name, unit, clients, objects, .. } = row;
+        let peer = row.compared().map_or("- | -".to_owned(), |(peer, ratio)| format!("{peer:.1} | {ratio:.2}"));
         page += &format!(
-            "| {name} | {objects} | {clients} | {value:.1} | {unit} | {p50_ms:.2} | {p99_ms:.2} | {server_cpu_us:.0} | {client:.0} % |\n"
+            "| {name} | {objects} | {clients} | {value:.1} | {unit} | {p50_ms:.2} | {p99_ms:.2} | {server_cpu_us:.0} | {client:.0} % | {peer} |\n"
         );
     }
     page.push('\n');

@@ -92,7 +92,8 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
 }
 
 fn patch(pods: &Pods, turn: Turn) -> Ask {
-    let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/turn":"{}"}}}}}}"#, turn.count);
+    // What an earlier row has left there would change nothing, and not be written.
+    let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/turn":"{}"}}}}}}"#, rand::random::<u32>());
     Ask { content_type: MERGE_PATCH, ..Ask::json(Method::PATCH, pods.path(turn.pod()), body) }
 }
 

@@ -23,8 +23,8 @@ use crate::process::{Process, Usage};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_millis(10);
-/// Clients that share a connection. A server lets 250 requests be under way on one at least.
-const PER_CONNECTION: usize = 100;
+/// Clients that share a connection. Upstream lets 100 requests be under way on one, and watchers leave room for a writer.
+const PER_CONNECTION: usize = 90;
 
 pub struct Server {
     address: SocketAddr,
@@ -38,6 +38,11 @@ pub struct Server {
 
 impl Server {
     pub async fn start(bin: &Path, parent: &Path) -> Result<Server> {
+        Self::start_as(&bin.join("kube-apiserver"), bin, parent).await
+    }
+
+    /// Any server that takes upstream's flags.
+    pub async fn start_as(binary: &Path, bin: &Path, parent: &Path) -> Result<Server> {
         let dir = tempfile::Builder::new().prefix("api-bench.").tempdir_in(parent)?;
         let ports = free_ports(3)?;
         let [address, client, peer] = ports[..] else { anyhow::bail!("three ports were asked for") };
@@ -46,7 +51,7 @@ impl Server {
         let files = Files(dir.path());
         let ca = Authority::create("kubernetes", Timestamp::now())?;
         let authority = Authority::load(&ca)?;
-        let mut command = Command::new(bin.join("kube-apiserver"));
+        let mut command = Command::new(binary);
         command.args(flags(&files, &ca, &authority, address, client)?);
         let process = Process::start(command, &dir.path().join("apiserver.log"))?;
         let admin = authority.issue(&Leaf::client("admin", Some("system:masters")), Timestamp::now())?;
@@ -86,6 +91,10 @@ impl Server {
 
     pub fn usage(&self) -> Result<Usage> {
         self.process.usage()
+    }
+
+    pub fn forget_peak(&self) -> Result<()> {
+        self.process.forget_peak()
     }
 
     pub fn usage_of_store(&self) -> Result<Usage> {
@@ -157,6 +166,7 @@ fn flags(
         format!("--etcd-servers=http://{store}"),
         format!("--bind-address={}", address.ip()),
         format!("--secure-port={}", address.port()),
+        "--authorization-mode=Node,RBAC".to_owned(),
         "--advertise-address=10.77.0.1".to_owned(),
         "--service-account-issuer=https://kubernetes.default.svc".to_owned(),
         file("--client-ca-file", "ca.crt", &ca.cert_pem)?,

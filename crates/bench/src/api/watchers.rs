@@ -1,4 +1,4 @@
-//! One patch, many watchers of the same pods: how long until the last of them has it.
+//! One patch, many watchers: how long until the last of those whom it concerns has it.
 
 use std::sync::Arc;
 
@@ -16,17 +16,32 @@ use crate::arrivals::Arrivals;
 use crate::environment::CONCURRENCY;
 use crate::workloads::{Client, Clients};
 
-pub async fn open(pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Watched {
+    /// All watch the same pods.
+    Same,
+    /// Each those of a node of its own, as kubelets do.
+    ByNode,
+}
+
+pub const ROWS: [(&str, Watched); 2] = [("watch-fan-out", Watched::Same), ("watch-by-node", Watched::ByNode)];
+
+pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
     let list = pods::namespace(0) + "/pods";
     let now = connections[0].read(Ask::get(format!("{list}?limit=1"))).await?;
     let revision = now["metadata"]["resourceVersion"].as_str().context("a list has a revision")?;
-    let path = format!("{list}?watch=1&resourceVersion={revision}");
+    let path = |n: usize| match watched {
+        Watched::Same => format!("{list}?watch=1&resourceVersion={revision}"),
+        Watched::ByNode => {
+            format!("/api/v1/pods?watch=1&resourceVersion={revision}&fieldSelector=spec.nodeName%3Dnode-{n}")
+        }
+    };
     let opening = (0..count).map(|n| {
-        let (connection, path) = (shared(connections, n), path.clone());
+        let (connection, path) = (shared(connections, n), path(n));
         async move { connection.begin(Ask::get(path)).await }
     });
     let opened: Vec<Incoming> = stream::iter(opening).buffer_unordered(CONCURRENCY).try_collect().await?;
-    let arrivals = Arc::new(Arrivals::new(count));
+    let arrivals = Arc::new(Arrivals::new(if watched == Watched::Same { count } else { 1 }));
     let mut reading = JoinSet::new();
     for watch in opened {
         reading.spawn(read(watch, arrivals.clone()));
