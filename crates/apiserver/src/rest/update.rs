@@ -249,7 +249,9 @@ async fn check_and_finish(
         write::validate_update(kind, new, &old.value, ctx)?;
     }
     admission::validate(api, kind, writer, Operation::Update, target.subresource, Some(&old.value), new).await?;
-    if target.rules == Rules::Main {
+    // Who only labels an object is not told again what is amiss in its spec.
+    let same_spec = kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
+    if target.rules == Rules::Main && !same_spec {
         write::warn(kind, new, writer);
     }
     let charge =

@@ -226,7 +226,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let info = &request.info;
     let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", kind.row.singular, info.name));
     let asked = named(&info.name).ok_or_else(invalid)?;
-    let path = info.rest.join("/");
+    let path: String = info.rest.iter().flat_map(|step| ["/", step]).collect();
     admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), path.into())])).await?;
     api.caches.fresh().await?;
     let to = match &*kind.row.plural {

@@ -26,11 +26,14 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let (group, version, name) = api::table::Sub::Token.kind(&kind.row);
     let row = api::table::Resource { group, version, kind: name, ..(*kind.row).clone() };
-    let token = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+    let mut token = decode::object(request, Form::builtin(&row), options.field_validation).await?;
     let given = meta::name(&token);
     if !given.is_empty() && given != info.name {
         let why = format!("name in TokenRequest {given:?} does not match the service account {:?}", info.name);
         return Err(ApiError::bad_request(why));
+    }
+    if token["spec"]["expirationSeconds"].is_null() {
+        token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
     let mut token = dynamic::ask(call, Operation::Create, token, options.dry_run).await?;
     admission::token(api, kind, &Writer::of(request, options.dry_run), &info.name, &token)?;

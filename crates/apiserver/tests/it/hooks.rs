@@ -60,6 +60,7 @@ async fn answer(path: &str, request: &Value) -> Value {
         "/sidecar" => {
             patch(&json!([{"op": "add", "path": "/spec/initContainers", "value": [{"name": "i", "image": "busybox"}]}]))
         }
+        "/nothing" => patch(&Value::Null),
         "/convert" => conversions::converted(request),
         "/replicas" => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
         _ => json!({"allowed": true}),
@@ -326,4 +327,20 @@ async fn streams_and_bindings_are_asked_about() {
     assert_eq!(c.post(&format!("{PODS}/p/eviction"), &eviction).await.0, 403);
     let kinds: Vec<Value> = hooks.take().iter().map(|request| request["kind"]["kind"].clone()).collect();
     assert_eq!(kinds, ["Binding", "Eviction"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_mutating_webhook_is_shown() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    let hook = hooks.hook("idle", "/nothing", json!(["configmaps", "serviceaccounts/token"]));
+    register(&c, MUTATING, "idle", &[hook]).await;
+    assert_eq!(c.post(MAPS, &json!({"metadata": {"name": "a", "uid": "own"}})).await.0, 201);
+    assert_eq!(c.post("/api/v1/namespaces/default/serviceaccounts/default/token", &json!({})).await.0, 201);
+    let [map, token] = &hooks.take()[..] else { panic!("asked once about each") };
+    assert_eq!(map["object"]["metadata"], json!({"name": "a", "namespace": "default"}));
+    assert_eq!(token["object"]["metadata"]["namespace"], "default");
+    assert_eq!(token["object"]["spec"]["expirationSeconds"], 3600);
+    let credential = token["userInfo"]["extra"]["authentication.kubernetes.io/credential-id"][0].as_str();
+    assert!(credential.is_some_and(|id| id.starts_with("X509SHA256=")), "{token}");
 }

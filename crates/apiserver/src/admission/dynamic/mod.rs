@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use super::{Attributes, Operation};
 use crate::rest::options::Deletion;
-use crate::rest::{Call, decode, versions};
+use crate::rest::{Call, decode, versions, write};
 use crate::state::Api;
 use crate::subresource::scale;
 use registered::Prepared;
@@ -142,8 +142,11 @@ async fn anybody(api: &Api) -> Result<Option<Arc<Prepared>>, ApiError> {
 
 /// Asks about an object that is kept nowhere: a binding, an eviction, the options of a stream. Comes back as it may have
 /// been changed.
-pub async fn ask(call: &Call<'_>, operation: Operation, object: Value, dry_run: bool) -> Result<Value, ApiError> {
+pub async fn ask(call: &Call<'_>, operation: Operation, mut object: Value, dry_run: bool) -> Result<Value, ApiError> {
     let Call { api, kind, request } = call;
+    if operation == Operation::Create {
+        write::settle_namespace(kind, &mut object, &request.info.namespace)?;
+    }
     let Some(prepared) = anybody(api).await? else { return Ok(object) };
     let mut subject = Subject::new(api, request, operation, (*kind).clone(), &object);
     subject.dry_run = dry_run;
