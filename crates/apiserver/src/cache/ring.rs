@@ -12,6 +12,8 @@ const MAX_EVENTS: usize = 8192;
 const MAX_BYTES: usize = 8 << 20;
 /// Kept whatever they weigh, so that a few large objects do not make every resume impossible.
 const MIN_EVENTS: usize = 100;
+/// Of the events that are read at once, but for the last: a watcher that stalls keeps them alive.
+const READ_BYTES: usize = 256 << 10;
 
 #[derive(Default)]
 pub struct Ring {
@@ -64,7 +66,13 @@ impl Ring {
     /// Up to `max` events from a cursor on; `None` when the cursor has fallen off the ring.
     pub fn read(&self, cursor: u64, max: usize) -> Option<Vec<Arc<Event>>> {
         let skip = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
-        Some(self.events.iter().skip(skip).take(max).cloned().collect())
+        let mut bytes = 0;
+        let fits = |event: &&Arc<Event>| {
+            let room = bytes < READ_BYTES;
+            bytes += event.weight();
+            room
+        };
+        Some(self.events.iter().skip(skip).take(max).take_while(fits).cloned().collect())
     }
 }
 
@@ -105,6 +113,7 @@ mod tests {
         let mut ring = Ring::default();
         (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10)));
         assert_eq!((ring.events.len(), ring.floor()), (MIN_EVENTS, 100));
+        assert_eq!(ring.read(100, 50).map(|events| events.len()), Some(1));
         let mut ring = Ring::default();
         (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0)));
         assert_eq!((ring.events.len(), ring.floor(), ring.end()), (MAX_EVENTS, 5, MAX_EVENTS as u64 + 5));
