@@ -134,7 +134,9 @@ async fn attempt(
     let propagation = propagation(kind, &old.value, writer, options);
     let marked = mark(kind, &old.value, writer, propagation, grace);
     if is_done(kind, &marked) {
-        let done = write::swap_away(api, kind, &marked, old.revision, writer.dry_run).await?;
+        // What goes at once was never marked.
+        let last = if grace.is_some() { &marked } else { &old.value };
+        let done = write::swap_away(api, kind, last, old.revision, writer.dry_run).await?;
         if matches!(done, Swapped::Done(_)) {
             api.services.release(api, kind, &old.value, writer.dry_run).await;
         }

@@ -227,7 +227,8 @@ async fn lists_in_pages_tables_and_selections() {
     assert_eq!((&table["kind"], table["rows"].as_array().map(Vec::len)), (&json!("Table"), Some(6)));
     assert_eq!(table["columnDefinitions"][0]["name"], "Name");
 
-    let (code, _) = c.delete(&format!("{MAPS}?labelSelector=half%3Dhigh"), &json!({})).await;
+    let (code, gone) = c.delete(&format!("{MAPS}?labelSelector=half%3Dhigh"), &json!({})).await;
+    assert_eq!((names(&gone).len(), gone.pointer("/items/0/metadata/deletionTimestamp")), (3, None));
     assert_eq!((code, names(&c.get(MAPS).await.1)), (200, vec!["m0".into(), "m1".into(), "m2".into()]));
 }
 
