@@ -1,24 +1,71 @@
 //! Regular expressions as Go reads them: `\d`, `\w`, `\s` and `\b` know ASCII only, and within a class a bracket is a sign like
 //! any other.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use regex::{Error, Regex};
+use regex::{Error, Regex, RegexBuilder};
+
+/// How large a compiled pattern is shows only in the limit that it fits in. `\p{L}{1,1000}` needs the last.
+const SIZES_BYTES: [usize; 4] = [128 << 10, 4 << 20, 16 << 20, 64 << 20];
+/// Of all patterns that are remembered; beyond, all are forgotten.
+const MAX_REMEMBERED_BYTES: usize = 256 << 20;
 
 /// Shown as it was written.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    written: String,
-    regex: Regex,
+    written: Arc<str>,
+    regex: Arc<Regex>,
+    size_bytes: usize,
 }
 
 impl Pattern {
     pub fn new(pattern: &str) -> Result<Self, Error> {
-        Ok(Self { written: pattern.to_owned(), regex: Regex::new(&translated(pattern))? })
+        Self::remembered(pattern).0
+    }
+
+    /// With the bytes that had to be compiled for it: none, if it was known.
+    pub(crate) fn remembered(written: &str) -> (Result<Self, Error>, usize) {
+        static KNOWN: Mutex<BTreeMap<Arc<str>, Pattern>> = Mutex::new(BTreeMap::new());
+        let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(pattern) = known().get(written) {
+            return (Ok(pattern.clone()), 0);
+        }
+        let pattern = match Self::compile(written) {
+            Ok(pattern) => pattern,
+            Err(error @ Error::CompiledTooBig(limit)) => return (Err(error), limit),
+            Err(error) => return (Err(error), SIZES_BYTES[0]),
+        };
+        let (mut known, size_bytes) = (known(), pattern.size_bytes);
+        if known.values().map(|known| known.size_bytes).sum::<usize>() + size_bytes > MAX_REMEMBERED_BYTES {
+            known.clear();
+        }
+        known.insert(pattern.written.clone(), pattern.clone());
+        (Ok(pattern), size_bytes)
+    }
+
+    fn compile(written: &str) -> Result<Self, Error> {
+        let mut builder = RegexBuilder::new(&translated(written)?);
+        for limit in SIZES_BYTES {
+            let built = builder.octal(true).size_limit(limit).build();
+            if !matches!(built, Err(Error::CompiledTooBig(_))) {
+                return Ok(Self {
+                    written: written.into(),
+                    regex: Arc::new(built?),
+                    size_bytes: limit + written.len(),
+                });
+            }
+        }
+        Err(Error::CompiledTooBig(SIZES_BYTES[SIZES_BYTES.len() - 1]))
     }
 
     pub fn is_match(&self, text: &str) -> bool {
         self.regex.is_match(text)
+    }
+
+    pub(crate) fn find_all<'t>(&self, text: &'t str) -> impl Iterator<Item = &'t str> {
+        self.regex.find_iter(text).map(|found| found.as_str())
     }
 }
 
@@ -28,64 +75,109 @@ impl fmt::Display for Pattern {
     }
 }
 
-fn translated(pattern: &str) -> String {
-    let mut out = String::with_capacity(pattern.len());
-    let mut signs = pattern.chars().peekable();
-    // Where a class began, while in one.
-    let mut class: Option<usize> = None;
-    while let Some(sign) = signs.next() {
-        match (sign, class) {
-            ('\\', _) => escape(signs.next(), class.is_some(), &mut out),
-            ('[', None) => {
-                out.push('[');
-                if signs.next_if_eq(&'^').is_some() {
-                    out.push('^');
-                }
-                // A bracket that comes first does not end the class.
-                if signs.next_if_eq(&']').is_some() {
-                    out.push_str("\\]");
-                }
-                class = Some(out.len());
+fn translated(mut rest: &str) -> Result<String, Error> {
+    let mut out = String::with_capacity(rest.len());
+    while let Some(sign) = take(&mut rest) {
+        match sign {
+            '\\' if rest.starts_with('Q') => {
+                let (quoted, after) = rest[1..].split_once(r"\E").unwrap_or((&rest[1..], ""));
+                out.push_str(&regex::escape(quoted));
+                rest = after;
             }
-            ('[', Some(_)) if signs.peek() == Some(&':') => {
-                out.push('[');
-                for sign in signs.by_ref() {
-                    out.push(sign);
-                    if sign == ']' {
-                        break;
-                    }
-                }
-            }
-            ('[', Some(_)) => out.push_str("\\["),
-            (']', Some(_)) => {
-                out.push(']');
-                class = None;
-            }
-            // Two of them are an operation on classes in Rust.
-            ('&' | '~', Some(_)) => out.extend(['\\', sign]),
-            ('-', Some(begin)) if signs.peek() == Some(&'-') && out.len() > begin => out.push_str("\\-"),
+            '\\' => out.push_str(&escape(&mut rest)?),
+            '[' => out.push_str(&class(&mut rest)?),
+            '{' if !is_count(rest) => out.push_str(r"\{"),
             _ => out.push(sign),
         }
     }
-    out
+    Ok(out)
 }
 
-fn escape(sign: Option<char>, in_class: bool, out: &mut String) {
-    let ascii = match sign {
-        Some('d') => "[0-9]",
-        Some('D') => "[^0-9]",
-        Some('w') => "[0-9A-Za-z_]",
-        Some('W') => "[^0-9A-Za-z_]",
-        Some('s') => "[\\t\\n\\f\\r ]",
-        Some('S') => "[^\\t\\n\\f\\r ]",
-        Some('b') if !in_class => "(?-u:\\b)",
-        Some(other) => {
-            out.extend(['\\', other]);
-            return;
+fn take(rest: &mut &str) -> Option<char> {
+    let sign = rest.chars().next()?;
+    *rest = &rest[sign.len_utf8()..];
+    Some(sign)
+}
+
+/// Up to and with `end`, or all.
+fn take_through<'t>(rest: &mut &'t str, end: char) -> &'t str {
+    let taken = rest.split_inclusive(end).next().unwrap_or_default();
+    *rest = &rest[taken.len()..];
+    taken
+}
+
+/// Behind a brace: `2}`, `2,}` or `2,3}`. Any other brace stands for itself.
+fn is_count(text: &str) -> bool {
+    let digit = |sign: char| sign.is_ascii_digit();
+    let rest = text.trim_start_matches(digit);
+    rest.len() < text.len() && rest.strip_prefix(',').unwrap_or(rest).trim_start_matches(digit).starts_with('}')
+}
+
+/// From behind its opening bracket. Signs are escaped, as `&&`, `--` and `~~` are operations on classes in Rust.
+fn class(rest: &mut &str) -> Result<String, Error> {
+    let mut out = String::from("[");
+    if rest.starts_with('^') {
+        out.extend(take(rest));
+    }
+    // A bracket that comes first does not end the class.
+    loop {
+        let first = member(rest)?;
+        out.push_str(&first);
+        let is_many = ["[", r"\p", r"\P"].iter().any(|begin| first.starts_with(begin));
+        if !is_many && rest.starts_with('-') && !rest.starts_with("-]") {
+            out.extend(take(rest));
+            out.push_str(&member(rest)?);
         }
-        None => "\\",
-    };
-    out.push_str(ascii);
+        if rest.starts_with(']') {
+            return Ok(out + take_through(rest, ']'));
+        }
+    }
+}
+
+fn member(rest: &mut &str) -> Result<String, Error> {
+    let name = |sign: char| sign.is_ascii_lowercase() || sign == '^';
+    if rest.strip_prefix("[:").is_some_and(|named| named.trim_start_matches(name).starts_with(":]")) {
+        return Ok(take_through(rest, ']').to_owned());
+    }
+    match take(rest).ok_or_else(|| refused("missing closing ]"))? {
+        '\\' if rest.starts_with(['b', 'B']) => Err(bad_escape(&rest[..1])),
+        '\\' => escape(rest),
+        sign => Ok(regex::escape(&sign.to_string())),
+    }
+}
+
+/// From behind its backslash.
+fn escape(rest: &mut &str) -> Result<String, Error> {
+    let sign = take(rest).ok_or_else(|| refused("trailing backslash at end of expression: ``"))?;
+    let octal_digits = rest.bytes().take(2).take_while(|digit| (b'0'..=b'7').contains(digit)).count();
+    let with =
+        |rest: &mut &str, more: usize| ['\\', sign].into_iter().chain((0..more).filter_map(|_| take(rest))).collect();
+    Ok(match sign {
+        'd' => "[0-9]".to_owned(),
+        'D' => "[^0-9]".to_owned(),
+        'w' => "[0-9A-Za-z_]".to_owned(),
+        'W' => "[^0-9A-Za-z_]".to_owned(),
+        's' => r"[\t\n\f\r ]".to_owned(),
+        'S' => r"[^\t\n\f\r ]".to_owned(),
+        'b' | 'B' => format!(r"(?-u:\{sign})"),
+        'p' | 'P' if rest.starts_with("{^") => format!(r"[^\{sign}{{{}]", &take_through(rest, '}')[2..]),
+        'p' | 'P' | 'x' if rest.starts_with('{') => format!(r"\{sign}{}", take_through(rest, '}')),
+        'p' | 'P' => with(rest, 1),
+        'x' => with(rest, 2),
+        // One digit alone would refer to a group.
+        '0'..='7' if sign == '0' || octal_digits > 0 => with(rest, octal_digits),
+        'a' | 'f' | 'n' | 'r' | 't' | 'v' | 'A' | 'z' => with(rest, 0),
+        _ if sign.is_ascii() && !sign.is_ascii_alphanumeric() => regex::escape(&sign.to_string()),
+        _ => return Err(bad_escape(sign)),
+    })
+}
+
+fn bad_escape(sign: impl fmt::Display) -> Error {
+    refused(&format!(r"invalid escape sequence: `\{sign}`"))
+}
+
+fn refused(why: &str) -> Error {
+    Error::Syntax(format!("error parsing regexp: {why}"))
 }
 
 #[cfg(test)]
@@ -110,6 +202,19 @@ mod tests {
         check(r"^\\d$", "\\d", true);
         check(r"^a\.b$", "a.b", true);
         check(r"\bb\b", "a b c", true);
-        assert!(Pattern::new("(").is_err());
+        check(r"^\${[a-z]+}a{,3}b{1,2}$", "${x}a{,3}bb", true);
+        check(r"^\Qa.b\E$", "axb", false);
+        check(r"^\<[^\<\>]+\>$", "<a>", true);
+        check(r"^[\000-\177]\x{41}[\x41-\x42-z]$", "aA-", true);
+        check(r"^[+--][\w-.][\pL-_]\p{^L}$", ",--1", true);
+        check(r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,256}$", "é 1", true);
+        for bad in ["(", "[a", r"\u0020", r"(a)\1", "\\"] {
+            assert!(Pattern::new(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn compiled_once() {
+        assert_eq!([(); 2].map(|()| Pattern::remembered("^once$").1 > 0), [true, false]);
     }
 }
