@@ -4,27 +4,36 @@
 //! depends on it. What is evaluated without an answer is an error, never `false`.
 
 mod authorizer;
-mod budget;
+pub(crate) mod budget;
+mod calls;
+pub(crate) mod duration;
+mod evaluate;
 mod infer;
 pub(crate) mod macros;
-pub(crate) mod size;
+mod operators;
+mod size;
+pub(crate) mod source;
 pub(crate) mod standard;
 mod tree;
 mod types;
+pub(crate) mod url;
 pub(crate) mod values;
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kube_cel::KubeCelExt as _;
 use kube_cel::cel::objects::{Key, Map};
-use kube_cel::cel::parser::{Expression as Tree, Parser};
+use kube_cel::cel::parser::Expression as Tree;
 use kube_cel::cel::{Context, ExecutionError, Value};
 use serde_json::Value as Json;
 
 pub use authorizer::{Check, Decide, Decision};
 use authorizer::{Question, Stage};
+use budget::Budget;
 pub use infer::{Misfit, Models, Wanted};
+use operators::Failed;
 
 /// The longest message that an expression may make.
 const MAX_MESSAGE: usize = 5 << 10;
@@ -77,9 +86,7 @@ pub struct Expression {
 
 impl Expression {
     pub fn compile(text: &str, scope: Scope) -> Result<Self, CompileError> {
-        size::check(text).map_err(|error| CompileError(format!("ERROR: {error}")))?;
-        let parser = Parser::default().enable_optional_syntax(true);
-        let mut tree = parser.parse(text).map_err(|error| CompileError(error.to_string().replace("\n| ", "\n | ")))?;
+        let mut tree = source::parse(text).map_err(CompileError)?;
         tree::check(&mut tree, scope).map_err(|error| CompileError(format!("ERROR: {error}")))?;
         Ok(Self { text: text.to_owned(), tree })
     }
@@ -115,16 +122,12 @@ impl Expression {
     }
 
     fn evaluate(&self, with: &Variables) -> Result<Value, EvaluationError> {
-        let run = || budget::within(|| Value::resolve(&self.tree, &with.context));
-        // The evaluator panics on some texts that users write; that is no reason to lose their connection.
-        let Ok(outcome) = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) else {
-            return Err(self.failed("it could not be evaluated"));
-        };
-        let outcome = outcome.ok_or_else(|| self.failed(budget::EXCEEDED))?;
-        outcome.map_err(|error| match &error {
-            ExecutionError::NoSuchKey(key) if with.failed.contains_key(&**key) => self.failed(&with.failed[&**key]),
-            _ => self.failed(&words(&error)),
-        })
+        let mut budget = Budget::after(with.spent.load(Ordering::Relaxed));
+        let run = || evaluate::evaluate(&self.tree, with, &mut budget);
+        // The library panics on some arguments; that is no reason to lose the user's connection.
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
+        with.spent.fetch_add(budget.spent(), Ordering::Relaxed);
+        outcome.map_err(|_| self.failed("it could not be evaluated"))?.map_err(|error| self.failed(&words(&error)))
     }
 
     fn failed(&self, cause: &str) -> EvaluationError {
@@ -139,13 +142,12 @@ fn words(error: &ExecutionError) -> String {
         ExecutionError::UndeclaredReference(name) => format!("undeclared reference to '{name}'"),
         ExecutionError::FunctionError { message, .. } => message.clone(),
         ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => "division by zero".to_owned(),
-        ExecutionError::IndexOutOfBounds(_) => "index out of bounds".to_owned(),
         ExecutionError::Overflow(..) => "integer overflow".to_owned(),
         _ => "no such overload".to_owned(),
     }
 }
 
-/// Every function that there is; built on first use, then shared.
+/// The library of functions; built on first use, then shared.
 fn functions() -> &'static Context<'static> {
     static FUNCTIONS: OnceLock<Context<'static>> = OnceLock::new();
     FUNCTIONS.get_or_init(|| {
@@ -153,24 +155,23 @@ fn functions() -> &'static Context<'static> {
         standard::register(&mut functions);
         authorizer::register(&mut functions);
         macros::register(&mut functions);
-        budget::register(&mut functions);
+        url::register(&mut functions);
         functions
     })
 }
 
-/// What the names in an expression stand for.
+/// What the names in an expression stand for. All that is evaluated with them shares one budget.
 pub struct Variables {
-    context: Context<'static>,
-    composed: HashMap<Key, Value>,
-    /// The policy's variables that could not be made, and why. Who does not name them does not care.
-    failed: HashMap<String, String>,
+    names: HashMap<String, Value>,
+    /// Lists that are sets or maps, by address, as a value has no room to say so. Holding them keeps the address theirs.
+    unordered: HashMap<usize, Arc<Vec<Value>>>,
+    spent: AtomicUsize,
 }
 
 impl Default for Variables {
     fn default() -> Self {
-        let mut context = functions().new_inner_scope();
-        context.add_variable_from_value(VARIABLES, map(HashMap::new()));
-        Self { context, composed: HashMap::new(), failed: HashMap::new() }
+        let names = HashMap::from([(VARIABLES.to_owned(), map(HashMap::new()))]);
+        Self { names, unordered: HashMap::new(), spent: AtomicUsize::new(0) }
     }
 }
 
@@ -180,26 +181,36 @@ impl Variables {
     }
 
     pub(crate) fn bind_value(&mut self, name: &str, value: Value) {
-        self.context.add_variable_from_value(name, value);
+        self.names.insert(name.to_owned(), value);
+    }
+
+    /// A list that equals any other with the same items.
+    pub(crate) fn unordered(&mut self, items: Vec<Value>) -> Value {
+        let items = Arc::new(items);
+        self.unordered.insert(Arc::as_ptr(&items).addr(), items.clone());
+        Value::List(items)
+    }
+
+    fn is_unordered(&self, items: &Arc<Vec<Value>>) -> bool {
+        self.unordered.contains_key(&Arc::as_ptr(items).addr())
     }
 
     /// Who answers questions of rights; `written` is the one about the request itself, but for its verb.
     pub fn authorize(&mut self, decide: Decide, written: Check) {
         let question = |stage, check| Value::Opaque(Arc::new(Question { decide: decide.clone(), stage, check }));
-        self.context.add_variable_from_value(AUTHORIZER, question(Stage::Who, Check::default()));
-        self.context.add_variable_from_value(REQUEST_RESOURCE, question(Stage::Resource, written));
+        self.bind_value(AUTHORIZER, question(Stage::Who, Check::default()));
+        self.bind_value(REQUEST_RESOURCE, question(Stage::Resource, written));
     }
 
     /// `variables.name` from here on.
     pub fn define(&mut self, name: &str, expression: &Expression) {
-        match expression.evaluate(self) {
-            Ok(value) => {
-                self.composed.insert(Key::String(Arc::new(name.to_owned())), value);
-                self.context.add_variable_from_value(VARIABLES, map(self.composed.clone()));
-            }
-            Err(error) => {
-                self.failed.insert(name.to_owned(), format!("composited variable {name:?} fails to evaluate: {error}"));
-            }
+        let value = expression.evaluate(self).unwrap_or_else(|error| {
+            // Every variable that names this one repeats it.
+            let cause: String = error.cause.chars().take(MAX_MESSAGE).collect();
+            Value::Opaque(Arc::new(Failed(format!("composited variable {name:?} fails to evaluate: {cause}"))))
+        });
+        if let Some(Value::Map(variables)) = self.names.get_mut(VARIABLES) {
+            Arc::make_mut(&mut variables.map).insert(name.into(), value);
         }
     }
 }

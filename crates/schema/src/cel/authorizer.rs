@@ -22,6 +22,7 @@ pub struct Check {
     pub subresource: String,
     pub namespace: String,
     pub name: String,
+    pub field_selector: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +112,9 @@ pub(super) fn register(context: &mut Context<'_>) {
     step(context, "subresource", Resource, Resource, |check, text| check.subresource = text);
     step(context, "namespace", Resource, Resource, |check, text| check.namespace = text);
     step(context, "name", Resource, Resource, |check, text| check.name = text);
+    step(context, "fieldSelector", Resource, Resource, |check, text| check.field_selector = text);
+    // No authorizer here decides by labels, and who may have all objects may have some.
+    step(context, "labelSelector", Resource, Resource, |_, _| {});
     context.add_function(
         "serviceAccount",
         |This(this): This<Value>, namespace: Arc<String>, name: Arc<String>| -> ResolveResult {

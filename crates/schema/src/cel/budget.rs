@@ -1,68 +1,72 @@
-//! What one evaluation may cost. Every loop asks for each of its rounds, and for what it goes over: a text that is made
-//! larger and larger is counted where it gets a name.
+//! What one evaluation may cost, in time and in memory. Values are shared, so handing one on is a step like any other;
+//! whatever reads or makes one pays by its size, and pays before it allocates.
+//!
+//! Upstream allows a million steps, or ten megabytes of text. It counts fewer things as steps, so the prices here allow
+//! three or four times that.
 
-use std::cell::Cell;
+use kube_cel::cel::{ExecutionError, Value};
 
-use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr};
-use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
+use super::values::{as_optional, fault};
 
-/// As upstream's of a single call.
-const LIMIT: usize = 1_000_000;
-const SPEND: &str = "@spend";
-pub(super) const EXCEEDED: &str = "operation cancelled: actual cost limit exceeded";
+const LIMIT: usize = 4_000_000 * STEP;
+/// Of all evaluations with the same variables: those of one policy, or the rules of one object.
+const TOTAL_LIMIT: usize = 10 * LIMIT;
+/// Of a node of the expression, or an item of a list or map.
+pub(super) const STEP: usize = 32;
+pub(super) const BYTE: usize = 4;
+/// Variables can wrap one another without end, and whatever reads or drops a value recurses.
+const MAX_NESTING: usize = 500;
 
-thread_local! {
-    static SPENT: Cell<usize> = const { Cell::new(0) };
+pub(crate) const EXCEEDED: &str = "operation cancelled: actual cost limit exceeded";
+pub(crate) const EXHAUSTED: &str =
+    "validation failed due to running out of cost budget, no further validation rules will be run";
+
+pub(super) type Paid = Result<(), ExecutionError>;
+
+pub(super) struct Budget {
+    limit: usize,
+    spent: usize,
 }
 
-pub(super) fn register(context: &mut Context<'_>) {
-    context.add_function(SPEND, |value: Value| -> ResolveResult {
-        SPENT.set(SPENT.get().saturating_add(1 + weight(&value)));
-        if exceeded() { Err(ExecutionError::function_error(SPEND, EXCEEDED)) } else { Ok(value) }
-    });
-}
-
-/// Evaluates, which happens on one thread, and finds out whether it was too much.
-pub(super) fn within<T>(evaluate: impl FnOnce() -> T) -> Option<T> {
-    SPENT.set(0);
-    let outcome = evaluate();
-    // Operators such as `||` swallow errors.
-    (!exceeded()).then_some(outcome)
-}
-
-fn exceeded() -> bool {
-    SPENT.get() > LIMIT
-}
-
-/// The same value, paid for.
-pub(super) fn paid(value: &mut IdedExpr) {
-    let args = vec![std::mem::take(value)];
-    value.expr = Expr::Call(CallExpr { func_name: SPEND.to_owned(), target: None, args });
-}
-
-fn weight(value: &Value) -> usize {
-    match value {
-        _ if parts(value) > LIMIT => LIMIT,
-        Value::List(items) => items.iter().map(length).fold(0, usize::saturating_add),
-        _ => length(value),
+impl Budget {
+    pub fn after(spent_before: usize) -> Self {
+        Self { limit: LIMIT.min(TOTAL_LIMIT.saturating_sub(spent_before)), spent: 0 }
     }
-}
 
-/// Of all levels: a value that is doubled again and again may look small on top.
-fn parts(value: &Value) -> usize {
-    1 + match value {
-        Value::List(items) => items.iter().map(parts).sum(),
-        Value::Map(members) => members.map.values().map(parts).sum(),
-        _ => length(value),
+    pub fn spent(&self) -> usize {
+        self.spent.min(self.limit)
     }
-}
 
-/// A text is read at a tenth of its length.
-fn length(value: &Value) -> usize {
-    match value {
-        Value::String(text) => text.len() / 10,
-        Value::Bytes(bytes) => bytes.len() / 10,
-        Value::List(items) => items.len(),
-        _ => 0,
+    /// Once it has failed it always does, so `||` cannot swallow that error.
+    pub fn spend(&mut self, count: usize, price: usize) -> Paid {
+        self.spent = self.spent.saturating_add(count.saturating_mul(price));
+        if self.spent <= self.limit {
+            return Ok(());
+        }
+        Err(fault(if self.limit < LIMIT { EXHAUSTED } else { EXCEEDED }))
+    }
+
+    /// Pays for all levels of a value: one that is doubled again and again looks small on top.
+    pub fn weigh(&mut self, value: &Value) -> Paid {
+        self.weigh_at(value, 0)
+    }
+
+    fn weigh_at(&mut self, value: &Value, depth: usize) -> Paid {
+        self.spend(1, if depth > MAX_NESTING { usize::MAX } else { STEP })?;
+        match value {
+            Value::String(text) => self.spend(text.len(), BYTE),
+            Value::Bytes(bytes) => self.spend(bytes.len(), BYTE),
+            Value::List(items) => items.iter().try_for_each(|item| self.weigh_at(item, depth + 1)),
+            Value::Map(members) => members.map.iter().try_for_each(|(key, member)| {
+                self.weigh_at(&key.into(), depth + 1)?;
+                self.weigh_at(member, depth + 1)
+            }),
+            Value::Opaque(_) => match as_optional(value) {
+                Some(optional) => optional.value().map_or(Ok(()), |inner| self.weigh_at(inner, depth + 1)),
+                // A URL or a version holds texts, and shows them in no other way.
+                None => self.spend(format!("{value:?}").len(), 1),
+            },
+            _ => Ok(()),
+        }
     }
 }

@@ -6,12 +6,12 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSO
 use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, LiteralValue, MapExpr, SelectExpr,
 };
-use kube_cel::cel::parser::Parser;
 
 use super::tree::is_operator;
 use super::types::{self, BOOL, INT, STRING, Type};
-use super::{CompileError, Expression, Scope, VARIABLES, macros};
+use super::{CompileError, Expression, Scope, VARIABLES, duration, macros, source, standard};
 use crate::node::Node;
+use crate::re2::Pattern;
 
 /// The models of what an expression names; names without one can be anything.
 #[derive(Clone, Default)]
@@ -96,11 +96,8 @@ impl<'n> Models<'n> {
     }
 
     fn infer(&self, text: &str) -> (Type<'n>, Vec<String>) {
-        if super::size::check(text).is_err() {
-            return (Type::Dyn, Vec::new());
-        }
         // What cannot be read has been refused before.
-        let Ok(tree) = Parser::default().enable_optional_syntax(true).parse(text) else {
+        let Ok(tree) = source::parse(text) else {
             return (Type::Dyn, Vec::new());
         };
         let mut walk = Walk { names: self.names.clone(), variables: &self.variables, errors: Vec::new() };
@@ -176,6 +173,9 @@ impl<'n> Walk<'n, '_> {
         if let Ok(Some(expanded)) = macros::expand(call) {
             return self.visit(&expanded);
         }
+        if has_bad_literal(call) {
+            return self.refuse(format!("invalid {name} argument"));
+        }
         // `sets.contains(a, b)`: a family of functions is nobody's value.
         let family = |target: &IdedExpr| matches!(&target.expr, Expr::Ident(name) if !self.names.contains_key(name));
         if let Some(target) = &call.target
@@ -239,6 +239,16 @@ impl<'n> Walk<'n, '_> {
         let result = self.visit(&of.result);
         self.names = outer;
         result
+    }
+}
+
+fn has_bad_literal(call: &CallExpr) -> bool {
+    let [IdedExpr { expr: Expr::Literal(LiteralValue::String(text)), .. }] = &call.args[..] else { return false };
+    match call.func_name.as_str() {
+        "matches" | "find" | "findAll" => Pattern::new(text.inner()).is_err(),
+        "duration" => duration::strict(text.inner()).is_none(),
+        "timestamp" => standard::evaluators_own("timestamp", text.inner().into()).is_err(),
+        _ => false,
     }
 }
 

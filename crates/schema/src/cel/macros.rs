@@ -122,8 +122,7 @@ fn collected(only: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
     Loop { first: list([]), goes_on: truth(true), step, end }
 }
 
-/// A loop over a list of at most one, which makes another such list: an optional that the evaluator gives a name, or that
-/// a loop ends with, is none any more.
+/// A loop over a list of at most one, which makes another such list.
 fn if_present(optional: &IdedExpr, value: &IdedExpr, made: IdedExpr) -> Result<IdedExpr, String> {
     let once = Loop { first: list([]), goes_on: truth(true), step: made, end: ident(RESULT) };
     Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))

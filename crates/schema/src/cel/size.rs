@@ -8,7 +8,7 @@ pub(super) const MAX_DEPTH: usize = 250;
 /// Operators one after the other between two brackets, by how tightly they bind: each is a level above those to its left.
 #[derive(Default)]
 struct Chain {
-    logical: usize,
+    conditionals: usize,
     others: usize,
     members: usize,
     /// Of the brackets among the operands: what follows them stands above all that is in them.
@@ -19,13 +19,15 @@ struct Chain {
 
 impl Chain {
     fn depth(&self) -> usize {
-        self.logical + self.others + self.members
+        self.conditionals + self.others + self.members
     }
 
     fn operator(&mut self, sign: char) {
         match sign {
             ',' => *self = Chain { deepest: self.deepest, ..Chain::default() },
-            '&' | '|' | '?' | ':' => *self = Chain { logical: self.logical + 1, others: 0, members: 0, ..*self },
+            // The parser makes a balanced tree of these.
+            '&' | '|' => (self.others, self.members) = (0, 0),
+            '?' | ':' => *self = Chain { conditionals: self.conditionals + 1, others: 0, members: 0, ..*self },
             '+' | '-' | '*' | '/' | '%' | '<' | '>' | '=' | '!' => (self.others, self.members) = (self.others + 1, 0),
             '.' => self.members += 1,
             _ => {}
@@ -64,8 +66,8 @@ fn is_deep(text: &str) -> bool {
                 chain.members += 1;
                 chain.below = chain.below.max(closed.deepest);
             }
-            // `&&`, `||` and `==` are one each.
-            '&' | '|' | '=' if sign == before => {}
+            // `==` is one.
+            '=' if sign == before => {}
             _ => chain.operator(sign),
         }
         before = sign;
@@ -78,7 +80,7 @@ fn is_deep(text: &str) -> bool {
 }
 
 /// What follows a string whose first quote has been read. In a raw one a backslash escapes nothing.
-fn behind_text(rest: &str, quote: char, raw: bool) -> &str {
+pub(super) fn behind_text(rest: &str, quote: char, raw: bool) -> &str {
     let three = quote.to_string().repeat(3);
     let (within, end) = rest.strip_prefix(&three[1..]).map_or((rest, &three[2..]), |within| (within, &three));
     let mut signs = within.chars();
@@ -110,7 +112,7 @@ mod tests {
             format!("// it's\n{}", nested(251)),
             format!(r"r'\' + {}", nested(251)),
             format!("'''it's''' + {}", nested(251)),
-            chained("a || ", 251),
+            chained("a ? b : ", 251),
             "a".to_owned() + &".a".repeat(251),
         ] {
             assert_eq!(check(&deep), Err("expression recursion limit exceeded: 250".to_owned()), "{deep}");
@@ -120,6 +122,7 @@ mod tests {
             chained("1+", 250),
             nested(250),
             long,
+            chained("a || ", 300),
             format!("[{}]", "a.b+1,".repeat(900)),
             format!("'{}'", "(".repeat(900)),
         ] {

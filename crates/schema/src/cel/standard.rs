@@ -1,4 +1,4 @@
-//! Functions of CEL's standard library that the evaluator does not have, or has otherwise: lengths are those of letters,
+//! Functions of CEL's standard library that the `cel` crate does not have, or has otherwise: lengths are those of letters,
 //! times are of a zone, and every value can be asked for its type.
 
 use std::sync::{Arc, OnceLock};
@@ -8,10 +8,11 @@ use jiff::{Timestamp, Zoned};
 use kube_cel::KubeCelExt as _;
 use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr};
 use kube_cel::cel::extractors::{Arguments, This};
-use kube_cel::cel::objects::{Key, Opaque};
+use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use crate::re2::Pattern;
+use super::duration;
+use super::values::{fault, optional};
 
 const DURATION: &str = "google.protobuf.Duration";
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
@@ -34,7 +35,7 @@ const TYPES: [&str; 15] = [
     TIMESTAMP,
 ];
 /// The items of a list by number, or the members of a map by key.
-pub(super) const KEYS: &str = "@keys";
+pub(crate) const KEYS: &str = "@keys";
 
 #[derive(Debug, PartialEq, Eq)]
 struct Type(String);
@@ -49,11 +50,11 @@ pub(super) fn is_type(name: &str) -> bool {
     TYPES.contains(&name)
 }
 
-fn type_named(name: &str) -> Value {
+pub(super) fn type_named(name: &str) -> Value {
     Value::Opaque(Arc::new(Type(name.to_owned())))
 }
 
-fn type_of(value: &Value) -> &str {
+pub(super) fn type_of(value: &Value) -> &str {
     match value {
         Value::Bool(_) => "bool",
         Value::Bytes(_) => "bytes",
@@ -72,24 +73,18 @@ fn type_of(value: &Value) -> &str {
 }
 
 pub(super) fn register(context: &mut Context<'_>) {
-    for name in TYPES {
-        context.add_variable_from_value(name, type_named(name));
-    }
-    context.add_function("type", |value: Value| -> ResolveResult { Ok(type_named(type_of(&value))) });
-    context.add_function("dyn", |value: Value| -> ResolveResult { Ok(value) });
     context.add_function("bool", |value: Value| -> ResolveResult { to_bool(&value) });
-    context.add_function("size", |This(value): This<Value>| -> ResolveResult { size(&value) });
     context.add_function("string", |value: Value| -> ResolveResult { to_string(value) });
     context.add_function("int", |value: Value| -> ResolveResult { to_int(value) });
     context.add_function("timestamp", |value: Value| -> ResolveResult { to_timestamp(value) });
-    context.add_function("duration", |value: Value| -> ResolveResult {
-        if matches!(value, Value::Duration(_)) { Ok(value) } else { evaluators_own("duration", value) }
+    context.add_function("duration", |value: Value| -> ResolveResult { to_duration(value) });
+    context.add_function("format.named", |name: Arc<String>| -> ResolveResult {
+        let format = evaluators_own("format.named", Value::String(name)).ok();
+        Ok(optional(format.filter(|format| type_of(format) == "kubernetes.Format")))
     });
-    context.add_function("matches", |This(text): This<Arc<String>>, pattern: Arc<String>| -> ResolveResult {
-        let pattern = Pattern::new(&pattern).map_err(|error| ExecutionError::function_error("matches", error))?;
-        Ok(Value::Bool(pattern.is_match(&text)))
+    context.add_function("isQuantity", |text: Arc<String>| -> ResolveResult {
+        if text.trim() == *text { evaluators_own("isQuantity", Value::String(text)) } else { Ok(Value::Bool(false)) }
     });
-    context.add_function(KEYS, |value: Value| -> ResolveResult { keys(&value) });
     part(context, "getFullYear", |time| time.year().into());
     part(context, "getMonth", |time| i64::from(time.month()) - 1);
     part(context, "getDayOfYear", |time| i64::from(time.day_of_year()) - 1);
@@ -142,7 +137,7 @@ fn time_zone(name: &str) -> Option<TimeZone> {
     Some(TimeZone::fixed(Offset::from_seconds(hours * 3600 + minutes * 60).ok()?))
 }
 
-fn size(value: &Value) -> ResolveResult {
+pub(super) fn size(value: &Value) -> ResolveResult {
     let size = match value {
         Value::String(text) => text.chars().count(),
         Value::Bytes(bytes) => bytes.len(),
@@ -153,21 +148,14 @@ fn size(value: &Value) -> ResolveResult {
     Ok(Value::Int(i64::try_from(size).unwrap_or(i64::MAX)))
 }
 
-fn keys(value: &Value) -> ResolveResult {
-    let all: Vec<Value> = match value {
-        Value::List(items) => (0..items.len()).map(|at| Value::Int(i64::try_from(at).unwrap_or(i64::MAX))).collect(),
-        Value::Map(members) => members.map.keys().map(key).collect(),
-        _ => return Err(ExecutionError::NoSuchOverload),
-    };
-    Ok(Value::List(Arc::new(all)))
-}
-
-fn key(key: &Key) -> Value {
-    match key {
-        Key::Int(number) => Value::Int(*number),
-        Key::Uint(number) => Value::UInt(*number),
-        Key::Bool(value) => Value::Bool(*value),
-        Key::String(text) => Value::String(text.clone()),
+fn to_duration(value: Value) -> ResolveResult {
+    match &value {
+        Value::Duration(_) => Ok(value),
+        Value::String(text) => match duration::strict(text) {
+            Some(nanoseconds) => duration::value(nanoseconds),
+            None => Err(fault(format!("type conversion error from 'string' to '{DURATION}'"))),
+        },
+        _ => Err(ExecutionError::NoSuchOverload),
     }
 }
 
@@ -219,10 +207,17 @@ fn to_timestamp(value: Value) -> ResolveResult {
 /// A function by the name of one that is here, as it was before.
 pub(crate) fn evaluators_own(function: &str, argument: Value) -> ResolveResult {
     static OWN: OnceLock<Context<'static>> = OnceLock::new();
-    let own = OWN.get_or_init(|| Context::default().with_all());
-    let mut scope = own.new_inner_scope();
-    scope.add_variable_from_value("it", argument);
-    let args = vec![IdedExpr { id: 0, expr: Expr::Ident("it".to_owned()) }];
-    let call = CallExpr { func_name: function.to_owned(), target: None, args };
+    call_in(OWN.get_or_init(|| Context::default().with_all()), function, false, &[argument])
+}
+
+/// The library's functions can be reached only by an expression that calls them.
+pub(super) fn call_in(library: &Context<'_>, function: &str, is_method: bool, operands: &[Value]) -> ResolveResult {
+    let mut scope = library.new_inner_scope();
+    let mut names = operands.iter().enumerate().map(|(at, operand)| {
+        scope.add_variable_from_value(at.to_string(), operand);
+        IdedExpr { id: 0, expr: Expr::Ident(at.to_string()) }
+    });
+    let target = if is_method { names.next().map(Box::new) } else { None };
+    let call = CallExpr { func_name: function.to_owned(), target, args: names.collect() };
     Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, &scope)
 }

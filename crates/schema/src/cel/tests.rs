@@ -100,8 +100,7 @@ fn a_chain_of_macros_is_as_large_as_it_looks() {
 #[test]
 fn what_has_no_answer_is_no_false() {
     check("object.spec.other > 1", Err("no such key: other"));
-    check("oldObject.spec.replicas != 3", Err("no such overload"));
-    check("has(oldObject.spec)", Err("no such overload"));
+    check("oldObject.spec.replicas != 3", Err("no such key: spec"));
     check("object.spec.replicas > '1'", Err("no such overload"));
     check("object.spec.replicas", Err("must evaluate to bool, not to int"));
 }
@@ -125,6 +124,69 @@ fn an_evaluation_costs_no_more_than_it_may() {
         check(&format!("['{}']{} != []", "a".repeat(20_000), ".map(v, {1: v, 2: v})".repeat(12)), false);
     };
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(all).expect("a thread").join().expect("an end");
+}
+
+#[test]
+fn what_is_large_is_paid_for_before_it_is_made() {
+    let doubled = |by: &str| format!("cel.bind(s, {by}, ").repeat(24) + "s" + &")".repeat(24);
+    let bombs = [
+        "s.replace('a', s).replace('a', s)".to_owned(),
+        "s.replace('', s).split('')".to_owned(),
+        "s.split('').join(s.replace('a', s))".to_owned(),
+        "s.replace('a', '%.60000f').format(s.split('').map(a, 1.0))".to_owned(),
+        "lists.range(100000000000)".to_owned(),
+        "cel.bind(l, s.split(''), l.map(a, l.map(b, s + s)))".to_owned(),
+        "cel.bind(l, s.split('').map(a, s), l.map(a, l)).flatten()".to_owned(),
+        doubled("s + s"),
+        doubled("[s, s]"),
+        doubled("[1, 2].map(i, s)"),
+    ];
+    let all = move || {
+        for bomb in bombs {
+            check(&format!("cel.bind(s, '{}', {bomb})", "a".repeat(3000)), Err(budget::EXCEEDED));
+        }
+    };
+    std::thread::Builder::new().stack_size(STACK_BYTES).spawn(all).expect("a thread").join().expect("an end");
+    check("lists.range(50000).map(i, i).size() == 50000", Ok(true));
+}
+
+#[test]
+fn evaluations_with_the_same_variables_share_a_budget() {
+    let (variables, costly) = (variables(), Expression::compile("lists.range(100000000) == []", ALL).expect("known"));
+    let causes: Vec<_> = (0..11).map(|_| costly.holds(&variables).expect_err("too much").cause).collect();
+    assert_eq!(causes[9..], [budget::EXCEEDED, budget::EXHAUSTED]);
+}
+
+#[test]
+fn an_item_that_decides_absorbs_the_errors_of_others() {
+    check("[{}, {'a': 1}].exists(m, m.a == 1) && ![{}, {'a': 1}].all(m, m.a == 2)", Ok(true));
+    check("[{}, {'a': 1}].exists(i, m, m.a == 1)", Ok(true));
+    check("[{}, {'a': 1}].all(m, m.a == 1)", Err("no such key: a"));
+    check("[{}, {'a': 1}].exists_one(m, m.a == 1)", Err("no such key: a"));
+    check("[{}, {'a': 1}].filter(m, m.a == 1) == []", Err("no such key: a"));
+}
+
+#[test]
+fn as_upstream_answers() {
+    for text in [
+        "!!true && ! ! !false && --1 == 1 && 1--1 == 2 && 1---1 == 0 && size('!!--//') == 6 // it's",
+        r#""it\'s" == "it's" && size('a\"b') == 3 && """a"b""" == 'a"b' && r'\' == '\\' && size(b'\n') == 1"#,
+        "!has(oldObject.spec) && oldObject.?spec.orValue(1) == 1 && !has(object.metadata.name.x)",
+        "has(object.?metadata.name) && !has(object.?none.a.b)",
+        "[object].map(o, o.?spec).all(s, s.hasValue()) && cel.bind(s, object.?spec, s.hasValue())",
+        "object.spec.?replicas.orValue(object.none) == 3.0 && object.?spec.or(object.none.?a) == object.?spec",
+        "format.named('dns1123Label').value().validate('A').hasValue() && !format.named('x').hasValue()",
+        "url('https://A:443').getHost() == 'A:443' && url('https://[::1]:443/').getPort() == '443'",
+        "url('https://a').getEscapedPath() == '' && url('/a b').getEscapedPath() == '/a%20b' && !isURL(' https://a')",
+        "url('/?a=1&a=%32&b').getQuery() == {'a': ['1', '2'], 'b': ['']} && !isQuantity(' 1')",
+        "'a.b.'.replace('.', '', -1) == 'ab' && 'ab'.split('') == ['a', 'b'] && 'abc'.split('', 2) == ['a', 'bc']",
+        r"'a.b/c'.find('[\\w-.]+') == 'a.b' && 'abc'.findAll('.', 2) == ['a', 'b']",
+        "duration('1m') + timestamp(0) == timestamp(60) && duration('-1.5ms') + duration('1500µs') == duration('0')",
+        "{'a__dash__b': true}.a__dash__b",
+    ] {
+        check(text, Ok(true));
+    }
+    check("duration('1h5') == null", Err("type conversion error from 'string' to 'google.protobuf.Duration'"));
 }
 
 #[test]
@@ -176,8 +238,12 @@ fn variables_are_made_of_one_another() {
     define("broken", "object.spec.other");
     let holds = |text: &str| Expression::compile(text, ALL).expect(text).holds(&variables);
     assert_eq!(holds("variables.twice == 6"), Ok(true), "a variable that fails harms those who name it only");
-    let error = holds("variables.broken == 1").expect_err("no answer").to_string();
-    assert!(error.contains("composited variable \"broken\" fails to evaluate"), "{error}");
+    for text in
+        ["variables.broken == 1", "!has(variables.broken)", "variables.?broken.orValue(true)", "'broken' in variables"]
+    {
+        let error = holds(text).expect_err(text);
+        assert_eq!(error.cause, "composited variable \"broken\" fails to evaluate: no such key: other");
+    }
 }
 
 #[test]
@@ -218,6 +284,7 @@ fn rights() {
     check("authorizer.requestResource.check('create').allowed()", true);
     check("authorizer.group('').resource('pods').namespace('a').check('create').allowed()", true);
     check("authorizer.group('').resource('pods').namespace('b').check('create').allowed()", false);
+    check("authorizer.requestResource.fieldSelector('a=b').labelSelector('c').check('create').allowed()", true);
     check("authorizer.path('/healthz').check('get').allowed()", false);
     check("authorizer.serviceAccount('n', 's').group('').resource('x').check('get').reason().contains('n')", true);
     let astray = Expression::compile("authorizer.check('get').allowed()", ALL).expect("known names");

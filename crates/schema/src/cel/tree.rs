@@ -1,17 +1,13 @@
-//! An expression between its parser and its evaluation: names are checked, and what the evaluation would get wrong is
-//! said in another way.
-//!
-//! `a.b` of something without fields would be `false`, and `a.?b` an error where there is no `b`; `a["b"]` and `a[?"b"]` are
-//! what they should be. An object that is made of a type,
-//! `Object.spec{replicas: 1}`, cannot be evaluated at all; a map can, once the types have been checked.
+//! An expression between its parser and its evaluation: names are checked, macros expanded, and an object that is made
+//! of a type, `Object.spec{replicas: 1}`, becomes a map.
 
 use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, LiteralValue, MapEntryExpr, MapExpr,
-    SelectExpr, StructExpr, operators,
+    SelectExpr, StructExpr,
 };
 use kube_cel::cel::{ExecutionError, Value};
 
-use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, budget, functions, macros, size, standard, unescaped};
+use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, calls, functions, macros, size, standard};
 
 const OBJECT: &str = "Object";
 const PATCH: &str = "JSONPatch";
@@ -36,9 +32,7 @@ impl Walk {
         if self.depth > size::MAX_DEPTH {
             return Err(size::too_deep());
         }
-        // A loop's parts are paid for, by a call around each.
-        let levels = if matches!(node.expr, Expr::Comprehension(_)) { 2 } else { 1 };
-        self.depth += levels;
+        self.depth += 1;
         node.expr = match std::mem::take(&mut node.expr) {
             Expr::Unspecified => return Err("the expression is empty".to_owned()),
             Expr::Literal(literal) => Expr::Literal(literal),
@@ -65,7 +59,7 @@ impl Walk {
                 Expr::Map(map)
             }
         };
-        self.depth -= levels;
+        self.depth -= 1;
         Ok(())
     }
 
@@ -98,10 +92,7 @@ impl Walk {
             return Err(format!("undefined field '{}'", select.field));
         }
         self.node(&mut operand)?;
-        let field = text(&unescaped(&select.field));
-        let (name, args) =
-            if select.test { (operators::IN, vec![field, operand]) } else { (operators::INDEX, vec![operand, field]) };
-        Ok(Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args }))
+        Ok(Expr::Select(SelectExpr { operand: Box::new(operand), ..select }))
     }
 
     fn call(&mut self, mut call: CallExpr) -> Result<Expr, String> {
@@ -120,7 +111,7 @@ impl Walk {
         match (&family, &mut call.target) {
             // `sets.contains(a, b)`
             (Some(family), _) if !exists(Some(family.as_str()), &call.func_name) => return Err(undeclared(family)),
-            (Some(_), _) => {}
+            (Some(family), _) => (call.func_name, call.target) = (format!("{family}.{}", call.func_name), None),
             (None, Some(target)) => self.node(target)?,
             (None, None) => {}
         }
@@ -128,14 +119,6 @@ impl Walk {
             return Err(undeclared(&call.func_name));
         }
         call.args.iter_mut().try_for_each(|arg| self.node(arg))?;
-        if call.func_name == operators::OPT_SELECT {
-            operators::OPT_INDEX.clone_into(&mut call.func_name);
-            if let [_, field] = &mut call.args[..]
-                && let Expr::Literal(LiteralValue::String(name)) = &field.expr
-            {
-                *field = text(&unescaped(name.inner()));
-            }
-        }
         Ok(Expr::Call(call))
     }
 
@@ -151,9 +134,6 @@ impl Walk {
             self.node(part)?;
         }
         self.bound.truncate(outside);
-        for part in [&mut comprehension.iter_range, &mut comprehension.accu_init, &mut comprehension.loop_cond] {
-            budget::paid(part);
-        }
         Ok(())
     }
 
@@ -217,5 +197,5 @@ fn exists(family: Option<&str>, name: &str) -> bool {
     let target = family.map(|family| Box::new(IdedExpr { id: 0, expr: Expr::Ident(family.to_owned()) }));
     let call = CallExpr { func_name: name.to_owned(), target, args: Vec::new() };
     let answer = Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, functions());
-    !matches!(answer, Err(ExecutionError::UndeclaredReference(_)))
+    (family.is_none() && calls::OWN.contains(&name)) || !matches!(answer, Err(ExecutionError::UndeclaredReference(_)))
 }

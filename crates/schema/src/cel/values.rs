@@ -1,9 +1,9 @@
-//! JSON as CEL sees it, and back.
+//! JSON as CEL sees it, and back; optionals and errors.
 
 use std::sync::Arc;
 
-use kube_cel::cel::Value;
-use kube_cel::cel::objects::{Key, Map};
+use kube_cel::cel::objects::{Key, Map, OptionalValue};
+use kube_cel::cel::{ExecutionError, Value};
 use serde_json::Value as Json;
 
 pub fn from_json(value: &Json) -> Value {
@@ -41,4 +41,25 @@ pub fn to_json(value: &Value) -> Result<Json, String> {
         }
         other => return Err(format!("a {} cannot be written as JSON", other.type_of())),
     })
+}
+
+pub fn optional(value: Option<Value>) -> Value {
+    Value::Opaque(Arc::new(value.map_or_else(OptionalValue::none, OptionalValue::of)))
+}
+
+pub fn as_optional(value: &Value) -> Option<&OptionalValue> {
+    match value {
+        Value::Opaque(opaque) => opaque.downcast_ref(),
+        _ => None,
+    }
+}
+
+/// What an optional holds.
+pub fn present(optional: &Value) -> Result<Option<Value>, ExecutionError> {
+    Ok(as_optional(optional).ok_or(ExecutionError::NoSuchOverload)?.value().cloned())
+}
+
+/// An error that is told in just these words.
+pub fn fault(words: impl ToString) -> ExecutionError {
+    ExecutionError::function_error("", words)
 }

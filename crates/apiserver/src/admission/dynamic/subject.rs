@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::selector::FieldSelector;
 use api::status::GroupResource;
 use api::table::Resource;
 use api::{ApiError, meta};
@@ -235,7 +236,10 @@ fn attributes(check: &Check) -> Attributes {
         return Attributes { verb: check.verb.clone(), path: check.path.clone(), ..Attributes::default() };
     }
     let Check { verb, group, resource, namespace, name, .. } = check;
+    let selector = FieldSelector::parse(&check.field_selector).unwrap_or_default();
+    let equal = selector.terms().iter().filter(|term| !term.negated);
     Attributes {
+        fields: equal.map(|term| (term.field.clone(), term.value.clone())).collect(),
         subresource: check.subresource.clone(),
         ..Attributes::resource(verb, group, resource, namespace, name)
     }

@@ -1,0 +1,131 @@
+//! Calls of functions. The library copies all that it is given and knows no budget, so what should cost nothing, and
+//! what can make far more than it is given, is done here.
+
+use std::sync::Arc;
+
+use kube_cel::cel::ExecutionError::{self, NoSuchOverload};
+use kube_cel::cel::{ResolveResult, Value};
+
+use super::budget::{BYTE, Budget, Paid, STEP};
+use super::operators::bytes;
+use super::standard::{self, KEYS};
+use super::values::{fault, optional, present};
+use crate::re2::Pattern;
+
+/// Those of the functions here that the library has never heard of.
+pub(super) const OWN: [&str; 2] = ["dyn", "type"];
+/// Of an item with an allocation of its own.
+const PIECE: usize = 3 * STEP;
+
+/// A method's first operand is what it is called on.
+pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget) -> ResolveResult {
+    match (name, operands) {
+        ("dyn", [value]) => Ok(value.clone()),
+        ("type", [value]) => Ok(standard::type_named(standard::type_of(value))),
+        ("size", [value]) => budget.spend(bytes(value) / 8, 1).and_then(|()| standard::size(value)),
+        (KEYS, [value]) => keys(value, budget).map(Value::from),
+        ("optional.of", [value]) => Ok(optional(Some(value.clone()))),
+        ("hasValue", [value]) => Ok(Value::Bool(present(value)?.is_some())),
+        ("value", [value]) => present(value)?.ok_or_else(|| fault("optional.none() dereference")),
+        ("join", [Value::List(items)]) => join(items, "", budget),
+        ("join", [Value::List(items), Value::String(between)]) => join(items, between, budget),
+        ("startsWith" | "endsWith", [Value::String(text), Value::String(part)]) => {
+            budget.spend(part.len(), 1)?;
+            Ok(Value::Bool(if name == "endsWith" { text.ends_with(&**part) } else { text.starts_with(&**part) }))
+        }
+        ("matches" | "find" | "findAll", [Value::String(text), Value::String(pattern), rest @ ..]) => {
+            search(name, text, pattern, at_most(rest)?, budget)
+        }
+        ("replace", [Value::String(text), Value::String(from), Value::String(to), rest @ ..]) => {
+            replace(text, from, to, at_most(rest)?, budget)
+        }
+        ("split", [Value::String(text), Value::String(at), rest @ ..]) => split(text, at, at_most(rest)?, budget),
+        ("join" | "matches" | "find" | "findAll" | "replace" | "split", _) => Err(NoSuchOverload),
+        _ => library(name, is_method, operands, budget),
+    }
+}
+
+/// The numbers of a list's items, or the keys of a map.
+pub(super) fn keys(value: &Value, budget: &mut Budget) -> Result<Vec<Value>, ExecutionError> {
+    let keys: Vec<Value> = match value {
+        Value::List(items) => (0..).take(items.len()).map(Value::Int).collect(),
+        Value::Map(members) => members.map.keys().map(Value::from).collect(),
+        _ => return Err(NoSuchOverload),
+    };
+    budget.spend(keys.len(), STEP).map(|()| keys)
+}
+
+fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget) -> ResolveResult {
+    let before = budget.spent();
+    operands.iter().try_for_each(|operand| budget.weigh(operand))?;
+    surcharge(name, operands, budget.spent() - before, budget)?;
+    let result = standard::call_in(super::functions(), name, is_method, operands)?;
+    budget.weigh(&result).map(|()| result)
+}
+
+/// For the functions whose work is not in proportion to the `weight` of their operands.
+fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget) -> Paid {
+    match (name, operands) {
+        ("lists.range", [Value::Int(count), ..]) => budget.spend(usize::try_from(*count).unwrap_or(0), PIECE),
+        ("distinct", [Value::List(items), ..]) => budget.spend(items.len(), weight / 8),
+        ("sets.contains" | "sets.equivalent" | "sets.intersects", [Value::List(a), Value::List(b), ..]) => {
+            budget.spend(a.len().min(b.len()), weight / 8)
+        }
+        ("contains" | "indexOf" | "lastIndexOf", [text, part, ..]) => budget.spend(bytes(text), bytes(part) / 64),
+        // `%.60000f`
+        ("format", [Value::String(text), ..]) => text.split("%.").skip(1).try_for_each(|clause| {
+            let digits = clause.split(|sign: char| !sign.is_ascii_digit()).next();
+            budget.spend(digits.and_then(|digits| digits.parse().ok()).unwrap_or(0), BYTE)
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// A last argument that says how often; a negative one is no bound.
+fn at_most(rest: &[Value]) -> Result<usize, ExecutionError> {
+    match rest {
+        [] => Ok(usize::MAX),
+        [Value::Int(most)] => Ok(usize::try_from(*most).unwrap_or(usize::MAX)),
+        _ => Err(NoSuchOverload),
+    }
+}
+
+fn search(name: &str, text: &str, pattern: &str, most: usize, budget: &mut Budget) -> ResolveResult {
+    budget.spend(text.len() + 1, pattern.len() + 1)?;
+    let (pattern, compiled_bytes) = Pattern::remembered(pattern);
+    budget.spend(compiled_bytes / 4, 1)?;
+    let pattern = pattern.map_err(fault)?;
+    match name {
+        "matches" => Ok(Value::Bool(pattern.is_match(text))),
+        "find" => Ok(pattern.find_all(text).next().unwrap_or_default().into()),
+        _ => pieces(pattern.find_all(text).take(most), budget),
+    }
+}
+
+fn replace(text: &str, from: &str, to: &str, most: usize, budget: &mut Budget) -> ResolveResult {
+    budget.spend(text.len() + from.len(), BYTE)?;
+    budget.spend(text.matches(from).take(most).count(), to.len() * BYTE)?;
+    Ok(text.replacen(from, to, most).into())
+}
+
+fn split(text: &str, at: &str, most: usize, budget: &mut Budget) -> ResolveResult {
+    budget.spend(text.len() + at.len(), BYTE)?;
+    if at.is_empty() && most > 0 {
+        // Into letters: Rust also finds nothing before the first and behind the last.
+        return pieces(text.splitn(most.saturating_add(1), at).filter(|piece| !piece.is_empty()), budget);
+    }
+    pieces(text.splitn(most, at), budget)
+}
+
+fn pieces<'t>(pieces: impl Iterator<Item = &'t str>, budget: &mut Budget) -> ResolveResult {
+    let paid = pieces.map(|piece| budget.spend(1, PIECE).map(|()| Value::from(piece)));
+    Ok(Value::List(Arc::new(paid.collect::<Result<_, _>>()?)))
+}
+
+fn join(items: &[Value], between: &str, budget: &mut Budget) -> ResolveResult {
+    let paid = items.iter().map(|item| match item {
+        Value::String(text) => budget.spend(1 + text.len() + between.len(), BYTE).map(|()| text.as_str()),
+        _ => Err(NoSuchOverload),
+    });
+    Ok(paid.collect::<Result<Vec<_>, _>>()?.join(between).into())
+}

@@ -1,0 +1,62 @@
+//! Lengths of time from texts, in nanoseconds.
+
+use kube_cel::cel::ResolveResult;
+
+use super::standard::evaluators_own;
+
+const SECOND: i64 = 1_000_000_000;
+const HOUR: i64 = 3600 * SECOND;
+/// Go's names, a schema's further ones, how a word for it begins, and its length.
+const UNITS: [(&[&str], &[&str], &str, i64); 8] = [
+    (&["ns"], &[], "nano", 1),
+    (&["us", "µs", "μs"], &[], "micro", 1_000),
+    (&["ms"], &[], "milli", 1_000_000),
+    (&["s"], &[], "sec", SECOND),
+    (&["m"], &[], "min", 60 * SECOND),
+    (&["h"], &["hr"], "hour", HOUR),
+    (&[], &["d"], "day", 24 * HOUR),
+    (&[], &["w", "wk"], "week", 7 * 24 * HOUR),
+];
+
+/// As Go writes them: `-1h2m3.5s`.
+pub(crate) fn strict(text: &str) -> Option<i64> {
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if matches!(unsigned, "" | "0") {
+        return unsigned.parse().ok();
+    }
+    let mut sum = 0_i64;
+    for (number, unit) in terms(unsigned, |sign| sign.is_ascii_digit() || sign == '.') {
+        let (.., length) = UNITS.iter().find(|(names, ..)| names.contains(&unit))?;
+        let fraction = (number.parse::<f64>().ok()?.fract() * *length as f64).round() as i64;
+        let whole: i64 = format!("0{}", number.split('.').next()?).parse().ok()?;
+        sum = sum.checked_add(whole.checked_mul(*length)?)?.checked_add(fraction)?;
+    }
+    Some(if text.starts_with('-') { -sum } else { sum })
+}
+
+/// As a schema's format takes them: also `1d` and `5 minutes`, whatever stands around.
+pub(crate) fn lenient(text: &str) -> Option<i64> {
+    let length = |(number, rest): (&str, &str)| {
+        let word = rest.trim_start().split(|sign: char| !sign.is_alphabetic()).next()?.to_lowercase();
+        let among = |names: &[&str]| names.contains(&word.as_str());
+        let (.., length) =
+            UNITS.iter().find(|(go, more, stem, _)| among(go) || among(more) || word.starts_with(stem))?;
+        Some(number.parse::<i64>().ok()?.saturating_mul(*length))
+    };
+    strict(text).or_else(|| terms(text, |sign| sign.is_ascii_digit()).filter_map(length).reduce(i64::saturating_add))
+}
+
+pub(crate) fn value(nanoseconds: i64) -> ResolveResult {
+    // The library reads numbers as floats, which hold each of the two parts exactly.
+    let part = |text: String| evaluators_own("duration", text.into());
+    part(format!("{}s", nanoseconds / SECOND))? + part(format!("{}ns", nanoseconds % SECOND))?
+}
+
+/// Each number, with what stands between it and the next.
+fn terms(mut rest: &str, in_number: fn(char) -> bool) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::from_fn(move || {
+        let (number, after) = rest.split_at(rest.find(|sign| !in_number(sign)).unwrap_or(rest.len()));
+        let (unit, after) = after.split_at(after.find(in_number).unwrap_or(after.len()));
+        (!std::mem::replace(&mut rest, after).is_empty()).then_some((number, unit))
+    })
+}
