@@ -1,6 +1,7 @@
 //! What a schema must be like, so that each place of an object has one place in it: upstream's rules for structural
 //! schemas, and for what it takes of OpenAPI at all.
 
+mod bounds;
 mod expression;
 mod lists;
 mod nested;
@@ -15,6 +16,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use super::place::{Others, Place};
 use super::{checks, defaults, prune};
 use crate::re2::Pattern;
+use rules::Within;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 const META: &[&str] = &["metadata", "kind", "apiVersion"];
@@ -25,7 +27,7 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     if root.nullable == Some(true) {
         found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    Walk { found: &mut found }.place(root, path, Level::Root, None);
+    Walk { found: &mut found }.place(root, path, Level::Root, Within::NOTHING, None);
     if found.is_empty() {
         match Place::root(root) {
             Ok(place) => check_defaults(&place, root, path, &mut found),
@@ -48,16 +50,23 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// `no_defaults`: why none may be set here.
-    fn place(&mut self, schema: &JSONSchemaProps, path: &Path, level: Level, no_defaults: Option<&str>) {
+    fn place(
+        &mut self,
+        schema: &JSONSchemaProps,
+        path: &Path,
+        level: Level,
+        within: Within<'_>,
+        no_defaults: Option<&str>,
+    ) {
         self.allowed(schema, path, no_defaults);
         self.typed(schema, path, level);
         self.extensions(schema, path);
         lists::check(schema, path, self.found);
         nested::check(schema, path, self.found);
-        rules::check(schema, path, level == Level::Root, self.found);
+        rules::check(schema, path, level == Level::Root, within, self.found);
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {
-                self.place(items, &path.child("items"), Level::Item, no_defaults);
+                self.place(items, &path.child("items"), Level::Item, within.and(schema, path), no_defaults);
             }
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
                 let why = "items must be a schema object and not an array";
@@ -68,10 +77,17 @@ impl Walk<'_> {
             }
             None => {}
         }
-        self.members(schema, path, level, no_defaults);
+        self.members(schema, path, level, within, no_defaults);
     }
 
-    fn members(&mut self, schema: &JSONSchemaProps, path: &Path, level: Level, no_defaults: Option<&str>) {
+    fn members(
+        &mut self,
+        schema: &JSONSchemaProps,
+        path: &Path,
+        level: Level,
+        within: Within<'_>,
+        no_defaults: Option<&str>,
+    ) {
         let resource = level == Level::Root || schema.x_kubernetes_embedded_resource == Some(true);
         for (name, member) in schema.properties.iter().flatten() {
             let at = path.child("properties").key(name);
@@ -80,7 +96,7 @@ impl Walk<'_> {
             if resource && META.contains(&name.as_str()) {
                 self.meta(name, member, &at, level);
             }
-            self.place(member, &at, Level::Field, no_defaults.or(of_root));
+            self.place(member, &at, Level::Field, within, no_defaults.or(of_root));
         }
         let others = path.child("additionalProperties");
         let Some(additional) = &schema.additional_properties else { return };
@@ -96,7 +112,7 @@ impl Walk<'_> {
             self.found.push(Error::forbidden(&others, "additionalProperties and properties are mutual exclusive"));
         }
         if let JSONSchemaPropsOrBool::Schema(values) = additional {
-            self.place(values, &others, Level::Field, no_defaults);
+            self.place(values, &others, Level::Field, within.and(schema, path), no_defaults);
         }
     }
 

@@ -1,35 +1,21 @@
 //! What can be said of a rule before it runs: whether the fields that it names are there, and how much it may cost at
 //! worst. Costs follow cel-go's model: a step costs one, a text is read at a tenth of its length, a list is gone through
-//! item by item, and what has no bound is as large as a request can make it.
+//! item by item.
+//!
+//! The estimate is never above upstream's, or definitions that work there would be refused here: where a size is not known
+//! it is nothing. What keeps the server safe is the budget of the evaluation.
 
 use std::collections::BTreeMap;
 
-use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
-};
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, Expr, SelectExpr};
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JSONSchemaProps, JSONSchemaPropsOrBool};
+use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, Expr, IdedExpr, LiteralValue, SelectExpr};
 
+use super::bounds;
+use crate::cel::standard::KEYS;
 use crate::cel::{macros, unescaped};
 
 /// Of one rule, as upstream's.
 pub(super) const COST_LIMIT: u64 = 10_000_000;
-/// The largest request.
-const MAX_BYTES: u64 = 3 << 20;
-const TEXT_FUNCTIONS: &[&str] = &[
-    "contains",
-    "startsWith",
-    "endsWith",
-    "matches",
-    "find",
-    "findAll",
-    "replace",
-    "split",
-    "indexOf",
-    "lastIndexOf",
-    "lowerAscii",
-    "upperAscii",
-    "trim",
-];
 
 /// What is known of a value.
 #[derive(Clone, Copy)]
@@ -37,6 +23,8 @@ enum Type<'a> {
     Of(&'a JSONSchemaProps),
     /// The object that every resource has: only its names can be read.
     Metadata,
+    /// A text or a list that the rule makes, of at most this size.
+    Sized(u64),
     Unknown,
 }
 
@@ -47,7 +35,7 @@ pub(super) struct Found {
 }
 
 /// Looks through an expression over `schema`; `root`: it is that of a whole resource.
-pub(super) fn look(expression: &Expr, schema: &JSONSchemaProps, root: bool) -> Found {
+pub(super) fn look(expression: &IdedExpr, schema: &JSONSchemaProps, root: bool) -> Found {
     let names = [("self", Type::Of(schema)), ("oldSelf", Type::Of(schema))];
     let mut walk = Walk { names: names.map(|(name, of)| (name.to_owned(), of)).into(), root, error: None };
     let (_, cost) = walk.visit(expression);
@@ -66,20 +54,23 @@ impl<'a> Walk<'a> {
         Type::Unknown
     }
 
-    fn visit(&mut self, expression: &Expr) -> (Type<'a>, u64) {
-        match expression {
-            Expr::Ident(name) => (self.ident(name), 1),
+    fn visit(&mut self, node: &IdedExpr) -> (Type<'a>, u64) {
+        // The parser numbers its nodes. Those without a number are of our macros, which upstream expands otherwise.
+        let own = |cost: u64| if node.id == 0 { 0 } else { cost };
+        match &node.expr {
+            Expr::Ident(name) => (self.ident(name), own(1)),
             Expr::Select(select) => self.select(select),
-            Expr::Call(call) => self.call(call),
+            Expr::Call(call) => self.call(call, own(1)),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
             Expr::List(list) => {
-                let cost = list.elements.iter().map(|item| self.visit(&item.expr).1).fold(1, u64::saturating_add);
-                (Type::Unknown, cost)
+                let cost = list.elements.iter().map(|item| self.visit(item).1).fold(own(10), u64::saturating_add);
+                (Type::Sized(list.elements.len() as u64), cost)
             }
+            Expr::Literal(LiteralValue::String(text)) => (Type::Sized(text.inner().chars().count() as u64), 0),
             Expr::Struct(made) => {
                 (self.refuse(format!("undeclared reference to '{}' (in container '')", made.type_name)), 1)
             }
-            Expr::Map(_) | Expr::Literal(_) | Expr::Unspecified => (Type::Unknown, 1),
+            Expr::Map(_) | Expr::Literal(_) | Expr::Unspecified => (Type::Unknown, 0),
         }
     }
 
@@ -89,10 +80,17 @@ impl<'a> Walk<'a> {
     }
 
     fn select(&mut self, select: &SelectExpr) -> (Type<'a>, u64) {
-        let (of, cost) = self.visit(&select.operand.expr);
-        let field = select.field.as_str();
-        let whole = matches!(&select.operand.expr, Expr::Ident(name) if matches!(name.as_str(), "self" | "oldSelf"));
-        let found = match of {
+        let (of, cost) = self.visit(&select.operand);
+        let found = self.field(&select.operand, of, &select.field);
+        match of {
+            Type::Of(schema) if !select.test && schema.type_.is_some() => (found, cost.saturating_add(1)),
+            _ => (Type::Unknown, cost),
+        }
+    }
+
+    fn field(&mut self, operand: &IdedExpr, of: Type<'a>, field: &str) -> Type<'a> {
+        let whole = matches!(&operand.expr, Expr::Ident(name) if matches!(name.as_str(), "self" | "oldSelf"));
+        match of {
             Type::Metadata if matches!(field, "name" | "generateName") => Type::Unknown,
             Type::Metadata => self.refuse(format!("undefined field '{field}'")),
             Type::Of(schema) => {
@@ -102,38 +100,38 @@ impl<'a> Walk<'a> {
                     None => self.refuse(format!("undefined field '{field}'")),
                 }
             }
-            Type::Unknown => Type::Unknown,
-        };
-        (found, cost.saturating_add(1))
+            Type::Sized(_) | Type::Unknown => Type::Unknown,
+        }
     }
 
-    fn call(&mut self, call: &CallExpr) -> (Type<'a>, u64) {
+    fn call(&mut self, call: &CallExpr, step: u64) -> (Type<'a>, u64) {
         if let Ok(Some(expanded)) = macros::expand(call) {
-            return self.visit(&expanded.expr);
+            return self.visit(&expanded);
         }
-        let target = call.target.as_ref().map(|target| self.visit(&target.expr));
-        let arguments: Vec<(Type<'a>, u64)> = call.args.iter().map(|argument| self.visit(&argument.expr)).collect();
-        let cost = target.iter().chain(&arguments).map(|(_, cost)| *cost).fold(1, u64::saturating_add);
-        if call.func_name == "_[_]" {
-            let of = arguments.first().map_or(Type::Unknown, |(of, _)| items(*of));
-            return (of, cost);
+        let operands = call.target.as_deref().into_iter().chain(&call.args);
+        let (of, costs): (Vec<Type<'a>>, Vec<u64>) = operands.map(|operand| self.visit(operand)).unzip();
+        let name = call.func_name.as_str();
+        if let ("_?._", [operand, IdedExpr { expr: Expr::Literal(LiteralValue::String(field)), .. }]) =
+            (name, &call.args[..])
+        {
+            self.field(operand, of[0], field.inner());
         }
-        let reads = TEXT_FUNCTIONS.contains(&call.func_name.as_str());
-        let length = target.filter(|_| reads).map_or(0, |(of, _)| size(of) / 10);
-        (Type::Unknown, cost.saturating_add(length))
+        if let ("_?_:_", &[condition, a, b]) = (name, &costs[..]) {
+            return (Type::Unknown, condition.saturating_add(a.max(b)));
+        }
+        (made(name, &of), costs.into_iter().fold(price(name, &of, step), u64::saturating_add))
     }
 
     fn comprehension(&mut self, comprehension: &ComprehensionExpr) -> (Type<'a>, u64) {
-        let (range, cost) = self.visit(&comprehension.iter_range.expr);
+        let (range, cost) = self.visit(&comprehension.iter_range);
         // A map is gone through by its keys.
-        let is_list = matches!(range, Type::Of(schema) if schema.type_.as_deref() == Some("array"));
-        let item = if is_list { items(range) } else { Type::Unknown };
-        let (first, first_cost) = self.visit(&comprehension.accu_init.expr);
+        let item = if is_a(range, "array") { items(range) } else { Type::Unknown };
+        let (first, first_cost) = self.visit(&comprehension.accu_init);
         let outer = self.names.clone();
         self.names.extend([(comprehension.iter_var.clone(), item), (comprehension.accu_var.clone(), first)]);
         let steps = [&comprehension.loop_cond, &comprehension.loop_step];
-        let step = steps.into_iter().map(|step| self.visit(&step.expr).1).fold(0, u64::saturating_add);
-        let result = self.visit(&comprehension.result.expr).1;
+        let step = steps.into_iter().map(|step| self.visit(step).1).fold(0, u64::saturating_add);
+        let result = self.visit(&comprehension.result).1;
         self.names = outer;
         let all = size(range).saturating_mul(step);
         (Type::Unknown, [first_cost, all, result].into_iter().fold(cost, u64::saturating_add))
@@ -160,40 +158,46 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
     }
 }
 
-fn items(of: Type<'_>) -> Type<'_> {
-    let Type::Of(schema) = of else { return Type::Unknown };
-    match (&schema.items, &schema.additional_properties) {
-        (Some(JSONSchemaPropsOrArray::Schema(items)), _) => Type::Of(items),
-        (_, Some(JSONSchemaPropsOrBool::Schema(values))) => Type::Of(values),
+/// Of a call, without its operands.
+fn price(name: &str, of: &[Type<'_>], step: u64) -> u64 {
+    let read = |of: Type<'_>| size(of).div_ceil(10);
+    match (name, of) {
+        ("_==_" | "_!=_", &[a, b]) => read(a).min(read(b)),
+        ("_<_" | "_<=_" | "_>_" | "_>=_" | "_+_", &[a, _]) if is_a(a, "integer") || is_a(a, "number") => step,
+        ("@in", &[_, list]) if is_a(list, "array") || matches!(list, Type::Sized(_)) => size(list),
+        ("startsWith" | "endsWith", &[_, part]) => read(part),
+        ("contains", &[text, part]) => read(text).saturating_mul(read(part)),
+        ("matches" | "find" | "findAll", &[text, pattern, ..]) => read(text).saturating_mul(size(pattern).div_ceil(4)),
+        ("lowerAscii" | "upperAscii" | "trim" | "substring" | "indexOf" | "lastIndexOf", &[text, ..]) => read(text),
+        ("replace" | "split", &[text, ..]) => size(text).div_ceil(5),
+        ("!_" | "-_" | "_-_" | "_*_" | "_/_" | "_%_" | "_[_]" | "size" | "@not_strictly_false", _) => step,
+        _ => 0,
+    }
+}
+
+fn made<'a>(name: &str, of: &[Type<'a>]) -> Type<'a> {
+    match (name, of) {
+        ("_[_]", &[list, _]) => items(list),
+        (KEYS | "lowerAscii" | "upperAscii" | "trim", &[of]) | ("split", &[of, _]) => Type::Sized(size(of)),
+        ("replace", &[text, from, to]) => Type::Sized((size(text) / size(from).max(1)).saturating_mul(size(to))),
         _ => Type::Unknown,
     }
 }
 
-/// How many items, members or bytes there can be.
-fn size(of: Type<'_>) -> u64 {
-    let Type::Of(schema) = of else { return 1 };
-    let bound = match schema.type_.as_deref() {
-        Some("array") => schema.max_items,
-        Some("object") => schema.max_properties,
-        // A letter may take four bytes.
-        Some("string") => schema.max_length.map(|length| length.saturating_mul(4)),
-        _ => return 1,
-    };
-    let bound = bound.and_then(|bound| u64::try_from(bound).ok());
-    bound.unwrap_or_else(|| MAX_BYTES / least(items(of)))
+fn is_a(of: Type<'_>, name: &str) -> bool {
+    matches!(of, Type::Of(schema) if schema.type_.as_deref() == Some(name))
 }
 
-/// The bytes of the smallest value, with the comma behind it.
-fn least(of: Type<'_>) -> u64 {
-    let Type::Of(schema) = of else { return 2 };
-    match schema.type_.as_deref() {
-        Some("object") => {
-            let required = schema.required.iter().flatten().map(|name| name.len() as u64 + 5).sum::<u64>();
-            3 + required
-        }
-        Some("string" | "array") => 3,
-        Some("boolean") => 5,
-        _ => 2,
+fn items(of: Type<'_>) -> Type<'_> {
+    let Type::Of(schema) = of else { return Type::Unknown };
+    bounds::items(schema).map_or(Type::Unknown, Type::Of)
+}
+
+fn size(of: Type<'_>) -> u64 {
+    match of {
+        Type::Of(schema) => bounds::size(schema),
+        Type::Sized(size) => size,
+        Type::Metadata | Type::Unknown => 0,
     }
 }
 
@@ -214,7 +218,7 @@ mod tests {
         }}}});
         let schema = serde_json::from_value(schema).expect("a schema");
         let program = Program::compile(rule).expect("parses");
-        let found = look(&program.expression().expr, &schema, true);
+        let found = look(program.expression(), &schema, true);
         assert_eq!(found.error.as_deref(), error, "{rule}");
         assert_eq!(found.cost <= COST_LIMIT, affordable, "{rule} costs {}", found.cost);
     }

@@ -2,38 +2,73 @@
 
 use api::ErrorList;
 use api::field::{Error, Path};
+use api::jsonpath::JsonPath;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JSONSchemaProps, ValidationRule};
-use kube_cel::cel::common::ast::IdedExpr;
-use kube_cel::cel::parser::Parser;
-use serde_json::Value;
 
+use super::bounds;
 use super::expression::{COST_LIMIT, look};
-use crate::cel::{Misfit, Models, Wanted};
+use crate::cel::{Expression, Misfit, Models, Wanted, source};
 use crate::custom::rules::SCOPE;
 
 const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &mut ErrorList) {
-    for (at, rule) in schema.x_kubernetes_validations.iter().flatten().enumerate() {
-        one(rule, schema, root, &path.child("x-kubernetes-validations").index(at), found);
+/// What the lists and maps around a place mean for its rules.
+#[derive(Clone, Copy)]
+pub(super) struct Within<'a> {
+    /// How often the place can be in one object, if all of them are bounded.
+    times: Option<u64>,
+    /// The outermost list whose items have no past.
+    uncorrelatable: Option<&'a Path>,
+}
+
+impl<'a> Within<'a> {
+    pub const NOTHING: Self = Self { times: Some(1), uncorrelatable: None };
+
+    /// For the items of a list, or the values of a map.
+    pub fn and(self, schema: &JSONSchemaProps, path: &'a Path) -> Self {
+        let keyed = schema.items.is_none() || schema.x_kubernetes_list_type.as_deref() == Some("map");
+        Self {
+            times: self.times.zip(bounds::declared(schema)).map(|(outer, inner)| outer.saturating_mul(inner)),
+            uncorrelatable: self.uncorrelatable.or((!keyed).then_some(path)),
+        }
     }
 }
 
-fn one(rule: &ValidationRule, schema: &JSONSchemaProps, root: bool, path: &Path, found: &mut ErrorList) {
+pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, within: Within<'_>, found: &mut ErrorList) {
+    for (at, rule) in schema.x_kubernetes_validations.iter().flatten().enumerate() {
+        let path = path.child("x-kubernetes-validations").index(at);
+        let at = path.child("rule");
+        match cost(rule, schema, root) {
+            _ if rule.rule.trim().is_empty() => found.push(Error::required(&at, "rule is not specified")),
+            Err(why) => found.push(Error::invalid(&at, serde_json::to_value(rule).unwrap_or_default(), &why)),
+            Ok(cost) => {
+                affordable(cost.saturating_mul(within.times.unwrap_or_else(|| bounds::most(schema))), &at, found);
+                transition(rule, within, &path, found);
+            }
+        }
+        refusal(rule, schema, &path, found);
+    }
+}
+
+fn transition(rule: &ValidationRule, within: Within<'_>, path: &Path, found: &mut ErrorList) {
+    let asks = || Expression::compile(&rule.rule, SCOPE).is_ok_and(|rule| rule.names("oldSelf"));
+    if let Some(list) = within.uncorrelatable.filter(|_| asks()) {
+        let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
+        found.push(Error::invalid(&path.child("rule"), rule.rule.as_str(), &why));
+    }
+    if let Some(optional) = rule.optional_old_self.filter(|_| !asks()) {
+        let why = "may not be set if oldSelf is not used in rule";
+        found.push(Error::invalid(&path.child("optionalOldSelf"), optional, why));
+    }
+}
+
+/// What is said when the rule is broken.
+fn refusal(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let (message, expression) = (text(&rule.message), text(&rule.message_expression));
     let broken = |text: &str| text.trim().contains(['\n', '\r']);
     let given = || serde_json::to_value(rule).unwrap_or_default();
     let models = models(rule, schema);
-    if rule.rule.trim().is_empty() {
-        found.push(Error::required(&path.child("rule"), "rule is not specified"));
-    } else {
-        let at = path.child("rule");
-        match compile(&rule.rule, Wanted::Bool, &models) {
-            Err(why) => found.push(Error::invalid(&at, given(), &why)),
-            Ok(program) => understood(&program, schema, root, &given(), &at, found),
-        }
-    }
     let at = path.child("message");
     if !message.is_empty() && message.trim().is_empty() {
         found.push(Error::invalid(&at, message.as_str(), "must be non-empty if specified"));
@@ -51,6 +86,16 @@ fn one(rule: &ValidationRule, schema: &JSONSchemaProps, root: bool, path: &Path,
     if let Some(reason) = rule.reason.as_deref().filter(|reason| !REASONS.contains(reason)) {
         found.push(Error::not_supported(&path.child("reason"), reason, REASONS));
     }
+    if let Some(field) = rule.field_path.as_deref().filter(|field| below(schema, field).is_none()) {
+        found.push(Error::invalid(&path.child("fieldPath"), field, "must be a valid path"));
+    }
+}
+
+fn below<'s>(schema: &'s JSONSchemaProps, path: &str) -> Option<&'s JSONSchemaProps> {
+    path.parse::<JsonPath>().ok()?.fields()?.into_iter().try_fold(schema, |of, name| match &of.properties {
+        Some(fields) => fields.get(name),
+        None => bounds::items(of).filter(|_| of.items.is_none()),
+    })
 }
 
 fn models<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> Models<'s> {
@@ -63,32 +108,29 @@ fn models<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> Models<'s> 
 }
 
 /// Of a rule a bool is wanted, of its message a string.
-fn compile(text: &str, wanted: Wanted, models: &Models<'_>) -> Result<IdedExpr, String> {
+fn compile(text: &str, wanted: Wanted, models: &Models<'_>) -> Result<(), String> {
     models.admit(text, SCOPE, wanted).map_err(|misfit| match (wanted, misfit) {
         (Wanted::Bool, Misfit::Answer { .. }) => "cel expression must evaluate to a bool".to_owned(),
         (Wanted::Bool, Misfit::Compile(error)) => error.to_string(),
         (_, Misfit::Answer { .. }) => "messageExpression must evaluate to a string".to_owned(),
         (_, Misfit::Compile(error)) => format!("messageExpression {error}"),
-    })?;
-    Parser::default().enable_optional_syntax(true).parse(text).map_err(|error| error.to_string())
+    })
 }
 
-/// Names only what there is, and costs no more than it may.
-fn understood(
-    program: &IdedExpr,
-    schema: &JSONSchemaProps,
-    root: bool,
-    given: &Value,
-    path: &Path,
-    found: &mut ErrorList,
-) {
-    let seen = look(&program.expr, schema, root);
-    if let Some(error) = seen.error {
-        found.push(Error::invalid(path, given.clone(), &format!("compilation failed: {error}")));
-    }
-    if seen.cost > COST_LIMIT {
-        let times = seen.cost / COST_LIMIT;
-        let factor = if times >= 100 { "more than 100x".to_owned() } else { format!("{}x", times.max(2)) };
+/// Of one evaluation, if the rule can run at all.
+fn cost(rule: &ValidationRule, schema: &JSONSchemaProps, root: bool) -> Result<u64, String> {
+    compile(&rule.rule, Wanted::Bool, &models(rule, schema))?;
+    let seen = look(&source::parse(&rule.rule)?, schema, root);
+    seen.error.map_or(Ok(seen.cost), |error| Err(format!("compilation failed: {error}")))
+}
+
+fn affordable(cost: u64, path: &Path, found: &mut ErrorList) {
+    if cost > COST_LIMIT {
+        let factor = match cost as f64 / COST_LIMIT as f64 {
+            times if times > 100.0 => "more than 100x".to_owned(),
+            times if times < 1.5 => format!("{times:.6}x"),
+            times => format!("{times:.1}x"),
+        };
         let why = format!(
             "estimated rule cost exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, \
              maxProperties, and maxLength where arrays, maps, and strings are declared)"
@@ -99,7 +141,7 @@ fn understood(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -112,7 +154,13 @@ mod tests {
             "counts": {"type": "object", "maxProperties": 8, "additionalProperties": {"type": "integer"}},
         }});
         let mut found = ErrorList::new();
-        super::check(&serde_json::from_value(schema).expect("a schema"), &Path::default(), true, &mut found);
+        super::check(
+            &serde_json::from_value(schema).expect("a schema"),
+            &Path::default(),
+            true,
+            Within::NOTHING,
+            &mut found,
+        );
         assert!(found.is_empty() == expected.is_empty() && found.to_string().ends_with(expected), "{rule}: {found}");
     }
 
@@ -138,10 +186,16 @@ mod tests {
             ("self.n && true", "expected type 'bool' but found 'int'"),
             ("self.counts.all(k, v, v == k)", "'_==_' applied to '(int, string)'"),
             ("self.refs.filter(r, r.a != '').all(r, r.b == '')", "undefined field 'b'"),
+            ("self.?z.hasValue()", "undefined field 'z'"),
+            ("'a'.matches('(')", "invalid matches argument"),
+            ("self.long > duration('1h5')", "invalid duration argument"),
             ("slef.n > 1", "undeclared reference to 'slef' (in container '')"),
         ] {
             check(json!({"rule": rule}), expected);
         }
+        check(json!({"rule": "true", "fieldPath": ".counts['a.b']"}), "");
+        check(json!({"rule": "true", "fieldPath": ".refs.a"}), "must be a valid path");
+        check(json!({"rule": "true", "optionalOldSelf": true}), "may not be set if oldSelf is not used in rule");
         check(json!({"rule": "true", "messageExpression": "self.n"}), "messageExpression must evaluate to a string");
     }
 }

@@ -1,0 +1,57 @@
+//! How large values can be, and how many. What the schema does not bound is as large as a request can make it.
+
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+};
+
+/// The largest request.
+const MAX_BYTES: u64 = 3 << 20;
+
+/// Of a list's items, or a map's values.
+pub(super) fn items(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
+    match (&schema.items, &schema.additional_properties) {
+        (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => Some(of),
+        _ => None,
+    }
+}
+
+/// How many items or members the schema allows.
+pub(super) fn declared(schema: &JSONSchemaProps) -> Option<u64> {
+    let bound = if schema.items.is_some() { schema.max_items } else { schema.max_properties };
+    bound.map(|bound| u64::try_from(bound).unwrap_or(0))
+}
+
+/// How many items, members or bytes there can be.
+pub(super) fn size(schema: &JSONSchemaProps) -> u64 {
+    let within = MAX_BYTES - 2;
+    let length = schema.max_length.map(|length| u64::try_from(length).unwrap_or(0));
+    let longest = schema.enum_.iter().flatten().filter_map(|value| Some(value.0.as_str()?.len() as u64)).max();
+    match (schema.type_.as_deref(), schema.format.as_deref(), items(schema)) {
+        (Some("array"), _, Some(of)) => declared(schema).unwrap_or_else(|| within / (least_bytes(of) + 1)),
+        (Some("object"), _, Some(of)) => declared(schema).unwrap_or_else(|| within / (least_bytes(of) + 6)),
+        (_, Some("date" | "date-time" | "duration"), _) => 0,
+        (Some("string"), Some("byte"), _) => length.unwrap_or(within),
+        // A letter may take four bytes.
+        (Some("string"), ..) => length.map(|length| length.saturating_mul(4)).or(longest).unwrap_or(within),
+        _ => 0,
+    }
+}
+
+/// How many such values fit in a request.
+pub(super) fn most(schema: &JSONSchemaProps) -> u64 {
+    MAX_BYTES / (least_bytes(schema) + 1)
+}
+
+fn least_bytes(schema: &JSONSchemaProps) -> u64 {
+    let is_required = |name: &String| schema.required.as_ref().is_some_and(|required| required.contains(name));
+    let needed = schema.properties.iter().flatten().filter(|(name, of)| of.default.is_none() && is_required(name));
+    match (schema.type_.as_deref(), schema.format.as_deref()) {
+        (Some("object"), _) => 2 + needed.map(|(name, of)| name.len() as u64 + 4 + least_bytes(of)).sum::<u64>(),
+        (Some("string"), Some("duration")) => 3,
+        (Some("string"), Some("date")) => 12,
+        (Some("string"), Some("date-time")) => 21,
+        (Some("string" | "array"), _) => 2,
+        (Some("boolean"), _) => 4,
+        _ => 1,
+    }
+}
