@@ -8,9 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use regex::{Error, Regex, RegexBuilder};
 
 /// How large a compiled pattern is shows only in the limit that it fits in. `\p{L}{1,1000}` needs the last.
-const SIZES_BYTES: [usize; 4] = [128 << 10, 4 << 20, 16 << 20, 64 << 20];
+const SIZES_BYTES: [usize; 5] = [128 << 10, 1 << 20, 4 << 20, 16 << 20, 64 << 20];
 /// Of all patterns that are remembered; beyond, all are forgotten.
 const MAX_REMEMBERED_BYTES: usize = 256 << 20;
+/// A pattern is parsed before its size is looked at, and each `\pL` is kilobytes then.
+const MAX_UNICODE_CLASSES: usize = 1000;
+const MAX_WRITTEN_BYTES: usize = 100 << 10;
 
 /// Shown as it was written.
 #[derive(Clone, Debug)]
@@ -23,6 +26,13 @@ pub struct Pattern {
 impl Pattern {
     pub fn new(pattern: &str) -> Result<Self, Error> {
         Self::remembered(pattern).0
+    }
+
+    /// Without the work of compiling it.
+    pub(crate) fn is_well_formed(written: &str) -> bool {
+        let built =
+            translated(written).and_then(|pattern| RegexBuilder::new(&pattern).octal(true).size_limit(0).build());
+        !matches!(built, Err(Error::Syntax(_)))
     }
 
     /// With the bytes that had to be compiled for it: none, if it was known.
@@ -76,6 +86,10 @@ impl fmt::Display for Pattern {
 }
 
 fn translated(mut rest: &str) -> Result<String, Error> {
+    let unicode_classes = rest.matches(r"\p").count() + rest.matches(r"\P").count();
+    if rest.len() > MAX_WRITTEN_BYTES || unicode_classes > MAX_UNICODE_CLASSES {
+        return Err(refused("expression too large"));
+    }
     let mut out = String::with_capacity(rest.len());
     while let Some(sign) = take(&mut rest) {
         match sign {
@@ -208,8 +222,8 @@ mod tests {
         check(r"^[\000-\177]\x{41}[\x41-\x42-z]$", "aA-", true);
         check(r"^[+--][\w-.][\pL-_]\p{^L}$", ",--1", true);
         check(r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,256}$", "é 1", true);
-        for bad in ["(", "[a", r"\u0020", r"(a)\1", "\\"] {
-            assert!(Pattern::new(bad).is_err(), "{bad}");
+        for bad in ["(", &r"\pL".repeat(1001), "[a", r"\u0020", r"(a)\1", "\\"] {
+            assert!(Pattern::new(bad).is_err() && !Pattern::is_well_formed(bad), "{bad}");
         }
     }
 

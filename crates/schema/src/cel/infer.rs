@@ -245,7 +245,7 @@ impl<'n> Walk<'n, '_> {
 fn has_bad_literal(call: &CallExpr) -> bool {
     let [IdedExpr { expr: Expr::Literal(LiteralValue::String(text)), .. }] = &call.args[..] else { return false };
     match call.func_name.as_str() {
-        "matches" | "find" | "findAll" => Pattern::new(text.inner()).is_err(),
+        "matches" | "find" | "findAll" => !Pattern::is_well_formed(text.inner()),
         "duration" => duration::strict(text.inner()).is_none(),
         "timestamp" => standard::evaluators_own("timestamp", text.inner().into()).is_err(),
         _ => false,
