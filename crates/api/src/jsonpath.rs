@@ -14,7 +14,11 @@ enum Step {
     Field(String),
     /// From the end, if it is negative.
     Index(i64),
+    /// `[from:to]`, each counted as an index is.
+    Slice(i64, i64),
     All,
+    /// `..`: the value and everything in it.
+    Descendants,
     /// The items of a list that a comparison holds for.
     Where(Condition),
 }
@@ -60,7 +64,7 @@ impl std::str::FromStr for JsonPath {
     type Err = BadPath;
 
     fn from_str(text: &str) -> Result<Self, BadPath> {
-        let (path, rest) = parse(text.strip_prefix('$').unwrap_or(text))?;
+        let (path, rest) = parse(text.strip_prefix('$').unwrap_or(text), true)?;
         if rest.is_empty() { Ok(path) } else { Err(BadPath(rest.to_owned())) }
     }
 }
@@ -97,6 +101,17 @@ impl Step {
                 let at = if *at < 0 { from_end() } else { usize::try_from(*at).ok() };
                 at.and_then(|at| items.get(at)).into_iter().collect()
             }
+            Self::Slice(from, to) => {
+                let place = |at: i64| {
+                    let distance = usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX).min(items.len());
+                    if at < 0 { items.len() - distance } else { distance }
+                };
+                items.get(place(*from)..place(*to)).unwrap_or_default().iter().collect()
+            }
+            Self::Descendants => {
+                let below = Self::All.follow(value).into_iter().flat_map(|inner| self.follow(inner));
+                std::iter::once(value).chain(below).collect()
+            }
             Self::All => match value {
                 Value::Object(members) => members.values().collect(),
                 _ => items.iter().collect(),
@@ -126,12 +141,15 @@ impl Condition {
     }
 }
 
-/// As much of a path as there is, and what follows.
-fn parse(mut rest: &str) -> Result<(JsonPath, &str), BadPath> {
+/// As much of a path as there is, and what follows. `descends`: it may have one `..`.
+fn parse(mut rest: &str, descends: bool) -> Result<(JsonPath, &str), BadPath> {
     let mut steps = Vec::new();
     loop {
         let step;
-        if let Some(after) = rest.strip_prefix('.') {
+        // Each further one would multiply what is found.
+        if rest.starts_with("..") && descends && !steps.contains(&Step::Descendants) {
+            (step, rest) = (Step::Descendants, &rest[1..]);
+        } else if let Some(after) = rest.strip_prefix('.') {
             // A dot alone is the object itself.
             if after.is_empty() || after.starts_with('[') {
                 rest = after;
@@ -183,16 +201,18 @@ fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
         return Ok((Step::Field(name), after(close(rest)?)));
     }
     let (inner, rest) = text.split_once(']').ok_or_else(bad)?;
-    let step = match inner.trim() {
-        "*" => Step::All,
-        index => Step::Index(index.parse().map_err(|_| bad())?),
+    let number = |text: &str, absent: i64| if text.is_empty() { Ok(absent) } else { text.parse().map_err(|_| bad()) };
+    let step = match (inner.trim(), inner.trim().split_once(':')) {
+        ("*", _) => Step::All,
+        (_, Some((from, to))) => Step::Slice(number(from, 0)?, number(to, i64::MAX)?),
+        (index, None) => Step::Index(number(index, 0)?),
     };
     Ok((step, rest))
 }
 
 fn condition(text: &str) -> Result<(Condition, &str), BadPath> {
     let path = text.trim_start().strip_prefix('@').ok_or_else(|| BadPath(text.to_owned()))?;
-    let (path, rest) = parse(path)?;
+    let (path, rest) = parse(path, false)?;
     let rest = rest.trim_start();
     let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
     let Some((operator, rest)) = found else { return Ok((Condition { path, compared: None }, rest)) };
@@ -246,6 +266,10 @@ mod tests {
         check(".spec.ports[*].port", json!([80, 443]));
         check(".spec.ports[1].port", json!([443]));
         check(".spec.ports[-2].port", json!([80]));
+        check(".spec.ports[-1:].port", json!([443]));
+        check(".spec.ports[:1].port", json!([80]));
+        check(".spec.ports[].port", json!([80]));
+        check(".spec..port", json!([80, 443]));
         check(".spec.ports[-3].port", json!([]));
         check(".spec.ports[?(@.port > 100)].port", json!([443]));
         check(r#".status.conditions[?(@.type=="Ready")].status"#, json!(["True"]));
@@ -256,7 +280,7 @@ mod tests {
 
     #[test]
     fn what_is_no_path() {
-        for text in ["spec", ".a[", ".a[x]", ".a[?(@.b==1", ".a[?(b)]", ".a['b]", ".a..b", ".a b"] {
+        for text in ["spec", ".a[", ".a[x]", ".a[?(@.b==1", ".a[?(b)]", ".a['b]", ".a...b", ".a b"] {
             assert!(text.parse::<JsonPath>().is_err(), "{text}");
         }
     }
