@@ -1,5 +1,7 @@
 //! How large values can be, and how many. What the schema does not bound is as large as a request can make it.
 
+use std::collections::BTreeSet;
+
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
@@ -43,10 +45,14 @@ pub(super) fn most(schema: &JSONSchemaProps) -> u64 {
 }
 
 fn least_bytes(schema: &JSONSchemaProps) -> u64 {
-    let is_required = |name: &String| schema.required.as_ref().is_some_and(|required| required.contains(name));
-    let needed = schema.properties.iter().flatten().filter(|(name, of)| of.default.is_none() && is_required(name));
+    let field = |name: &String| match schema.properties.as_ref().and_then(|fields| fields.get(name)) {
+        Some(of) if of.default.is_some() => 0,
+        // An embedded resource has fields that its schema need not name.
+        of => name.len() as u64 + 4 + of.map_or(2, least_bytes),
+    };
+    let required: BTreeSet<&String> = schema.required.iter().flatten().collect();
     match (schema.type_.as_deref(), schema.format.as_deref()) {
-        (Some("object"), _) => 2 + needed.map(|(name, of)| name.len() as u64 + 4 + least_bytes(of)).sum::<u64>(),
+        (Some("object"), _) => 2 + required.into_iter().map(field).sum::<u64>(),
         (Some("string"), Some("duration")) => 3,
         (Some("string"), Some("date")) => 12,
         (Some("string"), Some("date-time")) => 21,

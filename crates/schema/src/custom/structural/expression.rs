@@ -119,6 +119,8 @@ impl<'a> Walk<'a> {
         if let ("_?_:_", &[condition, a, b]) = (name, &costs[..]) {
             return (Type::Unknown, condition.saturating_add(a.max(b)));
         }
+        // Upstream knows the price of the method only.
+        let name = if name == "matches" && call.target.is_none() { "" } else { name };
         (made(name, &of), costs.into_iter().fold(price(name, &of, step), u64::saturating_add))
     }
 
