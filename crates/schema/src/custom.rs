@@ -5,9 +5,11 @@
 
 mod checks;
 mod defaults;
+mod embedded;
 mod formats;
 mod lists;
 mod model;
+mod past;
 mod place;
 mod prune;
 mod rules;
@@ -15,14 +17,13 @@ pub mod structural;
 mod typed;
 
 use api::ErrorList;
-use api::field::{Error, Path};
+use api::field::{Error, Kind, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 use serde_json::Value;
 
 use crate::decode::{self, DecodeError, FieldValidation};
 use crate::node::{Gvk, Node};
 use place::Place;
-use rules::Rules;
 
 /// One kind in one version.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ pub struct Custom {
     /// For who owns what.
     node: Node,
     root: Place,
-    rules: Option<Rules>,
+    has_rules: bool,
 }
 
 /// Why nothing can be made of a schema.
@@ -50,8 +51,7 @@ impl Custom {
         let nothing = JSONSchemaProps { type_: Some("object".to_owned()), ..JSONSchemaProps::default() };
         let schema = schema.unwrap_or(&nothing);
         let root = Place::root(schema)?;
-        let rules = Rules::new(&gvk, schema);
-        Ok(Self { gvk, envelope: model::envelope(), node: model::node(schema), root, rules })
+        Ok(Self { gvk, envelope: model::envelope(), node: model::node(schema), has_rules: root.has_rules(), root })
     }
 
     /// The model by which ownership sees the objects.
@@ -84,14 +84,21 @@ impl Custom {
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), DecodeError> {
         api::meta::whole_numbers(&mut object);
-        strict.extend(prune::prune(&mut object, &self.root).iter().map(|path| format!("unknown field {path:?}")));
+        let unfit = |cause: String| DecodeError::Unfit {
+            found: self.gvk.kind.to_string(),
+            version: self.gvk.version.to_string(),
+            expected: self.gvk.kind.to_string(),
+            cause,
+        };
+        let taken = prune::prune(&mut object, &self.root);
+        if let Some(error) = taken.malformed {
+            return Err(unfit(error.to_string()));
+        }
+        strict.extend(taken.unknown);
         match validation {
-            FieldValidation::Strict if !strict.is_empty() => Err(DecodeError::Unfit {
-                found: self.gvk.kind.to_string(),
-                version: self.gvk.version.to_string(),
-                expected: self.gvk.kind.to_string(),
-                cause: format!("strict decoding error: {}", strict.join(", ")),
-            }),
+            FieldValidation::Strict if !strict.is_empty() => {
+                Err(unfit(format!("strict decoding error: {}", strict.join(", "))))
+            }
             FieldValidation::Warn => Ok((object, strict)),
             _ => Ok((object, Vec::new())),
         }
@@ -111,43 +118,49 @@ impl Custom {
 
     /// `old`: what the object was before, if it was there.
     pub fn validate(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        let mut errors = self.shape(object);
-        // What was wrong before and is as it was does not stand in the way, of changes or of rules.
-        if let Some(old) = old.filter(|_| !errors.is_empty()) {
-            let before = self.shape(old);
-            let is_old = |error: &Error| before.iter().any(|known| known == error) && unchanged(error, object, old);
-            errors = errors.iter().filter(|error| !is_old(error)).cloned().collect();
+        self.with_lists_and_rules(checks::check(object, old, &self.root, ""), object, old)
+    }
+
+    /// Of a write to `/status`, which could not mend what the rest of the object lacks.
+    pub fn validate_status(&self, object: &Value, old: &Value) -> ErrorList {
+        let status = object.get("status").zip(self.root.member("status"));
+        let errors = status.map(|(status, place)| checks::check(status, old.get("status"), place, "status"));
+        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old))
+    }
+
+    fn with_lists_and_rules(&self, mut errors: ErrorList, object: &Value, old: Option<&Value>) -> ErrorList {
+        let repeats = |object| lists::check(object, &self.root, &Path::default());
+        let repeated = repeats(object);
+        // As upstream: an object that had an item twice may have any twice.
+        if !repeated.is_empty() && old.is_none_or(|old| repeats(old).is_empty()) {
+            errors.extend(repeated);
         }
-        // Rules can count on what the schema says.
-        match &self.rules {
-            Some(rules) if errors.is_empty() => errors.extend(rules.check(object, old)),
-            Some(_) => errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED)),
-            None => {}
+        if self.has_rules && errors.iter().any(blocks_rules) {
+            errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
+        } else if self.has_rules {
+            let old = old.map(|old| self.seen_by_rules(old));
+            errors.extend(rules::check(&self.seen_by_rules(object), old.as_ref(), &self.root));
         }
         errors
     }
 
-    fn shape(&self, object: &Value) -> ErrorList {
-        let mut errors = checks::check(object, &self.root);
-        errors.extend(lists::check(object, &self.root, &Path::default()));
-        errors
+    /// Of an object's metadata rules see the names only.
+    fn seen_by_rules(&self, object: &Value) -> Value {
+        let (mut seen, meta) = (object.clone(), &object["metadata"]);
+        let names = ["name", "generateName"].into_iter().filter(|name| !meta[name].is_null());
+        seen["metadata"] = names.map(|name| (name.to_owned(), meta[name].clone())).collect();
+        seen["apiVersion"] = self.gvk.api_version().into();
+        seen["kind"] = self.gvk.kind.as_ref().into();
+        seen
     }
 }
 
 const UNCHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to \
                          complete validation";
 
-/// Whether what an error is about is as it was.
-fn unchanged(error: &Error, object: &Value, old: &Value) -> bool {
-    let path = error.path.to_string();
-    let steps = || path.split(['.', '[', ']']).filter(|step| !step.is_empty());
-    let at = |value: &Value| {
-        steps().try_fold(value.clone(), |value, step| match &value {
-            Value::Array(items) => items.get(step.parse::<usize>().ok()?).cloned(),
-            _ => value.get(step).cloned(),
-        })
-    };
-    at(object) == at(old)
+/// Rules count on the types, fields and sizes that the schema promises.
+fn blocks_rules(error: &Error) -> bool {
+    matches!(error.kind, Kind::NotSupported | Kind::Required | Kind::TooLong | Kind::TooMany | Kind::TypeInvalid)
 }
 
 #[cfg(test)]

@@ -71,14 +71,10 @@ impl Erased for CustomRules {
         Ok(apart(|| self.custom.validate(object, None)))
     }
 
-    /// What was wrong before and is as it was does not stand in the way of other changes.
-    fn validate_update(&self, new: &Value, old: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
-        let errors = apart(|| self.custom.validate(new, Some(old)));
-        if errors.is_empty() {
-            return Ok(errors);
-        }
-        let before = apart(|| self.custom.validate(old, None));
-        Ok(errors.iter().filter(|error| !before.iter().any(|known| known == *error)).cloned().collect())
+    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
+        Ok(apart(
+            || if ctx.status { self.custom.validate_status(new, old) } else { self.custom.validate(new, Some(old)) },
+        ))
     }
 
     fn warnings(&self, _object: &Value) -> Result<Vec<String>, Error> {

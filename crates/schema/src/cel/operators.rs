@@ -63,7 +63,9 @@ impl Operators<'_> {
         self.budget.spend(1, STEP / 4 + bytes(a).min(bytes(b)))?;
         match (a, b) {
             (Value::List(a), Value::List(b)) if a.len() != b.len() => Ok(false),
-            (Value::List(a), Value::List(b)) if self.with.is_unordered(a) => self.same_items(a, b),
+            (Value::List(a), Value::List(b)) if self.with.is_unordered(a) => {
+                Ok(self.is_subset(a, b)? && self.is_subset(b, a)?)
+            }
             (Value::List(a), Value::List(b)) => all(a.iter().zip(b.iter()), |(a, b)| self.equal(a, b)),
             (Value::Map(a), Value::Map(b)) if a.map.len() != b.map.len() => Ok(false),
             (Value::Map(a), Value::Map(b)) => all(a.map.iter(), |(key, a)| {
@@ -77,8 +79,8 @@ impl Operators<'_> {
         }
     }
 
-    fn same_items(&mut self, a: &[Value], b: &[Value]) -> Answer {
-        a.iter().chain(b).try_for_each(|item| self.budget.weigh(item))?;
+    fn is_subset(&mut self, a: &[Value], b: &[Value]) -> Answer {
+        b.iter().chain(a).try_for_each(|item| self.budget.weigh(item))?;
         let mut alike: HashMap<u64, Vec<&Value>> = HashMap::new();
         b.iter().for_each(|item| alike.entry(digest(item)).or_default().push(item));
         all(a.iter(), |item| self.is_among(item, alike.get(&digest(item)).into_iter().flatten().copied()))

@@ -2,18 +2,21 @@
 
 use api::ErrorList;
 use api::field::{Error, Path};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::formats;
 use super::place::{Checks, Limit, Place, Range};
+use super::{embedded, formats, past};
 
-pub(super) fn check(object: &Value, root: &Place) -> ErrorList {
+/// What is as it was in `old` is not looked at.
+pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place, path: &str) -> ErrorList {
     let mut errors = ErrorList::new();
-    at(object, root, "", &mut errors);
+    if !past::is_unchanged(value, old, place) {
+        at(value, old, place, path, &mut errors);
+    }
     errors
 }
 
-fn at(value: &Value, place: &Place, path: &str, errors: &mut ErrorList) {
+fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
     if value.is_null() {
         if !place.types.is_empty() && !place.nullable {
             errors.push(mistyped(path, &place.types.join(","), "null"));
@@ -28,33 +31,14 @@ fn at(value: &Value, place: &Place, path: &str, errors: &mut ErrorList) {
     junctions(value, checks, path, errors);
     match value {
         Value::String(text) => string(text, checks, path, errors),
-        Value::Number(number) => {
-            let as_float = number.as_f64().unwrap_or_default();
-            limits(value, as_float, checks, path, errors);
-        }
-        Value::Array(items) => {
-            sizes(items.len(), &checks.items, "items", path, errors);
-            if let Some(of) = &place.items {
-                items.iter().enumerate().for_each(|(i, item)| at(item, of, &format!("{path}[{i}]"), errors));
-            }
-        }
+        Value::Number(number) => limits(value, number.as_f64().unwrap_or_default(), checks, path, errors),
+        Value::Array(items) => list(items, old, place, path, errors),
         Value::Object(members) => {
-            sizes(members.len(), &checks.properties, "properties", path, errors);
-            // Those of the whole object are known already.
-            for name in ["apiVersion", "kind"].into_iter().filter(|_| place.embedded && !path.is_empty()) {
-                if members.get(name).and_then(Value::as_str).is_none_or(str::is_empty) {
-                    errors.push(Error::required(&field(&join(path, name)), "must not be empty"));
-                }
+            // The whole object is checked as every other is.
+            if place.embedded && !path.is_empty() {
+                errors.extend(embedded::check(value, &field(path)));
             }
-            for name in checks.required.iter().filter(|name| !members.contains_key(*name)) {
-                errors.push(Error::required(&field(&join(path, name)), ""));
-            }
-            for (name, member) in members {
-                // Metadata is checked as that of every object.
-                if let Some(of) = place.member(name).filter(|_| !(place.embedded && name == "metadata")) {
-                    at(member, of, &join(path, name), errors);
-                }
-            }
+            object(members, old, place, path, errors);
         }
         Value::Null | Value::Bool(_) => {}
     }
@@ -63,6 +47,26 @@ fn at(value: &Value, place: &Place, path: &str, errors: &mut ErrorList) {
         let allowed: Vec<String> = checks.allowed.iter().map(text).collect();
         let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
         errors.push(Error::not_supported(&field(path), value.clone(), &allowed));
+    }
+}
+
+fn list(items: &[Value], old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
+    sizes(items.len(), &place.checks.items, "items", path, errors);
+    let Some(of) = &place.items else { return };
+    for (at, (item, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
+        errors.extend(check(item, old, of, &format!("{path}[{at}]")));
+    }
+}
+
+fn object(members: &Map<String, Value>, old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
+    sizes(members.len(), &place.checks.properties, "properties", path, errors);
+    for name in place.checks.required.iter().filter(|name| !members.contains_key(*name)) {
+        errors.push(Error::required(&field(&join(path, name)), ""));
+    }
+    for (name, member) in members {
+        if let Some(of) = place.member(name) {
+            errors.extend(check(member, old.and_then(|old| old.get(name)), of, &join(path, name)));
+        }
     }
 }
 
@@ -82,10 +86,10 @@ fn invalid(path: &str, value: &Value, why: &str) -> Error {
     Error::invalid(&field(path), value.clone(), &format!("{path} in body {why}"))
 }
 
-/// A whole number is an integer, however it is written.
+/// A whole number is an integer, however it is written, as far as floats are exact.
 fn is_of(value: &Value, wanted: &str) -> bool {
     let found = type_name(value);
-    let whole = || value.as_f64().is_some_and(|number| number.fract() == 0.0);
+    let whole = || value.as_f64().is_some_and(|number| number.fract() == 0.0 && number.abs() < 2_f64.powi(53));
     found == wanted
         || (wanted == "number" && found == "integer")
         || (wanted == "integer" && value.is_number() && whole())
@@ -95,7 +99,7 @@ fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
+        Value::Number(number) if !number.is_i64() => "number",
         Value::Number(_) => "integer",
         Value::String(_) => "string",
         Value::Array(_) => "array",
@@ -121,7 +125,7 @@ fn string(text: &str, checks: &Checks, path: &str, errors: &mut ErrorList) {
 }
 
 fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut ErrorList) {
-    if let Some(factor) = checks.multiple_of.filter(|factor| *factor > 0.0 && (number / factor).fract() != 0.0) {
+    if let Some(factor) = checks.multiple_of.filter(|factor| *factor > 0.0 && !is_multiple(value, *factor)) {
         errors.push(invalid(path, value, &format!("should be a multiple of {factor}")));
     }
     let or_equal = |exclusive: bool| if exclusive { "" } else { " or equal to" };
@@ -133,6 +137,15 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
     if let Some(Limit { value: min, exclusive }) = checks.minimum.filter(below) {
         errors.push(invalid(path, value, &format!("should be greater than{} {min}", or_equal(exclusive))));
     }
+}
+
+/// As floats, 0.3 is only nearly three times 0.1.
+fn is_multiple(value: &Value, factor: f64) -> bool {
+    if let Some(whole) = value.as_i64().filter(|_| factor.fract() == 0.0) {
+        return whole % factor as i64 == 0;
+    }
+    let times = value.as_f64().unwrap_or_default() / factor;
+    (times - times.round()).abs() <= times.abs() * 1e-9
 }
 
 fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut ErrorList) {
@@ -147,14 +160,7 @@ fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut E
 
 /// `allOf`, `anyOf`, `oneOf` and `not`; with what comes closest to being fulfilled.
 fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
-    let tried = |places: &[Place]| -> Vec<ErrorList> {
-        let one = |place: &Place| {
-            let mut found = ErrorList::new();
-            at(value, place, path, &mut found);
-            found
-        };
-        places.iter().map(one).collect()
-    };
+    let tried = |places: &[Place]| places.iter().map(|place| check(value, None, place, path)).collect::<Vec<_>>();
     let refuse = |why: String| Error::invalid(&Path::default(), "", &format!("{path:?} {why}"));
     let all = tried(&checks.all_of);
     let failed = all.iter().filter(|found| !found.is_empty()).count();
@@ -177,12 +183,8 @@ fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList)
             errors.extend(closest(one));
         }
     }
-    if let Some(not) = &checks.not {
-        let mut found = ErrorList::new();
-        at(value, not, path, &mut found);
-        if found.is_empty() {
-            errors.push(refuse("must not validate the schema (not)".to_owned()));
-        }
+    if checks.not.as_ref().is_some_and(|not| check(value, None, not, path).is_empty()) {
+        errors.push(refuse("must not validate the schema (not)".to_owned()));
     }
 }
 

@@ -5,6 +5,9 @@ use serde_json::{Map, Value};
 use super::place::Place;
 
 pub(super) fn fill(value: &mut Value, place: &Place) {
+    if let Some(default) = place.default.as_ref().filter(|_| value.is_null() && !place.nullable) {
+        value.clone_from(default);
+    }
     match value {
         Value::Object(members) => {
             for (name, of) in &place.properties {
@@ -19,11 +22,12 @@ pub(super) fn fill(value: &mut Value, place: &Place) {
     }
 }
 
-/// A null that the schema does not allow says nothing.
+/// A null that the schema does not allow, and has no default for, says nothing.
 pub(super) fn drop_nulls(value: &mut Value, place: &Place) {
     match value {
         Value::Object(members) => {
-            members.retain(|name, member| !member.is_null() || place.properties.get(name).is_none_or(|p| p.nullable));
+            let stays = |of: &Place| of.nullable || of.default.is_some();
+            members.retain(|name, member| !member.is_null() || place.member(name).is_none_or(stays));
             each_member(members, place, drop_nulls);
         }
         Value::Array(items) => each_item(items, place, drop_nulls),

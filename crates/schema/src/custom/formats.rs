@@ -1,22 +1,26 @@
 //! The formats of texts that are checked; all others say something to people only.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::sync::LazyLock;
 
 use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use regex::Regex;
+
+use crate::cel::duration;
+use crate::cel::url::Url;
 
 pub(super) fn fits(format: &str, text: &str) -> bool {
     match format {
-        "date-time" | "datetime" => text.parse::<jiff::Timestamp>().is_ok(),
+        "date-time" | "datetime" => is_date_time(text),
         "date" => text.len() == 10 && text.parse::<jiff::civil::Date>().is_ok(),
-        "duration" => is_duration(text),
-        "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
+        "duration" => duration::lenient(text).is_some(),
+        "uri" => Url::parse(text).is_some(),
+        "ipv4" => is_ipv4(text),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
         "cidr" => is_cidr(text),
-        "byte" => BASE64_STANDARD.decode(text).is_ok(),
-        "hostname" => text.len() <= 255 && api::names::dns_1123_subdomain(&text.to_lowercase()).is_empty(),
+        "byte" => !text.is_empty() && bytes(text).is_some(),
+        "hostname" => is_hostname(text),
         "k8s-short-name" => api::names::dns_1123_label(text).is_empty(),
         "k8s-long-name" => api::names::dns_1123_subdomain(text).is_empty(),
         _ => PATTERNS.iter().find(|(name, _)| *name == format).is_none_or(|(_, pattern)| pattern.is_match(text)),
@@ -27,16 +31,35 @@ fn is_cidr(text: &str) -> bool {
     let Some((address, bits)) = text.split_once('/') else { return false };
     let bits: Option<u8> = bits.parse().ok();
     let within = |most: u8| bits.is_some_and(|bits| bits <= most);
-    (address.parse::<Ipv4Addr>().is_ok() && within(32)) || (address.parse::<Ipv6Addr>().is_ok() && within(128))
+    (is_ipv4(address) && within(32)) || (address.parse::<Ipv6Addr>().is_ok() && within(128))
 }
 
-/// As Go writes durations (`1h2m3.5s`), and with whole days and weeks.
-fn is_duration(text: &str) -> bool {
-    static DURATION: LazyLock<Regex> = LazyLock::new(|| pattern(r"^[-+]?(0|(\d+(\.\d*)?|\.\d+)\s*[a-zµμ]+)+$"));
-    const UNITS: &str = "ns us µs μs ms s sec secs second seconds m min mins minute minutes h hr hrs hour hours d day \
-                         days w week weeks";
-    let units = text.split(|c: char| !c.is_alphabetic()).filter(|unit| !unit.is_empty());
-    DURATION.is_match(text) && units.into_iter().all(|unit| UNITS.split_whitespace().any(|known| known == unit))
+pub(super) fn bytes(text: &str) -> Option<Vec<u8>> {
+    const BASE64: GeneralPurpose =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+    BASE64.decode(text).ok()
+}
+
+/// Its numbers may begin with zeros.
+fn is_ipv4(text: &str) -> bool {
+    text.split('.').count() == 4 && text.split('.').all(|part| !part.starts_with('+') && part.parse::<u8>().is_ok())
+}
+
+fn is_date_time(text: &str) -> bool {
+    static TIME: LazyLock<Regex> =
+        LazyLock::new(|| pattern(r"(?-u)^([01]\d|2[0-3])(:[0-5]\d){2}([.,]\d+)?([zZ]|[+-]\d\d:\d\d)$"));
+    text.split_once(['T', 't']).is_some_and(|(date, time)| fits("date", date) && TIME.is_match(time))
+}
+
+/// In any script; the last of several labels is two or more letters.
+fn is_hostname(text: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.chars().all(|sign| sign.is_alphanumeric() || sign == '-')
+    };
+    let is_top = |(_, last): (&str, &str)| last.chars().count() > 1 && last.chars().all(char::is_alphabetic);
+    text.len() <= 255 && text.split('.').all(is_label) && text.rsplit_once('.').is_none_or(is_top)
 }
 
 fn pattern(text: &str) -> Regex {
@@ -45,8 +68,7 @@ fn pattern(text: &str) -> Regex {
 
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
     let written = [
-        ("email", r"^[^\s@<>]+@[^\s@<>]+$"),
-        ("uri", r"^[A-Za-z][A-Za-z0-9+.-]*:\S*$|^/\S*$"),
+        ("email", r"^[^\s@<>]+@[^\s@<>]+$|^[^<>]*<[^\s@<>]+@[^\s@<>]+>$"),
         ("mac", r"^([0-9A-Fa-f]{2}[:-]){5}[0-9A-Fa-f]{2}$|^([0-9A-Fa-f]{4}\.){2}[0-9A-Fa-f]{4}$"),
         ("uuid", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
         ("uuid3", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?3[0-9a-f]{3}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
@@ -77,11 +99,15 @@ mod tests {
         check("date-time", &["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.5+02:00"], &["2026-01-01", "x"]);
         check("date", &["2026-01-01"], &["2026-13-01", "2026-01-01T00:00:00Z"]);
         check("duration", &["1h30m", "5 minutes", "0", "1.5s"], &["x", "5", "5 parsecs"]);
-        check("ipv4", &["10.0.0.1"], &["10.0.0", "::1"]);
+        check("ipv4", &["10.0.0.1", "010.0.0.1"], &["10.0.0", "::1"]);
         check("cidr", &["10.0.0.0/8", "fd00::/8"], &["10.0.0.0", "10.0.0.0/33"]);
-        check("byte", &["aGk="], &["a"]);
+        check("byte", &["aGk=", "aGl="], &["a", ""]);
         check("uuid", &["123e4567-e89b-12d3-a456-426614174000"], &["123"]);
-        check("email", &["a@b.c"], &["a"]);
+        check("email", &["a@b.c", "A <a@b.c>"], &["a"]);
+        check("date-time", &["9999-12-31T23:59:59Z"], &["2024-01-01 00:00:00Z", "2024-01-01T00:00Z"]);
+        check("duration", &["1d", "100millis", "PT1H"], &[""]);
+        check("uri", &["http://a/b c", "/a"], &["a b:c", "a.b"]);
+        check("hostname", &["ü.de", "a1"], &["a.b1", "a_b", "a.bc."]);
         check("int-or-string", &["anything"], &[]);
     }
 }

@@ -14,8 +14,7 @@ pub(super) fn check(value: &Value, place: &Place, path: &Path) -> ErrorList {
         Value::Object(members) => {
             for (name, member) in members {
                 if let Some(of) = place.member(name) {
-                    let named = place.properties.contains_key(name);
-                    errors.extend(check(member, of, &if named { path.child(name) } else { path.key(name) }));
+                    errors.extend(check(member, of, &place.path_of(name, path)));
                 }
             }
         }
@@ -30,18 +29,20 @@ pub(super) fn check(value: &Value, place: &Place, path: &Path) -> ErrorList {
     errors
 }
 
+/// What tells an item from the others.
+pub(super) fn identity(item: &Value, list: &List) -> Value {
+    let List::Map(keys) = list else { return item.clone() };
+    let key = |name: &String| Some((name.clone(), item.get(name)?.clone()));
+    Value::Object(keys.iter().filter_map(key).collect::<Map<_, _>>())
+}
+
 fn repeated(items: &[Value], place: &Place, path: &Path) -> ErrorList {
-    let identity: Box<dyn Fn(&Value) -> Value> = match &place.list {
-        List::Atomic => return ErrorList::new(),
-        List::Set => Box::new(Value::clone),
-        List::Map(keys) => Box::new(|item| {
-            let key = |name: &String| Some((name.clone(), item.get(name)?.clone()));
-            Value::Object(keys.iter().filter_map(key).collect::<Map<_, _>>())
-        }),
-    };
+    if matches!(place.list, List::Atomic) {
+        return ErrorList::new();
+    }
     let (mut seen, mut errors) = (BTreeMap::new(), ErrorList::new());
     for (at, item) in items.iter().enumerate() {
-        let found = identity(item);
+        let found = identity(item, &place.list);
         // Told once, at the first that repeats.
         match seen.get_mut(&found.to_string()) {
             Some(true) => {}

@@ -1,13 +1,15 @@
-//! A schema made ready: patterns compiled, numbers and names where they are needed.
+//! A schema made ready: patterns and rules compiled, numbers and names where they are needed.
 
 use std::collections::BTreeMap;
 
+use api::field::Path;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use serde_json::Value;
 
 use super::BadSchema;
+use super::rules::Rule;
 use crate::re2::Pattern;
 
 /// What stands at one place of an object.
@@ -26,6 +28,7 @@ pub(super) struct Place {
     pub items: Option<Box<Place>>,
     pub list: List,
     pub checks: Checks,
+    pub rules: Vec<Rule>,
 }
 
 /// `additionalProperties`
@@ -110,6 +113,7 @@ impl Place {
                 _ => List::Atomic,
             },
             checks: Checks::new(schema, path)?,
+            rules: schema.x_kubernetes_validations.iter().flatten().map(Rule::new).collect(),
         })
     }
 
@@ -119,6 +123,18 @@ impl Place {
             Others::Of(others) => Some(others),
             Others::Unspecified | Others::Any => None,
         })
+    }
+
+    /// Of a member: fields follow a dot, keys stand in brackets.
+    pub fn path_of(&self, name: &str, path: &Path) -> Path {
+        if matches!(self.others, Others::Of(_)) { path.key(name) } else { path.child(name) }
+    }
+
+    /// Here or below.
+    pub fn has_rules(&self) -> bool {
+        !self.rules.is_empty()
+            || self.properties.values().chain(self.items.as_deref()).any(Self::has_rules)
+            || matches!(&self.others, Others::Of(others) if others.has_rules())
     }
 
     /// Whether a member is one of those that every object has.

@@ -1,24 +1,33 @@
 //! Fields that the schema does not know are taken away.
 
+use api::field::Error;
 use serde_json::Value;
 
+use super::embedded;
 use super::place::{Others, Place};
 
-/// Returns the paths of what was taken.
-pub(super) fn prune(object: &mut Value, root: &Place) -> Vec<String> {
-    let mut taken = Vec::new();
+#[derive(Default)]
+pub(super) struct Taken {
+    /// A warning for each field.
+    pub unknown: Vec<String>,
+    /// An embedded resource's metadata that could not be read, and was left as it is.
+    pub malformed: Option<Error>,
+}
+
+pub(super) fn prune(object: &mut Value, root: &Place) -> Taken {
+    let mut taken = Taken::default();
     walk(object, Some(root), "", &mut taken);
     taken
 }
 
 /// Without a place nothing is known.
-fn walk(value: &mut Value, place: Option<&Place>, path: &str, taken: &mut Vec<String>) {
+fn walk(value: &mut Value, place: Option<&Place>, path: &str, taken: &mut Taken) {
     match value {
         Value::Object(members) => members.retain(|name, member| {
             let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
             let kept = keep(name, member, place, &path, taken);
             if !kept {
-                taken.push(path);
+                taken.unknown.push(format!("unknown field {path:?}"));
             }
             kept
         }),
@@ -36,9 +45,16 @@ fn walk(value: &mut Value, place: Option<&Place>, path: &str, taken: &mut Vec<St
     }
 }
 
-fn keep(name: &str, member: &mut Value, place: Option<&Place>, path: &str, taken: &mut Vec<String>) -> bool {
+fn keep(name: &str, member: &mut Value, place: Option<&Place>, path: &str, taken: &mut Taken) -> bool {
     let Some(place) = place else { return false };
     if place.is_meta(name) {
+        // That of the whole object has been read already.
+        if name == "metadata" && path != name {
+            match embedded::decode(member, path) {
+                Ok(unknown) => taken.unknown.extend(unknown),
+                Err(error) => taken.malformed = Some(error),
+            }
+        }
         return true;
     }
     if let Some(of) = place.member(name) {

@@ -1,45 +1,22 @@
 //! `x-kubernetes-validations`: rules in CEL, also over what an object was before.
-//!
-//! What a value was before is found by its field, its key in a map, or the keys of an item in a list of type `map`; items of
-//! other lists have no past, and rules that ask for it are left out there.
-
-use std::collections::BTreeMap;
 
 use api::ErrorList;
 use api::field::{Error, Path};
-use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool, ValidationRule,
-};
+use api::jsonpath::JsonPath;
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
+use kube_cel::cel::Value as Cel;
 use serde_json::Value;
 
-use super::typed::{self, Typed};
-use crate::cel::{Expression, Scope, Variables};
-use crate::node::Gvk;
+use super::place::Place;
+use super::{past, typed};
+use crate::cel::budget::{EXCEEDED, EXHAUSTED};
+use crate::cel::{Expression, Scope, Variables, values};
 
 pub(super) const SCOPE: Scope =
     Scope { params: false, variables: false, makes_objects: false, device: false, rule: true };
 
 #[derive(Debug)]
-pub(super) struct Rules {
-    root: Place,
-    gvk: Gvk,
-}
-
-/// A place of the schema that has rules, or has them below.
-#[derive(Debug, Default)]
-struct Place {
-    rules: Vec<Rule>,
-    typed: Typed,
-    fields: BTreeMap<String, Place>,
-    /// Of the values of a map.
-    values: Option<Box<Place>>,
-    items: Option<Box<Place>>,
-    /// By which items are the same as before.
-    keys: Vec<String>,
-}
-
-#[derive(Debug)]
-struct Rule {
+pub(super) struct Rule {
     given: ValidationRule,
     rule: Result<Expression, String>,
     message: Option<Expression>,
@@ -47,99 +24,76 @@ struct Rule {
     transition: bool,
 }
 
-impl Rules {
-    /// `None`: the schema has none.
-    pub fn new(gvk: &Gvk, schema: &JSONSchemaProps) -> Option<Self> {
-        Some(Self { root: Place::new(schema)?, gvk: gvk.clone() })
-    }
-
-    pub fn check(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        let mut errors = ErrorList::new();
-        let whole = |object: &Value| {
-            // Of an object's metadata rules see the names only.
-            let mut seen = object.clone();
-            let meta = &object["metadata"];
-            let names = ["name", "generateName"].into_iter().filter(|name| !meta[name].is_null());
-            seen["metadata"] = names.map(|name| (name.to_owned(), meta[name].clone())).collect();
-            seen["apiVersion"] = self.gvk.api_version().into();
-            seen["kind"] = self.gvk.kind.as_ref().into();
-            seen
-        };
-        self.root.check(&whole(object), old.map(whole).as_ref(), &Path::default(), &mut errors);
-        errors
-    }
+pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> ErrorList {
+    let mut walk = Walk::default();
+    walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false });
+    walk.errors
 }
 
-impl Place {
-    fn new(schema: &JSONSchemaProps) -> Option<Self> {
-        let below = |schema: &JSONSchemaProps| Self::new(schema).map(Box::new);
-        let place = Self {
-            rules: schema.x_kubernetes_validations.iter().flatten().map(Rule::new).collect(),
-            typed: Typed::new(schema),
-            fields: schema
-                .properties
-                .iter()
-                .flatten()
-                .filter_map(|(name, schema)| Some((name.clone(), Self::new(schema)?)))
-                .collect(),
-            values: match &schema.additional_properties {
-                Some(JSONSchemaPropsOrBool::Schema(values)) => below(values),
-                _ => None,
-            },
-            items: match &schema.items {
-                Some(JSONSchemaPropsOrArray::Schema(items)) => below(items),
-                _ => None,
-            },
-            keys: match schema.x_kubernetes_list_type.as_deref() {
-                Some("map") => schema.x_kubernetes_list_map_keys.clone().unwrap_or_default(),
-                _ => Vec::new(),
-            },
-        };
-        let empty =
-            place.rules.is_empty() && place.fields.is_empty() && place.values.is_none() && place.items.is_none();
-        (!empty).then_some(place)
-    }
+#[derive(Clone, Copy)]
+struct Subject<'a> {
+    value: &'a Value,
+    old: Option<&'a Value>,
+    place: &'a Place,
+    path: &'a Path,
+    /// It is as it was, or something around it is: it may go on breaking rules that are not about change.
+    unchanged: bool,
+}
 
-    fn check(&self, value: &Value, old: Option<&Value>, path: &Path, errors: &mut ErrorList) {
-        if value.is_null() {
+#[derive(Default)]
+struct Walk {
+    names: Variables,
+    errors: ErrorList,
+    out_of_budget: bool,
+}
+
+impl Walk {
+    fn visit(&mut self, subject: Subject<'_>) {
+        let Subject { value, old, place, path, unchanged } = subject;
+        if value.is_null() || self.out_of_budget {
             return;
         }
-        if !self.rules.is_empty() {
-            let now = typed::value(value, &self.typed);
-            let before = old.filter(|old| !old.is_null()).map(|old| typed::value(old, &self.typed));
-            let broken = self.rules.iter().filter_map(|rule| rule.check(value, &now, before.as_ref(), path));
-            errors.extend(broken.collect::<ErrorList>());
+        let unchanged = unchanged || past::is_unchanged(value, old, place);
+        if !place.rules.is_empty() {
+            self.judge(Subject { unchanged, ..subject });
         }
-        match value {
-            Value::Object(members) => {
-                for (name, member) in members {
-                    let (place, path) = match (self.fields.get(name), &self.values) {
-                        (Some(place), _) => (place, path.child(name)),
-                        (None, Some(values)) => (&**values, path.key(name)),
-                        (None, None) => continue,
-                    };
-                    place.check(member, old.and_then(|old| old.get(name)), &path, errors);
-                }
+        for (name, value) in value.as_object().into_iter().flatten() {
+            if let Some(of) = place.member(name) {
+                let old = old.and_then(|old| old.get(name));
+                self.visit(Subject { value, old, place: of, path: &place.path_of(name, path), unchanged });
             }
-            Value::Array(items) => {
-                let Some(place) = &self.items else { return };
-                for (at, item) in items.iter().enumerate() {
-                    place.check(item, self.before(item, old), &path.index(at), errors);
-                }
+        }
+        if let (Value::Array(items), Some(of)) = (value, &place.items) {
+            for (at, (value, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
+                self.visit(Subject { value, old, place: of, path: &path.index(at), unchanged });
             }
-            _ => {}
         }
     }
 
-    /// The same item as it was.
-    fn before<'a>(&self, item: &Value, old: Option<&'a Value>) -> Option<&'a Value> {
-        let same = |before: &&Value| self.keys.iter().all(|key| before[key] == item[key]);
-        old?.as_array()?.iter().find(same).filter(|_| !self.keys.is_empty())
+    fn judge(&mut self, subject: Subject<'_>) {
+        let mut typed = |value| typed::value(value, Some(subject.place), &mut self.names);
+        let (now, old) = (typed(subject.value), subject.old.filter(|old| !old.is_null()).map(typed));
+        self.names.bind_value("self", now);
+        for rule in &subject.place.rules {
+            match rule.holds(old.clone(), &mut self.names) {
+                Ok(false) if rule.transition || !subject.unchanged => {
+                    self.errors.push(rule.broken(subject, &self.names))
+                }
+                Ok(_) => {}
+                Err(cause) => {
+                    self.errors.push(Error::invalid(subject.path, sort(subject.place), &rule.failed(&cause)));
+                    self.out_of_budget = cause == EXCEEDED || cause == EXHAUSTED;
+                }
+            }
+            if self.out_of_budget {
+                return;
+            }
+        }
     }
 }
 
 impl Rule {
-    fn new(given: &ValidationRule) -> Self {
+    pub fn new(given: &ValidationRule) -> Self {
         let rule = Expression::compile(&given.rule, SCOPE).map_err(|error| error.to_string());
         let transition = rule.as_ref().is_ok_and(|rule| rule.names("oldSelf"));
         let message = given.message_expression.as_deref().filter(|text| !text.is_empty());
@@ -148,56 +102,55 @@ impl Rule {
         Self { given: given.clone(), rule, message, transition }
     }
 
-    fn check(&self, value: &Value, now: &typed::Cel, old: Option<&typed::Cel>, path: &Path) -> Option<Error> {
-        let optional = self.given.optional_old_self == Some(true);
-        if self.transition && old.is_none() && !optional {
-            return None;
+    /// One about change holds where there was nothing before.
+    fn holds(&self, old: Option<Cel>, names: &mut Variables) -> Result<bool, String> {
+        let old = if self.given.optional_old_self == Some(true) { Some(values::optional(old)) } else { old };
+        if self.transition && old.is_none() {
+            return Ok(true);
         }
-        let mut names = Variables::default();
-        names.bind_value("self", now.clone());
-        if optional {
-            names.bind_value("oldSelf", typed::optional(old.cloned()));
-        } else if let Some(old) = old {
-            names.bind_value("oldSelf", old.clone());
-        }
-        let held = match &self.rule {
-            Ok(rule) => rule.holds(&names).map_err(|error| error.cause().to_owned()),
-            Err(error) => Err(error.clone()),
-        };
-        match held {
-            Ok(true) => None,
-            Ok(false) => Some(self.broken(value, &names, path)),
-            Err(cause) => {
-                let why = format!("rule evaluation error: {cause}: {}", self.given.rule.trim());
-                Some(Error::invalid(path, sort(value), &why))
-            }
-        }
+        names.bind_value("oldSelf", old.unwrap_or(Cel::Null));
+        self.rule.as_ref()?.holds(names).map_err(|error| error.cause().to_owned())
     }
 
-    fn broken(&self, value: &Value, names: &Variables, path: &Path) -> Error {
+    fn said(&self) -> Option<&str> {
+        self.given.message.as_deref().map(str::trim).filter(|message| !message.is_empty())
+    }
+
+    fn failed(&self, cause: &str) -> String {
+        let rule = self.said().unwrap_or(self.given.rule.trim());
+        let why = match cause {
+            EXHAUSTED => return cause.to_owned(),
+            EXCEEDED => "no further validation rules will be run due to call cost exceeds limit",
+            "no such overload" => "call arguments did not match a supported operator, function or macro signature",
+            _ => return format!("{cause} evaluating rule: {rule}"),
+        };
+        format!("'{cause}': {why} for rule: {rule}")
+    }
+
+    /// Where `fieldPath` leads.
+    fn blamed(&self, subject: Subject<'_>) -> Option<Path> {
+        let (mut place, mut path) = (subject.place, subject.path.clone());
+        for name in self.given.field_path.as_ref()?.parse::<JsonPath>().ok()?.fields()? {
+            (path, place) = (place.path_of(name, &path), place.member(name).unwrap_or(place));
+        }
+        Some(path)
+    }
+
+    fn broken(&self, subject: Subject<'_>, names: &Variables) -> Error {
         let made = self.message.as_ref().and_then(|message| message.message(names));
-        let said = self.given.message.as_deref().map(str::trim).filter(|message| !message.is_empty());
-        let message = made.or(said.map(str::to_owned));
+        let message = made.or(self.said().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
-        let at = self.given.field_path.as_deref().unwrap_or_default().trim_start_matches('.');
-        let path = if at.is_empty() { path.clone() } else { path.child(at) };
+        let path = self.blamed(subject).unwrap_or_else(|| subject.path.clone());
         match self.given.reason.as_deref() {
             Some("FieldValueForbidden") => Error::forbidden(&path, &message),
             Some("FieldValueRequired") => Error::required(&path, &message),
-            Some("FieldValueDuplicate") => Error::duplicate(&path, sort(value)),
-            _ => Error::invalid(&path, sort(value), &message),
+            Some("FieldValueDuplicate") => Error::duplicate(&path, sort(subject.place)),
+            _ => Error::invalid(&path, sort(subject.place), &message),
         }
     }
 }
 
 /// Of a value that breaks a rule only its type is told.
-fn sort(value: &Value) -> &'static str {
-    match value {
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
-        Value::Number(_) => "integer",
-        _ => "object",
-    }
+fn sort(place: &Place) -> &str {
+    if let [only] = &place.types[..] { only } else { "" }
 }

@@ -12,9 +12,10 @@ use api::field::{Error, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
+use serde_json::Value;
 
-use super::place::{Others, Place};
-use super::{checks, defaults, prune};
+use super::place::Place;
+use super::{checks, prune};
 use crate::re2::Pattern;
 use rules::Within;
 
@@ -220,18 +221,10 @@ impl Walk<'_> {
     }
 }
 
-/// A default is a value like any other, and complete.
+/// A default is a value like any other, and complete. As upstream, those within a map's values are not looked at.
 fn check_defaults(place: &Place, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     if let Some(default) = &place.default {
-        let at = path.child("default");
-        let mut pruned = default.clone();
-        if !prune::prune(&mut pruned, place).is_empty() {
-            found.push(Error::invalid(&at, default.clone(), "must not have unknown fields"));
-        }
-        defaults::fill(&mut pruned, place);
-        for error in checks::check(&pruned, place).iter() {
-            found.push(Error::invalid(&at, default.clone(), &format!("must validate: {error}")));
-        }
+        found.extend(check_default(default, place, &path.child("default")));
     }
     for (name, member) in schema.properties.iter().flatten() {
         if let Some(place) = place.properties.get(name) {
@@ -241,9 +234,20 @@ fn check_defaults(place: &Place, schema: &JSONSchemaProps, path: &Path, found: &
     if let (Some(JSONSchemaPropsOrArray::Schema(items)), Some(place)) = (&schema.items, &place.items) {
         check_defaults(place, items, &path.child("items"), found);
     }
-    if let (Some(JSONSchemaPropsOrBool::Schema(values)), Others::Of(place)) =
-        (&schema.additional_properties, &place.others)
-    {
-        check_defaults(place, values, &path.child("additionalProperties"), found);
+}
+
+fn check_default(default: &Value, place: &Place, path: &Path) -> ErrorList {
+    // Metadata of any object is pruned when the default is used.
+    if prune::prune(&mut default.clone(), place).unknown.iter().any(|warning| !warning.contains("metadata.")) {
+        return ErrorList::from_iter([Error::invalid(path, default.clone(), "must not have unknown fields")]);
     }
+    let mut errors = checks::check(default, None, place, "");
+    if errors.is_empty() {
+        errors = super::rules::check(default, None, place);
+    }
+    let placed = |mut error: Error| {
+        error.path = if error.path.as_str().is_empty() { path.clone() } else { path.child(error.path.as_str()) };
+        error
+    };
+    errors.iter().cloned().map(placed).collect()
 }

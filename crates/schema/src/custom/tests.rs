@@ -1,3 +1,5 @@
+mod upstream;
+
 use serde_json::json;
 
 use super::*;
@@ -109,10 +111,7 @@ fn embedded_resources_say_what_they_are() {
         json!({"type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true});
     let spec = || json!({"type": "object", "properties": {"of": embedded.clone()}});
     assert_eq!(broken(spec(), json!({"of": {"apiVersion": "v1", "kind": "Pod"}}), None), "");
-    assert_eq!(
-        broken(spec(), json!({"of": {"kind": "Pod"}}), None),
-        "spec.of.apiVersion: Required value: must not be empty"
-    );
+    assert_eq!(broken(spec(), json!({"of": {"kind": "Pod"}}), None), "spec.of.apiVersion: Required value");
 }
 
 #[test]
@@ -157,9 +156,7 @@ fn schemas_must_be_structural() {
     );
     check(
         json!({"type": "object", "properties": {"a": {"type": "integer", "default": "x"}}}),
-        &[
-            r#"s.properties[a].default: Invalid value: "x": must validate: <nil>: Invalid value: "string":  in body must be of type integer: "string""#,
-        ],
+        &[r#"s.properties[a].default: Invalid value: "string":  in body must be of type integer: "string""#],
     );
     check(
         json!({"type": "object", "properties": {"a": {"type": "string", "anyOf": [{"type": "string"}]}}}),

@@ -1,101 +1,45 @@
 //! Values as rules see them: of the types that the schema gives them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
-};
-use base64::Engine as _;
-use kube_cel::cel::objects::{Key, Map, OptionalValue};
+use kube_cel::cel::Value as Cel;
+use kube_cel::cel::objects::{Key, Map};
 use serde_json::Value;
 
+use super::formats;
+use super::place::{List, Place};
 use crate::cel::standard::evaluators_own;
-use crate::cel::values;
+use crate::cel::{Variables, duration, values};
 
-pub(super) use kube_cel::cel::Value as Cel;
-
-/// What JSON does not tell of a value.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Scalar {
-    #[default]
-    AsItIs,
-    /// Also when it is written as a whole number.
-    Double,
-    Bytes,
-    Timestamp,
-    Duration,
-}
-
-/// The types below a place; without any, values are what they look like.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Typed {
-    scalar: Scalar,
-    fields: BTreeMap<String, Typed>,
-    rest: Option<Box<Typed>>,
-}
-
-impl Typed {
-    pub fn new(schema: &JSONSchemaProps) -> Self {
-        let scalar = match (schema.type_.as_deref(), schema.format.as_deref()) {
-            (Some("number"), _) => Scalar::Double,
-            (Some("string"), Some("byte")) => Scalar::Bytes,
-            (Some("string"), Some("date" | "date-time" | "datetime")) => Scalar::Timestamp,
-            (Some("string"), Some("duration")) => Scalar::Duration,
-            _ => Scalar::AsItIs,
-        };
-        let fields = schema.properties.iter().flatten().map(|(name, schema)| (name.clone(), Self::new(schema)));
-        let rest = match (&schema.items, &schema.additional_properties) {
-            (Some(JSONSchemaPropsOrArray::Schema(items)), _) => Some(Self::new(items)),
-            (_, Some(JSONSchemaPropsOrBool::Schema(values))) => Some(Self::new(values)),
-            _ => None,
-        };
-        Self {
-            scalar,
-            fields: fields.filter(|(_, typed)| !typed.is_plain()).collect(),
-            rest: rest.filter(|rest| !rest.is_plain()).map(Box::new),
-        }
-    }
-
-    fn is_plain(&self) -> bool {
-        self.scalar == Scalar::AsItIs && self.fields.is_empty() && self.rest.is_none()
-    }
-}
-
-pub(super) fn value(value: &Value, typed: &Typed) -> Cel {
-    if typed.is_plain() {
-        return values::from_json(value);
-    }
-    let below = |name: &str| typed.fields.get(name).or(typed.rest.as_deref());
-    let one = |item: &Value, typed: Option<&Typed>| match typed {
-        Some(typed) => self::value(item, typed),
-        None => values::from_json(item),
-    };
-    match value {
+/// Without a place, values are what they look like.
+pub(super) fn value(json: &Value, place: Option<&Place>, names: &mut Variables) -> Cel {
+    let Some(place) = place else { return values::from_json(json) };
+    match json {
         Value::Object(members) => {
-            let member =
-                |(name, member): (&String, &Value)| (Key::String(Arc::new(name.clone())), one(member, below(name)));
-            Cel::Map(Map { map: Arc::new(members.iter().map(member).collect()) })
+            // A field that is null is absent; a map's value is not.
+            let present = members.iter().filter(|(name, of)| !of.is_null() || !place.properties.contains_key(*name));
+            let members = present.map(|(name, of)| (Key::from(name.as_str()), value(of, place.member(name), names)));
+            Cel::Map(Map { map: Arc::new(members.collect()) })
         }
-        Value::Array(items) => Cel::List(Arc::new(items.iter().map(|item| one(item, typed.rest.as_deref())).collect())),
-        Value::Number(number) if typed.scalar == Scalar::Double => Cel::Float(number.as_f64().unwrap_or(f64::NAN)),
-        Value::String(text) => scalar(text, typed.scalar).unwrap_or_else(|| values::from_json(value)),
-        _ => values::from_json(value),
+        Value::Array(items) => {
+            let items = items.iter().map(|item| value(item, place.items.as_deref(), names)).collect();
+            if matches!(place.list, List::Atomic) { Cel::List(Arc::new(items)) } else { names.unordered(items) }
+        }
+        Value::Number(number) if place.types == ["number"] => Cel::Float(number.as_f64().unwrap_or(f64::NAN)),
+        Value::String(text) if place.types == ["string"] => {
+            formatted(text, &place.checks.format).unwrap_or_else(|| values::from_json(json))
+        }
+        _ => values::from_json(json),
     }
 }
 
-/// `None`: it is not written as its format wants it, and stays a text.
-fn scalar(text: &str, scalar: Scalar) -> Option<Cel> {
-    let of = |text: String| Cel::String(Arc::new(text));
-    match scalar {
-        Scalar::AsItIs | Scalar::Double => None,
-        Scalar::Bytes => base64::prelude::BASE64_STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(Arc::new(bytes))),
-        Scalar::Timestamp if text.contains(['T', 't']) => evaluators_own("timestamp", of(text.to_owned())).ok(),
-        Scalar::Timestamp => evaluators_own("timestamp", of(format!("{text}T00:00:00Z"))).ok(),
-        Scalar::Duration => evaluators_own("duration", of(text.to_owned())).ok(),
+/// `None`: it stays a text.
+fn formatted(text: &str, format: &str) -> Option<Cel> {
+    match format {
+        "byte" => formats::bytes(text).map(Cel::from),
+        "date-time" | "datetime" => evaluators_own("timestamp", text.into()).ok(),
+        "date" => evaluators_own("timestamp", format!("{text}T00:00:00Z").into()).ok(),
+        "duration" => duration::value(duration::lenient(text)?).ok(),
+        _ => None,
     }
-}
-
-pub(super) fn optional(value: Option<Cel>) -> Cel {
-    Cel::Opaque(Arc::new(value.map_or_else(OptionalValue::none, OptionalValue::of)))
 }

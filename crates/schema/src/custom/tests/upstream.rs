@@ -1,0 +1,126 @@
+//! Cases in which upstream's server once answered otherwise than this one.
+
+use super::*;
+
+fn of(name: &str) -> Value {
+    json!({"type": name})
+}
+
+fn with(mut schema: Value, key: &str, value: impl Into<Value>) -> Value {
+    schema[key] = value.into();
+    schema
+}
+
+fn ruled(schema: Value, rule: &str) -> Value {
+    with(schema, "x-kubernetes-validations", json!([{"rule": rule}]))
+}
+
+fn list(items: Value) -> Value {
+    with(of("array"), "items", items)
+}
+
+fn map(values: Value) -> Value {
+    with(of("object"), "additionalProperties", values)
+}
+
+fn fields(properties: Value) -> Value {
+    with(of("object"), "properties", properties)
+}
+
+fn keyed(value: Value) -> Value {
+    let items = list(fields(json!({"k": of("integer"), "v": value})));
+    with(with(items, "x-kubernetes-list-type", "map"), "x-kubernetes-list-map-keys", ["k"])
+}
+
+fn resource() -> Value {
+    json!({"type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true})
+}
+
+/// `expected` is a part of the refusal, or nothing if there is none.
+#[track_caller]
+fn says(found: &str, expected: &str) {
+    assert!(found.is_empty() == expected.is_empty() && found.contains(expected), "{found:?} for {expected:?}");
+}
+
+#[test]
+fn definitions() {
+    let required = with(fields(json!({"a": with(of("integer"), "default", 1)})), "required", ["a"]);
+    for (spec, expected) in [
+        (ruled(map(of("string")), "self.all(x, !self[x].startsWith('-'))"), ""),
+        (ruled(map(of("string")), "self.all(x, x in ['a', 'b', 'c', 'd', 'e', 'f'])"), ""),
+        (ruled(list(of("integer")), "self.all(x, x > 0)"), ""),
+        (ruled(list(with(of("string"), "enum", ["In"])), "self.all(x, x.matches('I'))"), ""),
+        (list(ruled(list(of("string")), "self.all(s, s == 'a')")), "exceeds budget by factor of more than 100x"),
+        (ruled(of("string"), "self.replace('a', self).replace('a', self) != ''"), "exceeds budget"),
+        (list(ruled(of("integer"), "self == oldSelf")), "portion of the schema within s.properties[spec]"),
+        (with(ruled(of("integer"), "self > 1"), "default", 0), r#"default: Invalid value: "integer": failed rule"#),
+        (map(with(ruled(of("integer"), "self > 1"), "default", 0)), ""),
+        (ruled(list(of("string")), "self.all(x, matches(x, 'a'))"), ""),
+        (list(ruled(with(resource(), "required", ["kind"]), "self.kind in ['A', 'B']")), ""),
+        (with(required, "default", json!({})), "default.a: Required value"),
+    ] {
+        let found = structural::validate(&schema(fields(json!({"spec": spec}))), &Path::new("s"));
+        says(&found.iter().map(ToString::to_string).collect::<String>(), expected);
+    }
+}
+
+#[test]
+fn values() {
+    let nullable = || fields(json!({"a": with(of("string"), "nullable", true)}));
+    for (spec, value, expected) in [
+        (with(of("number"), "multipleOf", 0.1), json!(0.3), ""),
+        (with(of("number"), "multipleOf", 0.1), json!(0.35), "should be a multiple of 0.1"),
+        (of("integer"), json!(1e30), "must be of type integer"),
+        (of("integer"), json!(1_u64 << 63), "must be of type integer"),
+        (ruled(nullable(), "!has(self.a)"), json!({"a": null}), ""),
+        (ruled(nullable(), "self.a == ''"), json!({}), "no such key: a evaluating rule: self.a == ''"),
+        (ruled(with(of("string"), "format", "duration"), "self == duration('24h')"), json!("1d"), ""),
+        (ruled(with(of("integer"), "minimum", 1), "self > 1"), json!(0), "failed rule"),
+        (resource(), json!({"apiVersion": "a/b/c", "kind": "Pod"}), "unexpected GroupVersion string"),
+        (resource(), json!({"metadata": {"name": "a/b"}}), "spec.metadata.name: Invalid value"),
+    ] {
+        says(&broken(spec, value, None), expected);
+    }
+    let named = custom(fields(json!({"metadata": fields(json!({"name": with(of("string"), "pattern", "^b$")}))})));
+    says(&named.validate(&object(json!(1)), None).to_string(), "metadata.name in body should match");
+}
+
+#[test]
+fn updates() {
+    let (large, same) = (|| ruled(of("integer"), "self > 5"), |schema| ruled(schema, "self == oldSelf"));
+    let set = || with(list(of("integer")), "x-kubernetes-list-type", "set");
+    for (spec, old, new, expected) in [
+        (map(large()), json!({"a": 1}), json!({"a": 1, "b": 6}), ""),
+        (map(large()), json!({"a": 1}), json!({"a": 2}), "failed rule"),
+        (map(list(large())), json!({"a": [1]}), json!({"a": [1], "b": []}), ""),
+        (list(large()), json!([1]), json!([1, 6]), "failed rule"),
+        (keyed(with(of("integer"), "minimum", 5)), json!([{"k": 1, "v": 1}]), json!([{"k": 2}, {"k": 1, "v": 1}]), ""),
+        (ruled(of("integer"), "self > oldSelf"), json!(1), json!(1), "failed rule"),
+        (same(map(set())), json!({"a": [1, 2]}), json!({"a": [2, 1]}), ""),
+        (same(set()), json!([1, 2]), json!([2, 3]), "failed rule"),
+        (same(set()), json!([1, 1, 2]), json!([1, 1, 1]), "failed rule"),
+        (same(keyed(large())), json!([{"k": 1}, {"k": 2}]), json!([{"k": 2}, {"k": 1}]), ""),
+        (same(list(of("integer"))), json!([1, 2]), json!([2, 1]), "failed rule"),
+    ] {
+        says(&broken(spec, new, Some(old)), expected);
+    }
+    assert!(cron_tab().validate_status(&json!({"status": {}}), &json!({})).is_empty(), "it cannot add a spec");
+}
+
+#[test]
+fn nulls_in_maps_and_lists() {
+    let one = || with(of("integer"), "default", 1);
+    let mut object = json!({"a": {"x": null}, "b": {"x": null}, "c": [null]});
+    custom(fields(json!({"a": map(of("integer")), "b": map(one()), "c": list(one())}))).default(&mut object);
+    assert_eq!(object, json!({"a": {}, "b": {"x": 1}, "c": [1]}));
+}
+
+#[test]
+fn embedded_metadata_is_read_as_any_other() {
+    let custom = custom(fields(json!({"spec": resource()})));
+    let decode = |metadata: Value| custom.decode_value(&object(json!({"metadata": metadata})), FieldValidation::Warn);
+    let (read, warnings) = decode(json!({"name": "a", "x": 1})).expect("fits");
+    assert_eq!(read["spec"]["metadata"], json!({"name": "a"}));
+    assert_eq!(warnings, [r#"unknown field "spec.metadata.x""#]);
+    says(&decode(json!({"labels": {"a": 1}})).expect_err("no text").cause(), "ObjectMeta.labels of type string");
+}
