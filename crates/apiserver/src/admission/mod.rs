@@ -1,6 +1,7 @@
 //! Admission: what a write must pass beside validation. One plugin, one file, one row; most decide purely on the
 //! objects they are given.
 
+mod admin_access;
 mod certificates;
 mod claim_resize;
 mod default_classes;
@@ -157,6 +158,7 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     pod_security::check(attributes, object)?;
     certificates::check(attributes, object)?;
     claim_resize::check(attributes, object).await?;
+    admin_access::check(attributes, object).await?;
     policy_parameters::check(attributes, object)
 }
 

@@ -1,4 +1,4 @@
-//! Classes of storage and of ingresses: who gets which, and who may grow.
+//! Classes of storage, ingresses, devices and priority: who gets which, and what it allows.
 
 use serde_json::{Value, json};
 
@@ -69,5 +69,29 @@ async fn a_claim_grows_if_its_class_lets_it() {
         let refused = "persistentvolumeclaims \"fixed\" is forbidden: only dynamically provisioned pvc can be resized and \
                        the storageclass that provisions the pvc must support resize";
         assert_eq!((code, message), if grows { (200, "") } else { (403, refused) }, "{answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admin_access_to_devices_is_for_labelled_namespaces() {
+    const ROOT: &str = "/apis/resource.k8s.io/v1/namespaces/default";
+    let h = Harness::start().await;
+    let c = h.admin();
+    let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let request = |admin: bool| json!({"name": "r", "exactly": {"deviceClassName": "c", "adminAccess": admin}});
+    let spec = |admin: bool| json!({"devices": {"requests": [request(admin)]}});
+    let (claims, templates) = (format!("{ROOT}/resourceclaims"), format!("{ROOT}/resourceclaimtemplates"));
+    make(&c, &claims, object("ResourceClaim", "plain", spec(false))).await;
+    let result = json!({"request": "r", "driver": "a.io", "pool": "p", "device": "d", "adminAccess": true});
+    let status = json!({"status": {"allocation": {"devices": {"results": [result]}}}});
+    for (label, expected) in [("false", [422; 3]), ("true", [201, 201, 200])] {
+        let labelled = json!({"metadata": {"labels": {"resource.kubernetes.io/admin-access": label}}});
+        assert_eq!(c.patch("/api/v1/namespaces/default", "merge", &labelled).await.0, 200);
+        let codes = [
+            c.post(&claims, &object("ResourceClaim", "a", spec(true))).await.0,
+            c.post(&templates, &object("ResourceClaimTemplate", "a", json!({"spec": spec(true)}))).await.0,
+            c.patch(&format!("{claims}/plain/status"), "merge", &status).await.0,
+        ];
+        assert_eq!(codes, expected, "{label}");
     }
 }

@@ -34,6 +34,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut APIService, old: &APIService, ctx: &Context) {
         super::keep_other_half!(new, old, ctx);
+        super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
     fn validate_create(&self, object: &APIService, _ctx: &Context) -> ErrorList {

@@ -11,8 +11,7 @@ use crate::validation::{Error, ErrorList, Path, items, one_of, required, spec, t
 const MAX_PRECEDENCE: i32 = 10_000;
 const METHODS: &[&str] = &["ByNamespace", "ByUser"];
 const SUBJECTS: &[&str] = &["Group", "ServiceAccount", "User"];
-const VERBS: &[&str] =
-    &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
+const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 const PATH_VERBS: &[&str] = &["delete", "get", "head", "options", "patch", "post", "put"];
 
 pub struct Rules;
@@ -30,6 +29,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut FlowSchema, old: &FlowSchema, ctx: &Context) {
         super::keep_other_half!(new, old, ctx);
+        super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
     fn validate_create(&self, object: &FlowSchema, _ctx: &Context) -> ErrorList {
@@ -88,7 +88,8 @@ fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
     let user = subject.user.as_ref().map(|user| user.name.as_str());
     let group = subject.group.as_ref().map(|group| group.name.as_str());
     let account = subject.service_account.as_ref().map(|account| account.name.as_str());
-    for (kind, field, name) in [("User", "user", user), ("Group", "group", group), ("ServiceAccount", "serviceAccount", account)]
+    for (kind, field, name) in
+        [("User", "user", user), ("Group", "group", group), ("ServiceAccount", "serviceAccount", account)]
     {
         let at = path.child(field);
         match name {

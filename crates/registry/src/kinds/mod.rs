@@ -1,6 +1,8 @@
 //! The table: one row and one file per kind.
 
-use crate::strategy::Erased;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use crate::strategy::{Context, Erased};
 
 /// Which strategy rules a kind.
 pub struct Row {
@@ -101,3 +103,14 @@ macro_rules! keep_other_half {
     };
 }
 pub(crate) use keep_other_half;
+
+/// For kinds where the right to report a status is no right to relabel the object, or to have it collected.
+fn keep_metadata(new: &mut ObjectMeta, old: &ObjectMeta, ctx: &Context) {
+    if ctx.status {
+        new.labels.clone_from(&old.labels);
+        new.annotations.clone_from(&old.annotations);
+        new.finalizers.clone_from(&old.finalizers);
+        new.owner_references.clone_from(&old.owner_references);
+        new.deletion_timestamp.clone_from(&old.deletion_timestamp);
+    }
+}

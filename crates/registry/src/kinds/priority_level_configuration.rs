@@ -39,6 +39,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut PriorityLevelConfiguration, old: &PriorityLevelConfiguration, ctx: &Context) {
         super::keep_other_half!(new, old, ctx);
+        super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
     fn validate_create(&self, object: &PriorityLevelConfiguration, _ctx: &Context) -> ErrorList {
@@ -97,7 +98,10 @@ fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut Er
     one_of(&response.type_, &["Queue", "Reject"], &path.child("type"), errs);
     match (&response.queuing, response.type_.as_str()) {
         (Some(_), "Reject") => {
-            errs.push(Error::forbidden(&path.child("queuing"), "must be nil if limited.limitResponse.type is not Queue"));
+            errs.push(Error::forbidden(
+                &path.child("queuing"),
+                "must be nil if limited.limitResponse.type is not Queue",
+            ));
         }
         (None, "Queue") => {
             let why = "must not be empty if limited.limitResponse.type is Queue";

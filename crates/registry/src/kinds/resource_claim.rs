@@ -29,16 +29,10 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut ResourceClaim, old: &ResourceClaim, ctx: &Context) {
         super::keep_other_half!(new, old, ctx);
-        if !ctx.status {
-            return;
+        super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
+        if ctx.status {
+            forget_returned(new, old);
         }
-        let metadata = &mut new.metadata;
-        metadata.labels.clone_from(&old.metadata.labels);
-        metadata.annotations.clone_from(&old.metadata.annotations);
-        metadata.finalizers.clone_from(&old.metadata.finalizers);
-        metadata.owner_references.clone_from(&old.metadata.owner_references);
-        metadata.deletion_timestamp.clone_from(&old.metadata.deletion_timestamp);
-        forget_returned(new, old);
     }
 
     fn validate_create(&self, object: &ResourceClaim, _ctx: &Context) -> ErrorList {

@@ -6,8 +6,7 @@ use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRStatus};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, names, spec};
 
-const FAMILIES: &str =
-    "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
+const FAMILIES: &str = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
 
 pub struct Rules;
 
@@ -25,6 +24,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut ServiceCIDR, old: &ServiceCIDR, ctx: &Context) {
         super::keep_other_half!(new, old, ctx);
+        super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
     fn validate_create(&self, object: &ServiceCIDR, _ctx: &Context) -> ErrorList {

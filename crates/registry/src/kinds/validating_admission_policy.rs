@@ -4,8 +4,8 @@
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{
-    AuditAnnotation, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
-    ValidatingAdmissionPolicyStatus, Validation,
+    AuditAnnotation, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec, ValidatingAdmissionPolicyStatus,
+    Validation,
 };
 use schema::cel::{Scope, Wanted};
 
@@ -37,6 +37,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut ValidatingAdmissionPolicy, old: &ValidatingAdmissionPolicy, ctx: &Context) {
         super::keep_other_half!(new, old, ctx);
+        super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
     fn validate_create(&self, object: &ValidatingAdmissionPolicy, _ctx: &Context) -> ErrorList {
@@ -100,13 +101,7 @@ fn validation(rule: &Validation, scope: Scope, path: &Path, errs: &mut ErrorList
     maybe_one_of(text(&rule.reason), REASONS, &path.child("reason"), errs);
 }
 
-fn audit_annotations(
-    name: &str,
-    list: &Option<Vec<AuditAnnotation>>,
-    scope: Scope,
-    path: &Path,
-    errs: &mut ErrorList,
-) {
+fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
     let given = list.as_deref().unwrap_or_default();
     if given.len() > MAX_ANNOTATIONS {
         let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");

@@ -3,6 +3,7 @@
 mod admission;
 mod aggregation;
 mod all_kinds;
+mod answers;
 mod apps;
 mod batch;
 mod certificates;
