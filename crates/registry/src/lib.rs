@@ -12,6 +12,7 @@ pub mod limits;
 pub mod pod_amounts;
 pub mod pod_security;
 pub mod quota;
+mod ratchet;
 pub mod strategy;
 pub mod validation;
 pub mod warnings;

@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::ratchet::Ratchet;
 use crate::strategy::{Context, Erased};
 
 /// Which strategy rules a kind.
@@ -18,7 +19,7 @@ macro_rules! table {
 
         /// Every kind this server has rules for.
         pub static TABLE: &[Row] = &[
-            $( Row { group: $group, version: $version, kind: stringify!($kind), strategy: &$module::Rules }, )*
+            $( Row { group: $group, version: $version, kind: stringify!($kind), strategy: &Ratchet($module::Rules) }, )*
         ];
     };
 }

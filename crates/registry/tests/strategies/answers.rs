@@ -71,3 +71,8 @@ fn field(text: &str) -> (&str, Value) {
 fn status_metadata() {
     check(include_str!("answers/status_metadata.txt"));
 }
+
+#[test]
+fn stored_before() {
+    check(include_str!("answers/stored_before.txt"));
+}

@@ -37,7 +37,7 @@ fn phase_follows_deletion() {
     check_status("Namespace", dying(), ending(dying()), "");
     check_status(
         "Namespace",
-        dying(),
+        namespace(),
         with(dying(), "/status/phase", json!("Active")),
         "status.phase: Invalid value: \"Active\": may only be 'Terminating' if `deletionTimestamp` is not empty",
     );

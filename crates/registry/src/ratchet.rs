@@ -1,0 +1,70 @@
+//! An update answers only for the faults that it brings in. Rules get stricter and defaults change while objects stay
+//! stored; those must still take a status and lose their finalizers.
+
+use std::collections::BTreeSet;
+
+use api::ErrorList;
+
+use crate::strategy::{Context, Strategy};
+
+pub(crate) struct Ratchet<S>(pub S);
+
+// A method that is not handed on would silently lose what the kind says.
+#[deny(clippy::missing_trait_methods)]
+impl<S: Strategy> Strategy for Ratchet<S> {
+    type Object = S::Object;
+
+    const FRACTIONS: bool = S::FRACTIONS;
+
+    fn validate_update(&self, new: &S::Object, old: &S::Object, ctx: &Context) -> ErrorList {
+        if self.0.validate_update(new, old, ctx).is_empty() {
+            return ErrorList::new();
+        }
+        let (mut new, mut old) = (new.clone(), old.clone());
+        self.0.default(&mut new);
+        self.0.default(&mut old);
+        let known: BTreeSet<_> = self.0.validate_update(&old, &old, ctx).iter().map(ToString::to_string).collect();
+        let found = self.0.validate_update(&new, &old, ctx);
+        found.iter().filter(|error| !known.contains(&error.to_string())).cloned().collect()
+    }
+
+    fn default(&self, object: &mut S::Object) {
+        self.0.default(object);
+    }
+
+    fn prepare_create(&self, object: &mut S::Object, ctx: &Context) {
+        self.0.prepare_create(object, ctx);
+    }
+
+    fn prepare_update(&self, new: &mut S::Object, old: &S::Object, ctx: &Context) {
+        self.0.prepare_update(new, old, ctx);
+    }
+
+    fn validate_create(&self, object: &S::Object, ctx: &Context) -> ErrorList {
+        self.0.validate_create(object, ctx)
+    }
+
+    fn warnings(&self, object: &S::Object) -> Vec<String> {
+        self.0.warnings(object)
+    }
+
+    fn has_generation(&self) -> bool {
+        self.0.has_generation()
+    }
+
+    fn allow_create_on_update(&self) -> bool {
+        self.0.allow_create_on_update()
+    }
+
+    fn allow_unconditional_update(&self) -> bool {
+        self.0.allow_unconditional_update()
+    }
+
+    fn orphans_by_default(&self) -> bool {
+        self.0.orphans_by_default()
+    }
+
+    fn grace_period_seconds(&self, object: &S::Object) -> Option<i64> {
+        self.0.grace_period_seconds(object)
+    }
+}
