@@ -162,7 +162,7 @@ impl Images {
     async fn credentials(&self, pod: &Pod, image: &str) -> Vec<AuthConfig> {
         let references = pod.spec.as_ref().and_then(|s| s.image_pull_secrets.as_deref()).unwrap_or_default();
         let mut found = Vec::new();
-        for reference in references {
+        for reference in references.iter().filter(|reference| !reference.name.is_empty()) {
             match self.objects.secret(podsync::pod::namespace(pod), &reference.name).await {
                 Ok(Some(secret)) => found.extend(matching(&secret, image)),
                 Ok(None) => {

@@ -35,7 +35,11 @@ pub(super) fn rows() -> Vec<Resource> {
             .short(&["sa"])
             .subs(&[Sub::Token])
             .printed(config::service_account()),
-        namespaced(V1, "Event", "events").short(&["ev"]).fields(EVENT_FIELDS).printed(events::event()),
+        namespaced(V1, "Event", "events")
+            .named(NameRule::PathSegment)
+            .short(&["ev"])
+            .fields(EVENT_FIELDS)
+            .printed(events::event()),
         cluster(V1, "PersistentVolume", "persistentvolumes")
             .short(&["pv"])
             .subs(&[Sub::Status])

@@ -1,6 +1,7 @@
 //! `policy/v1`, `scheduling.k8s.io/v1` and `flowcontrol.apiserver.k8s.io/v1`.
 
 use super::{cluster, namespaced};
+use crate::names::NameRule;
 use crate::printers::{flow, policy};
 use crate::table::{Resource, Sub};
 
@@ -12,6 +13,7 @@ pub(super) fn rows() -> Vec<Resource> {
     vec![
         namespaced(POLICY, "PodDisruptionBudget", "poddisruptionbudgets")
             .short(&["pdb"])
+            .named(NameRule::PathSegment)
             .subs(&[Sub::Status])
             .printed(policy::pod_disruption_budget()),
         cluster(FLOW_CONTROL, "FlowSchema", "flowschemas").subs(&[Sub::Status]).printed(flow::flow_schema()),

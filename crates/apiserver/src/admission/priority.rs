@@ -10,6 +10,9 @@ const OF_THE_SYSTEM: [&str; 2] = ["system-cluster-critical", "system-node-critic
 const LOWER_PRIORITY: &str = "PreemptLowerPriority";
 
 pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+    if let Some(old) = a.old.filter(|_| a.is(Operation::Update, "pods")) {
+        keep(pod, old);
+    }
     if !a.is(Operation::Create, "pods") || !pod.get("spec").is_some_and(Value::is_object) {
         return Ok(());
     }
@@ -55,6 +58,16 @@ pub fn check(a: &Attributes<'_>, class: &Value) -> Result<(), ApiError> {
         }
     }
     Ok(())
+}
+
+/// The manifest that made a pod may replace it, though it lacks what was added here.
+fn keep(pod: &mut Value, old: &Value) {
+    let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return };
+    for field in ["priority", "preemptionPolicy"] {
+        if let Some(value) = old["spec"].get(field) {
+            spec.entry(field).or_insert_with(|| value.clone());
+        }
+    }
 }
 
 /// Sets what the class says; a pod that already says something else is refused.

@@ -95,3 +95,18 @@ async fn admin_access_to_devices_is_for_labelled_namespaces() {
         assert_eq!(codes, expected, "{label}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_that_is_replaced_keeps_its_priority() {
+    const ROOT: &str = "/api/v1/namespaces/default";
+    let h = Harness::start().await;
+    let c = h.admin();
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "a"}});
+    make(&c, &format!("{ROOT}/serviceaccounts"), account).await;
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"},
+        "spec": {"serviceAccountName": "a", "containers": [{"name": "c", "image": "i"}]}});
+    let mut pod = make(&c, &format!("{ROOT}/pods"), pod).await;
+    (pod["spec"]["priority"], pod["spec"]["preemptionPolicy"]) = (Value::Null, Value::Null);
+    let (code, put) = c.put(&format!("{ROOT}/pods/p"), &pod).await;
+    assert_eq!((code, &put["spec"]["priority"]), (200, &json!(0)), "{put}");
+}

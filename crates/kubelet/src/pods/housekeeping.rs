@@ -67,7 +67,7 @@ pub fn references(pod: &k8s_openapi::api::core::v1::Pod) -> Vec<crate::objects::
         }
     }
     let pulls = pod.spec.as_ref().and_then(|s| s.image_pull_secrets.as_deref()).unwrap_or_default();
-    pulls.iter().for_each(|s| add(Secret, &s.name));
+    pulls.iter().filter(|s| !s.name.is_empty()).for_each(|s| add(Secret, &s.name));
     all
 }
 

@@ -5,9 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{
-    Error, ErrorList, cron, maybe_non_negative, metadata, one_of, selector, spec, text,
-};
+use crate::validation::{Error, ErrorList, cron, maybe_non_negative, metadata, one_of, spec, text};
 use crate::warnings;
 
 /// A job's name is its CronJob's with the scheduled minute behind it, and must still fit a label.
@@ -81,12 +79,13 @@ fn validate(s: &CronJobSpec, errs: &mut ErrorList) {
     maybe_non_negative(s.failed_jobs_history_limit, &spec().child("failedJobsHistoryLimit"), errs);
     let path = spec().child("jobTemplate");
     let job = s.job_template.spec.clone().unwrap_or_default();
-    let meta = s.job_template.metadata.clone().unwrap_or_default();
-    selector::labels(&meta.labels, &path.child("metadata").child("labels"), errs);
-    selector::annotations(&meta.annotations, &path.child("metadata").child("annotations"), errs);
     let path = path.child("spec");
     if let Some(s) = &job.selector {
-        errs.push(Error::invalid(&path.child("selector"), crate::validation::json(s), "`selector` will be auto-generated"));
+        errs.push(Error::invalid(
+            &path.child("selector"),
+            crate::validation::json(s),
+            "`selector` will be auto-generated",
+        ));
     }
     if job.manual_selector == Some(true) {
         let supported = ["nil", "false"];

@@ -18,7 +18,6 @@ impl Strategy for Rules {
         let class = object.storage_class_name.as_str();
         each(names::dns_subdomain(class), class, &Path::new("storageClassName"), &mut errs);
         amount(object.capacity.as_ref(), "capacity", &mut errs);
-        amount(object.maximum_volume_size.as_ref(), "maximumVolumeSize", &mut errs);
         if let Some(topology) = &object.node_topology {
             selector::label_selector(topology, &Path::new("nodeTopology"), &mut errs);
         }

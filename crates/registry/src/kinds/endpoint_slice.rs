@@ -8,9 +8,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use super::endpoints::routable;
 use crate::defaults::{fill, fill_text};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{
-    Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, one_of, port, text,
-};
+use crate::validation::{Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, one_of, text};
 
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
@@ -23,6 +21,8 @@ impl Strategy for Rules {
     type Object = EndpointSlice;
 
     fn default(&self, object: &mut EndpointSlice) {
+        // It cannot be written through this version.
+        object.endpoints.iter_mut().flatten().for_each(|endpoint| endpoint.deprecated_topology = None);
         for p in object.ports.iter_mut().flatten() {
             fill(&mut p.name, String::new());
             fill_text(&mut p.protocol, "TCP");
@@ -72,9 +72,6 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
     if let Some(host) = e.hostname.as_deref() {
         each(names::dns_label(host), host, &path.child("hostname"), errs);
     }
-    for key in e.deprecated_topology.iter().flatten().map(|(key, _)| key) {
-        each(names::qualified_name(key), key, &path.child("deprecatedTopology").key(key), errs);
-    }
 }
 
 fn address(value: &str, kind: &str, path: &Path, errs: &mut ErrorList) {
@@ -103,9 +100,6 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::duplicate(&path.child("name"), name));
         }
         maybe_one_of(text(&p.protocol), &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
-        if let Some(number) = p.port {
-            port(number, &path.child("port"), errs);
-        }
         if let Some(protocol) = p.app_protocol.as_deref() {
             each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
         }

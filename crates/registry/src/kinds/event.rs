@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::Event;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, required, text};
+use crate::validation::{Error, ErrorList, Path, each, names, required, text};
 
 const NOTE_BYTES: usize = 1024;
 const SHORT_CHARACTERS: usize = 128;
@@ -33,15 +33,8 @@ impl Strategy for Rules {
         errs
     }
 
-    fn validate_update(&self, new: &Event, old: &Event, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
-        if new.event_time.is_some() {
-            let root = Path::default();
-            immutable_text(&new.reason, &old.reason, &root.child("reason"), &mut errs);
-            immutable_text(&new.message, &old.message, &root.child("message"), &mut errs);
-            immutable_text(&new.type_, &old.type_, &root.child("type"), &mut errs);
-        }
-        errs
+    fn validate_update(&self, new: &Event, _old: &Event, ctx: &Context) -> ErrorList {
+        Strategy::validate_create(self, new, ctx)
     }
 
     fn allow_create_on_update(&self) -> bool {

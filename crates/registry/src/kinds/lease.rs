@@ -21,7 +21,10 @@ impl Strategy for Rules {
             errs.push(Error::invalid(&spec().child("leaseDurationSeconds"), seconds, "must be greater than 0"));
         }
         maybe_non_negative(lease.lease_transitions, &spec().child("leaseTransitions"), &mut errs);
-        maybe_one_of(text(&lease.strategy), &["OldestEmulationVersion"], &spec().child("strategy"), &mut errs);
+        // Names with a domain are those of other coordinators.
+        if !text(&lease.strategy).contains('/') {
+            maybe_one_of(text(&lease.strategy), &["OldestEmulationVersion"], &spec().child("strategy"), &mut errs);
+        }
         if !text(&lease.preferred_holder).is_empty() && text(&lease.strategy).is_empty() {
             let detail = "may only be specified if `strategy` is defined";
             errs.push(Error::forbidden(&spec().child("preferredHolder"), detail));

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 
 use super::keep_other_half;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, NOT_NEGATIVE, each, items, json, names, resources, scheduling, spec, status, text, Path};
+use crate::validation::{Error, ErrorList, Path, each, items, json, names, resources, scheduling, spec, status, text};
 
 pub struct Rules;
 
@@ -65,11 +65,7 @@ fn capacity(object: &Node, errs: &mut ErrorList) {
     let Some(node) = &object.status else { return };
     for (list, name) in [(&node.capacity, "capacity"), (&node.allocatable, "allocatable")] {
         for (resource, quantity) in list.iter().flatten() {
-            let path = status().child(name).key(resource);
-            resources::resource_name(resource, &path, errs);
-            if resources::value(&quantity.0).is_some_and(|v| v.is_negative()) {
-                errs.push(Error::invalid(&path, quantity.0.as_str(), NOT_NEGATIVE));
-            }
+            resources::quantity(resource, quantity, &status().child(name).child(resource), errs);
         }
     }
 }

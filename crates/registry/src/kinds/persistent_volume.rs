@@ -56,8 +56,14 @@ impl Strategy for Rules {
         if ctx.status {
             return errs;
         }
-        let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
+        let (new, mut old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
+        // A driver may learn to expand volumes after it has made them.
+        if let (Some(now), Some(was)) = (&new.csi, &mut old.csi)
+            && was.controller_expand_secret_ref.is_none()
+        {
+            was.controller_expand_secret_ref.clone_from(&now.controller_expand_secret_ref);
+        }
         if source(&new) != source(&old) {
             let detail = "spec.persistentvolumesource is immutable after creation";
             errs.push(Error::forbidden(&spec().child("persistentvolumesource"), detail));
@@ -101,10 +107,20 @@ fn validate(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     for (name, quantity) in &capacity {
         positive(quantity, &at.key(name), errs);
     }
-    maybe_one_of(text(&s.persistent_volume_reclaim_policy), &RECLAIM, &spec().child("persistentVolumeReclaimPolicy"), errs);
+    maybe_one_of(
+        text(&s.persistent_volume_reclaim_policy),
+        &RECLAIM,
+        &spec().child("persistentVolumeReclaimPolicy"),
+        errs,
+    );
     maybe_one_of(text(&s.volume_mode), &["Block", "Filesystem"], &spec().child("volumeMode"), errs);
     if !text(&s.storage_class_name).is_empty() {
-        each(names::dns_subdomain(text(&s.storage_class_name)), text(&s.storage_class_name), &spec().child("storageClassName"), errs);
+        each(
+            names::dns_subdomain(text(&s.storage_class_name)),
+            text(&s.storage_class_name),
+            &spec().child("storageClassName"),
+            errs,
+        );
     }
     if let Some(required) = s.node_affinity.as_ref().and_then(|a| a.required.as_ref()) {
         selector::node_selector(required, &spec().child("nodeAffinity").child("required"), errs);

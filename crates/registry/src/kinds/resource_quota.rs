@@ -1,5 +1,7 @@
 //! ResourceQuota.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
 
 use super::keep_other_half;
@@ -51,8 +53,8 @@ impl Strategy for Rules {
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
-        immutable(&new.scopes, &old.scopes, &spec().child("scopes"), &mut errs);
-        immutable(&new.scope_selector, &old.scope_selector, &spec().child("scopeSelector"), &mut errs);
+        let scopes = |of: ResourceQuotaSpec| of.scopes.into_iter().flatten().collect::<BTreeSet<_>>();
+        immutable(&scopes(new), &scopes(old), &spec().child("scopes"), &mut errs);
         errs
     }
 }

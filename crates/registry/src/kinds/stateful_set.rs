@@ -115,7 +115,6 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
     maybe_non_negative(s.min_ready_seconds, &spec().child("minReadySeconds"), errs);
     let start = s.ordinals.as_ref().and_then(|o| o.start);
     maybe_non_negative(start, &spec().child("ordinals").child("start"), errs);
-    maybe_non_negative(s.revision_history_limit, &spec().child("revisionHistoryLimit"), errs);
     check::workload(&s.selector, &s.template, &spec(), errs);
     let path = spec().child("template");
     check::template(&with_claims(s), &path, errs);
@@ -128,7 +127,10 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
 
 fn with_claims(s: &StatefulSetSpec) -> PodTemplateSpec {
     let mut template = s.template.clone();
-    let volumes = template.spec.get_or_insert_default().volumes.get_or_insert_default();
+    let pod = template.spec.get_or_insert_default();
+    // The controller overwrites both.
+    (pod.hostname, pod.subdomain) = (None, None);
+    let volumes = pod.volumes.get_or_insert_default();
     for claim in s.volume_claim_templates.iter().flatten() {
         let name = claim.metadata.name.clone().unwrap_or_default();
         volumes.retain(|v| v.name != name);
@@ -161,11 +163,7 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &Path, errs: &m
     }
 }
 
-fn retention(
-    policy: &Option<StatefulSetPersistentVolumeClaimRetentionPolicy>,
-    path: &Path,
-    errs: &mut ErrorList,
-) {
+fn retention(policy: &Option<StatefulSetPersistentVolumeClaimRetentionPolicy>, path: &Path, errs: &mut ErrorList) {
     let Some(policy) = policy else { return };
     for (value, name) in [(&policy.when_deleted, "whenDeleted"), (&policy.when_scaled, "whenScaled")] {
         one_of(text(value), &["Delete", "Retain"], &path.child(name), errs);

@@ -4,7 +4,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable, items, names, one_of, selector, text};
+use crate::validation::{Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, one_of, selector, text};
 
 pub struct Rules;
 
@@ -30,7 +30,7 @@ impl Strategy for Rules {
                 errs.push(Error::invalid(&Path::new("parameters"), "", "field can not be empty."));
             }
         }
-        one_of(text(&object.reclaim_policy), &["Delete", "Retain"], &Path::new("reclaimPolicy"), &mut errs);
+        maybe_one_of(text(&object.reclaim_policy), &["Delete", "Retain"], &Path::new("reclaimPolicy"), &mut errs);
         let modes = ["Immediate", "WaitForFirstConsumer"];
         one_of(text(&object.volume_binding_mode), &modes, &Path::new("volumeBindingMode"), &mut errs);
         for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {

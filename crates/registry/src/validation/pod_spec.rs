@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{HostAlias, PodDNSConfig, PodReadinessGate, PodS
 
 use super::{
     Error, ErrorList, Path, affinity, container, each, items, json, maybe_one_of, names, one_of, pod_claims,
-    pod_resources, reference, resources, scheduling, security, selector, text, volume,
+    pod_resources, resources, scheduling, security, selector, text, volume,
 };
 
 const RESTART_POLICIES: [&str; 3] = ["Always", "OnFailure", "Never"];
@@ -62,7 +62,6 @@ pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut Error
     dns(spec, path, errs);
     selector::labels(&spec.node_selector, &path.child("nodeSelector"), errs);
     host_namespaces(spec, path, errs);
-    reference::pull_secrets(&spec.image_pull_secrets, &path.child("imagePullSecrets"), errs);
     if let Some(a) = &spec.affinity {
         affinity::affinity(a, &path.child("affinity"), errs);
     }

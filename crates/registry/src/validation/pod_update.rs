@@ -1,8 +1,10 @@
 //! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Toleration};
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Toleration,
+};
 
-use super::{Error, ErrorList, Path, pod_claims, text};
+use super::{Error, ErrorList, Path, json, pod_claims, text};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -17,6 +19,9 @@ pub fn pod_update(new: &Pod, old: &Pod, path: &Path, errs: &mut ErrorList) {
     deadline(new, old, &path.child("activeDeadlineSeconds"), errs);
     tolerations(new, old, &path.child("tolerations"), errs);
     gates(new, old, &path.child("schedulingGates"), errs);
+    if is_gated(old) {
+        narrowed(new, old, path, errs);
+    }
     if masked(new, old) != *old {
         errs.push(Error::forbidden(path, ONLY));
     }
@@ -93,8 +98,12 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     images(spec.init_containers.as_deref_mut().unwrap_or_default(), old.init_containers.as_deref().unwrap_or_default());
     spec.active_deadline_seconds = old.active_deadline_seconds;
     spec.tolerations.clone_from(&old.tolerations);
-    if old.scheduling_gates.as_ref().is_some_and(|g| !g.is_empty()) {
-        gated(&mut spec, old);
+    if is_gated(old) {
+        spec.node_selector.clone_from(&old.node_selector);
+        let to_pods = |of: &PodSpec| Affinity { node_affinity: None, ..of.affinity.clone().unwrap_or_default() };
+        if to_pods(new) == to_pods(old) {
+            spec.affinity.clone_from(&old.affinity);
+        }
     }
     spec.scheduling_gates.clone_from(&old.scheduling_gates);
     // The binding and the priority admission plugins write through their own paths.
@@ -104,20 +113,47 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     spec
 }
 
-/// While gates hold a pod back, where it may go can still be narrowed.
-fn gated(spec: &mut PodSpec, old: &PodSpec) {
-    let selector = old.node_selector.clone().unwrap_or_default();
-    let now = spec.node_selector.clone().unwrap_or_default();
-    if selector.iter().all(|(key, value)| now.get(key) == Some(value)) {
-        spec.node_selector.clone_from(&old.node_selector);
+fn is_gated(spec: &PodSpec) -> bool {
+    spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty())
+}
+
+/// While gates hold a pod back, where it may go can still be narrowed. Terms are alternatives: one more would widen it.
+fn narrowed(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let now = new.node_selector.clone().unwrap_or_default();
+    if old.node_selector.iter().flatten().any(|(key, value)| now.get(key) != Some(value)) {
+        let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
+        errs.push(Error::invalid(&path.child("nodeSelector"), json(&new.node_selector), detail));
     }
-    let required = |s: &PodSpec| {
-        let node = s.affinity.as_ref()?.node_affinity.as_ref()?;
-        node.required_during_scheduling_ignored_during_execution.clone()
-    };
-    if required(old).is_none() {
-        spec.affinity.clone_from(&old.affinity);
+    let path = path.child("affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms");
+    let (now, was) = (required_terms(new), required_terms(old));
+    if !was.is_empty() && now.len() != was.len() {
+        let detail = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
+        return errs.push(Error::invalid(&path, json(&now), detail));
     }
+    for (i, (now, was)) in now.iter().zip(was).enumerate() {
+        if !narrows(now, was) {
+            let detail = "only additions are allowed (no mutations or deletions)";
+            errs.push(Error::invalid(&path.index(i), json(now), detail));
+        }
+    }
+}
+
+fn required_terms(spec: &PodSpec) -> &[NodeSelectorTerm] {
+    let node = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let required = node.and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref());
+    required.map_or(&[], |required| &required.node_selector_terms)
+}
+
+/// An empty term matches no node, so anything added to it widens it.
+fn narrows(now: &NodeSelectorTerm, was: &NodeSelectorTerm) -> bool {
+    fn lists(term: &NodeSelectorTerm) -> [&[NodeSelectorRequirement]; 2] {
+        [&term.match_expressions, &term.match_fields].map(|list| list.as_deref().unwrap_or_default())
+    }
+    let (now, was) = (lists(now), lists(was));
+    if was.iter().all(|list| list.is_empty()) {
+        return now == was;
+    }
+    now.iter().zip(was).all(|(now, was)| now.starts_with(was))
 }
 
 /// The node of a pod, and everything else that a status write must leave alone, is kept by `prepare_update`; what is

@@ -71,8 +71,6 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
     }
     if c.topology_key.is_empty() {
         errs.push(Error::required(&path.child("topologyKey"), "can not be empty"));
-    } else {
-        each(names::qualified_name(&c.topology_key), &c.topology_key, &path.child("topologyKey"), errs);
     }
     if !matches!(c.when_unsatisfiable.as_str(), "DoNotSchedule" | "ScheduleAnyway") {
         let at = path.child("whenUnsatisfiable");

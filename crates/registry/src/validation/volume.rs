@@ -246,9 +246,6 @@ fn projection(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
     for extra in set.iter().skip(1) {
         errs.push(Error::forbidden(&path.child(extra), "may not specify more than 1 volume type per source"));
     }
-    if set.is_empty() {
-        errs.push(Error::required(path, "must specify a volume type"));
-    }
     if let Some(secret) = &p.secret {
         required(&secret.name, &path.child("secret").child("name"), errs);
         key_items(&secret.items, &path.child("secret").child("items"), errs);

@@ -76,3 +76,8 @@ fn status_metadata() {
 fn stored_before() {
     check(include_str!("answers/stored_before.txt"));
 }
+
+#[test]
+fn accepted() {
+    check(include_str!("answers/accepted.txt"));
+}

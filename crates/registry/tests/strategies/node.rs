@@ -68,6 +68,6 @@ fn each_half_keeps_the_other() {
         "Node",
         node(),
         with(node(), "/status/allocatable/cpu", json!("-4")),
-        "status.allocatable[cpu]: Invalid value: \"-4\": must be greater than or equal to 0",
+        "status.allocatable.cpu: Invalid value: \"-4\": must be greater than or equal to 0",
     );
 }
