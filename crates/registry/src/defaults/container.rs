@@ -11,7 +11,7 @@ pub fn container(c: &mut Container) {
     pull_policy(c.image.as_deref().unwrap_or_default(), &mut c.image_pull_policy);
     fill_text(&mut c.termination_message_path, "/dev/termination-log");
     fill_text(&mut c.termination_message_policy, "File");
-    fill(&mut c.resources, ResourceRequirements::default());
+    requirements(c.resources.get_or_insert_default());
     c.ports.iter_mut().flatten().for_each(port);
     c.env.iter_mut().flatten().for_each(env);
     for p in [&mut c.liveness_probe, &mut c.readiness_probe, &mut c.startup_probe].into_iter().flatten() {
@@ -31,20 +31,22 @@ pub fn ephemeral_container(c: &mut EphemeralContainer) {
     c.env.iter_mut().flatten().for_each(env);
 }
 
+pub(super) fn requirements(of: &mut ResourceRequirements) {
+    super::round([&mut of.limits, &mut of.requests]);
+}
+
 fn pull_policy(image: &str, policy: &mut Option<String>) {
     fill_text(policy, pull_policy_of(image));
 }
 
 /// `Always` for `:latest` or neither tag nor digest, `IfNotPresent` for the rest.
 pub(crate) fn pull_policy_of(image: &str) -> &'static str {
-    if image.is_empty() || image.contains('@') {
-        return "IfNotPresent";
-    }
-    let last = image.rsplit('/').next().unwrap_or(image);
-    match last.split_once(':') {
-        None | Some((_, "latest")) => "Always",
-        Some(_) => "IfNotPresent",
-    }
+    let (named, digest) = image.split_once('@').unwrap_or((image, ""));
+    let last = named.rsplit('/').next().unwrap_or(named);
+    let (name, tag) = last.split_once(':').unwrap_or((last, if digest.is_empty() { "latest" } else { "" }));
+    let is_name = !name.is_empty() && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'));
+    let is_digest = digest.is_empty() || digest.split_once(':').is_some_and(|(_, hex)| hex.len() >= 64);
+    if is_name && is_digest && tag == "latest" { "Always" } else { "IfNotPresent" }
 }
 
 fn port(p: &mut ContainerPort) {
@@ -121,5 +123,6 @@ mod tests {
         check("localhost:5000/nginx:v1", "IfNotPresent");
         check("nginx@sha256:0000", "IfNotPresent");
         check("nginx:latest@sha256:0000", "IfNotPresent");
+        check(&format!("nginx:latest@sha256:{:064}", 0), "Always");
     }
 }

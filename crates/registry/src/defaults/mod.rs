@@ -5,12 +5,15 @@
 
 pub mod container;
 pub mod device;
+pub mod label_keys;
 pub mod pod_spec;
 pub mod template;
 pub mod volume;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::amounts::ResourceList;
 
 /// `field = value` when absent.
 pub(crate) fn fill<T>(field: &mut Option<T>, value: T) {
@@ -40,4 +43,15 @@ pub(crate) fn percent(value: u8) -> IntOrString {
 /// How an absent quantity reads back.
 pub(crate) fn zero() -> Quantity {
     Quantity("0".to_owned())
+}
+
+/// Amounts of resources are kept in thousandths, rounded up.
+pub(crate) fn round<const N: usize>(lists: [&mut Option<ResourceList>; N]) {
+    for quantity in lists.into_iter().flatten().flat_map(|list| list.values_mut()) {
+        if let Ok(amount) = quantity.0.parse::<api::quantity::Quantity>()
+            && amount.round_to_milli() != amount
+        {
+            quantity.0 = amount.round_to_milli().to_string();
+        }
+    }
 }

@@ -17,12 +17,17 @@ pub fn pod_spec(spec: &mut PodSpec) {
     spec.volumes.iter_mut().flatten().for_each(volume::volume);
     containers(spec).for_each(container::container);
     spec.ephemeral_containers.iter_mut().flatten().for_each(container::ephemeral_container);
+    spec.resources.iter_mut().for_each(container::requirements);
+    super::round([&mut spec.overhead]);
     service_account(spec);
 }
 
 /// What only a pod gets.
 pub fn pod_only(spec: &mut PodSpec) {
     fill(&mut spec.enable_service_links, true);
+    if spec.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) {
+        spec.termination_grace_period_seconds = Some(1);
+    }
     for c in containers(spec) {
         container::requests_from_limits(&mut c.resources);
     }

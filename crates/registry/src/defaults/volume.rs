@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::core::v1::{
     AzureDiskVolumeSource, DownwardAPIVolumeFile, PersistentVolumeClaimSpec, RBDVolumeSource, Volume, VolumeProjection,
-    VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -69,10 +68,20 @@ fn downward_item(item: &mut DownwardAPIVolumeFile) {
     }
 }
 
+/// Of a template of claims.
 pub fn claim_spec(spec: &mut PersistentVolumeClaimSpec) {
+    claim_storage(spec);
+    data_sources(spec);
+}
+
+pub fn claim_storage(spec: &mut PersistentVolumeClaimSpec) {
     fill(&mut spec.volume_mode, "Filesystem".to_owned());
-    fill(&mut spec.resources, VolumeResourceRequirements::default());
-    // The two name the same thing for local types; each fills the other.
+    let resources = spec.resources.get_or_insert_default();
+    super::round([&mut resources.limits, &mut resources.requests]);
+}
+
+/// The two name the same thing for local types; each fills the other.
+pub fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
     if let (Some(source), None) = (&spec.data_source, &spec.data_source_ref) {
         spec.data_source_ref = Some(k8s_openapi::api::core::v1::TypedObjectReference {
             api_group: source.api_group.clone(),

@@ -33,6 +33,9 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut Job, _ctx: &Context) {
+        // Labels that were taken from the template are taken again, with the generated ones.
+        let of_pods = object.spec.as_ref().and_then(|spec| template::labels(&spec.template));
+        object.metadata.labels.take_if(|labels| Some(&*labels) == of_pods);
         generate_selector(object);
         labels_from_template(object);
         object.status = Some(JobStatus::default());
@@ -183,7 +186,12 @@ pub(super) fn job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
         maybe_non_negative(number, &path.child(name), errs);
     }
     indexes(job, path, errs);
-    maybe_one_of(text(&job.pod_replacement_policy), &["Failed", "TerminatingOrFailed"], &path.child("podReplacementPolicy"), errs);
+    maybe_one_of(
+        text(&job.pod_replacement_policy),
+        &["Failed", "TerminatingOrFailed"],
+        &path.child("podReplacementPolicy"),
+        errs,
+    );
     let template = path.child("template");
     check::template(&job.template, &template, errs);
     let policy = job.template.spec.as_ref().map_or("", |s| text(&s.restart_policy));
@@ -247,7 +255,11 @@ fn failure_policy(policy: &PodFailurePolicy, path: &Path, errs: &mut ErrorList) 
                 let path = path.child("onExitCodes");
                 one_of(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
                 if codes.values.is_empty() {
-                    errs.push(Error::invalid(&path.child("values"), json(&codes.values), "at least one value is required"));
+                    errs.push(Error::invalid(
+                        &path.child("values"),
+                        json(&codes.values),
+                        "at least one value is required",
+                    ));
                 }
             }
             (None, true) => {}
@@ -292,7 +304,8 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     let was = old.spec.clone().unwrap_or_default();
     let started = old.status.as_ref().is_some_and(|s| s.start_time.is_some());
     let mut template = now.template.clone();
-    if was.suspend == Some(true) && !started
+    if was.suspend == Some(true)
+        && !started
         && let (Some(new), Some(old)) = (&mut template.spec, &was.template.spec)
     {
         new.affinity.clone_from(&old.affinity);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, LimitRangeSpec};
 
+use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
 use crate::validation::{Error, ErrorList, Path, each, names, spec};
@@ -15,6 +16,8 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut LimitRange) {
         for item in &mut object.spec.get_or_insert_with(LimitRangeSpec::default).limits {
+            round([&mut item.max, &mut item.min, &mut item.max_limit_request_ratio]);
+            round([&mut item.default, &mut item.default_request]);
             if item.type_ == "Container" {
                 container_defaults(item);
             }

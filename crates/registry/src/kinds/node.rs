@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 
 use super::keep_other_half;
+use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, each, items, json, names, resources, scheduling, spec, status, text};
 
@@ -21,6 +22,7 @@ impl Strategy for Rules {
             _ => {}
         }
         let status = object.status.get_or_insert_with(NodeStatus::default);
+        round([&mut status.capacity, &mut status.allocatable]);
         if status.allocatable.is_none() {
             status.allocatable.clone_from(&status.capacity);
         }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus};
 
 use super::keep_other_half;
-use crate::defaults::{fill, fill_text};
+use crate::defaults::{fill, fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, each, items, json, maybe_one_of, names, resources, selector, spec, text, volume,
@@ -21,6 +21,10 @@ impl Strategy for Rules {
         let spec = object.spec.get_or_insert_with(PersistentVolumeSpec::default);
         fill_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
         fill(&mut spec.volume_mode, "Filesystem".to_owned());
+        round([&mut spec.capacity]);
+        if let Some(iscsi) = &mut spec.iscsi {
+            fill_text(&mut iscsi.iscsi_interface, "default");
+        }
         if let Some(path) = &mut spec.host_path {
             fill(&mut path.type_, String::new());
         }

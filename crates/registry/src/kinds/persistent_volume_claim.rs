@@ -4,11 +4,15 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpe
 
 use super::keep_other_half;
 use super::persistent_volume::{access_modes, positive};
-use crate::defaults::{fill_text, volume};
+use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, each, maybe_one_of, names, resources, selector, spec, text};
 
-const ONLY: &str = "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+const ONLY: &str =
+    "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+
+/// All that `dataSource` alone can name; it has always ignored the rest.
+const OLD_SOURCES: [(&str, &str); 2] = [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")];
 
 pub struct Rules;
 
@@ -16,17 +20,21 @@ impl Strategy for Rules {
     type Object = PersistentVolumeClaim;
 
     fn default(&self, object: &mut PersistentVolumeClaim) {
-        volume::claim_spec(object.spec.get_or_insert_with(PersistentVolumeClaimSpec::default));
+        volume::claim_storage(object.spec.get_or_insert_default());
         let status = object.status.get_or_insert_with(PersistentVolumeClaimStatus::default);
         fill_text(&mut status.phase, "Pending");
+        round([&mut status.capacity, &mut status.allocated_resources]);
     }
 
     fn prepare_create(&self, object: &mut PersistentVolumeClaim, _ctx: &Context) {
+        settle_source(object.spec.get_or_insert_default(), false);
         let phase = Some("Pending".to_owned());
         object.status = Some(PersistentVolumeClaimStatus { phase, ..PersistentVolumeClaimStatus::default() });
     }
 
     fn prepare_update(&self, new: &mut PersistentVolumeClaim, old: &PersistentVolumeClaim, ctx: &Context) {
+        let had_one = old.spec.as_ref().is_some_and(|spec| spec.data_source.is_some());
+        settle_source(new.spec.get_or_insert_default(), had_one);
         keep_other_half!(new, old, ctx);
     }
 
@@ -50,6 +58,13 @@ impl Strategy for Rules {
         shrunk(&new, &old, &mut errs);
         errs
     }
+}
+
+fn settle_source(spec: &mut PersistentVolumeClaimSpec, had_one: bool) {
+    if !had_one && spec.data_source_ref.is_none() {
+        spec.data_source.take_if(|source| !OLD_SOURCES.contains(&(text(&source.api_group), &source.kind)));
+    }
+    volume::data_sources(spec);
 }
 
 /// The new spec with what may change put back: the volume while none is bound, the class while none is set, the size.

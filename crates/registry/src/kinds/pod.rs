@@ -1,8 +1,9 @@
 //! Pod. Its spec is all but immutable once written; its status belongs to the kubelet.
 
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodCondition, PodIP, PodSpec, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::defaults::{fill_text, pod_spec as defaults};
+use crate::defaults::{fill_text, label_keys, pod_spec as defaults};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, pod_claims, pod_spec, pod_update, resources, spec, text};
 use crate::warnings;
@@ -19,22 +20,26 @@ impl Strategy for Rules {
         defaults::pod_spec(spec);
         defaults::pod_only(spec);
         let status = object.status.get_or_insert_with(PodStatus::default);
-        // `podIP` is the first of `podIPs`, whichever of the two was given.
-        if let Some(first) = status.pod_ips.iter().flatten().next() {
-            status.pod_ip = Some(first.ip.clone());
-        } else if let Some(ip) = status.pod_ip.clone().filter(|ip| !ip.is_empty()) {
-            status.pod_ips = Some(vec![k8s_openapi::api::core::v1::PodIP { ip }]);
+        // `podIP` is the first of `podIPs`; where they differ, the client knew only the singular field.
+        let first = status.pod_ips.iter().flatten().next().map(|first| first.ip.clone());
+        match status.pod_ip.clone().filter(|ip| !ip.is_empty()) {
+            Some(ip) if first.as_ref() != Some(&ip) => status.pod_ips = Some(vec![PodIP { ip }]),
+            Some(_) => {}
+            None => status.pod_ip = first,
         }
     }
 
-    fn prepare_create(&self, object: &mut Pod, _ctx: &Context) {
+    fn prepare_create(&self, object: &mut Pod, ctx: &Context) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);
         defaults::service_account(spec);
+        if let Some(labels) = &object.metadata.labels {
+            label_keys::merge(spec, labels);
+        }
         let gated = spec.scheduling_gates.as_ref().is_some_and(|g| !g.is_empty());
         object.status = Some(PodStatus {
             phase: Some("Pending".to_owned()),
             qos_class: Some(resources::qos_class(spec).to_owned()),
-            conditions: gated.then(|| vec![waiting_for_gates()]),
+            conditions: gated.then(|| vec![waiting_for_gates(ctx.now)]),
             ..PodStatus::default()
         });
     }
@@ -115,13 +120,13 @@ impl Strategy for Rules {
     }
 }
 
-fn waiting_for_gates() -> PodCondition {
+fn waiting_for_gates(now: jiff::Timestamp) -> PodCondition {
     PodCondition {
         type_: "PodScheduled".to_owned(),
         status: "False".to_owned(),
         reason: Some("SchedulingGated".to_owned()),
         message: Some("Scheduling is blocked due to non-empty scheduling gates".to_owned()),
-        observed_generation: Some(1),
+        last_transition_time: Some(Time(now)),
         ..PodCondition::default()
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
 
 use super::keep_other_half;
+use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
 use crate::validation::{Error, ErrorList, Path, immutable, items, json, one_of, spec, status};
@@ -25,8 +26,8 @@ impl Strategy for Rules {
     type Object = ResourceQuota;
 
     fn default(&self, object: &mut ResourceQuota) {
-        object.spec.get_or_insert_with(ResourceQuotaSpec::default);
-        object.status.get_or_insert_default();
+        let status = object.status.get_or_insert_default();
+        round([&mut object.spec.get_or_insert_default().hard, &mut status.hard, &mut status.used]);
     }
 
     fn prepare_create(&self, object: &mut ResourceQuota, _ctx: &Context) {

@@ -81,3 +81,8 @@ fn stored_before() {
 fn accepted() {
     check(include_str!("answers/accepted.txt"));
 }
+
+#[test]
+fn stored() {
+    check(include_str!("answers/stored.txt"));
+}

@@ -1,0 +1,43 @@
+//! `matchLabelKeys` and `mismatchLabelKeys` become part of their selector, with the labels that a pod is made with.
+
+use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
+
+use crate::validation::selector::Labels;
+
+pub fn merge(spec: &mut PodSpec, labels: &Labels) {
+    for term in terms(spec) {
+        add(&mut term.label_selector, &term.match_label_keys, "In", labels);
+        add(&mut term.label_selector, &term.mismatch_label_keys, "NotIn", labels);
+    }
+    for spread in spec.topology_spread_constraints.iter_mut().flatten() {
+        add(&mut spread.label_selector, &spread.match_label_keys, "In", labels);
+    }
+}
+
+fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
+    let Some(affinity) = &mut spec.affinity else { return Vec::new() };
+    let (mut required, mut preferred) = (Vec::new(), Vec::new());
+    if let Some(of) = &mut affinity.pod_affinity {
+        required.extend(of.required_during_scheduling_ignored_during_execution.iter_mut().flatten());
+        preferred.extend(of.preferred_during_scheduling_ignored_during_execution.iter_mut().flatten());
+    }
+    if let Some(of) = &mut affinity.pod_anti_affinity {
+        required.extend(of.required_during_scheduling_ignored_during_execution.iter_mut().flatten());
+        preferred.extend(of.preferred_during_scheduling_ignored_during_execution.iter_mut().flatten());
+    }
+    required.extend(preferred.into_iter().map(|weighted| &mut weighted.pod_affinity_term));
+    required
+}
+
+fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operator: &str, labels: &Labels) {
+    let Some(selector) = selector else { return };
+    for (key, value) in keys.iter().flatten().filter_map(|key| labels.get_key_value(key)) {
+        let values = Some(vec![value.clone()]);
+        let requirement = LabelSelectorRequirement { key: key.clone(), operator: operator.to_owned(), values };
+        let all = selector.match_expressions.get_or_insert_default();
+        if !all.contains(&requirement) {
+            all.push(requirement);
+        }
+    }
+}
