@@ -59,7 +59,9 @@ pub fn dns_1123_label(value: &str) -> Vec<String> {
     const WORDS: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
                          start and end with an alphanumeric character";
     let mut complaints = too_long(value, LABEL_MAX);
-    if !is_label(value) {
+    if value.contains('.') && is_subdomain(value) {
+        complaints.push("must not contain dots".to_owned());
+    } else if !is_label(value) {
         complaints.push(regex_error(WORDS, LABEL, &["my-name", "123-abc"]));
     }
     complaints

@@ -3,6 +3,7 @@
 use super::namespaced;
 use super::workload::count;
 use crate::conversion;
+use crate::names::NameRule;
 use crate::printers::{autoscaling, workload};
 use crate::table::{Resource, Sub};
 
@@ -31,6 +32,7 @@ pub(super) fn rows() -> Vec<Resource> {
             .printed(workload::replica_set()),
         namespaced(APPS, "StatefulSet", "statefulsets")
             .short(&["sts"])
+            .named(NameRule::Label)
             .in_all()
             .subs(&[Sub::Scale, Sub::Status])
             .printed(workload::stateful_set()),
