@@ -104,7 +104,7 @@ where
     }
 }
 
-/// Deletes the oldest revisions beyond the limit, sparing the `live` ones.
+/// Deletes the oldest revisions beyond the limit, sparing the `live` ones. A negative limit is none.
 pub fn clean_up(
     history: &[Arc<ControllerRevision>],
     live: &dyn Fn(&ControllerRevision) -> bool,
@@ -112,7 +112,7 @@ pub fn clean_up(
 ) -> Vec<Op> {
     let mut dead: Vec<&Arc<ControllerRevision>> = history.iter().filter(|revision| !live(revision)).collect();
     dead.sort_by_key(|revision| revision.revision);
-    let surplus = dead.len().saturating_sub(usize::try_from(limit).unwrap_or_default());
+    let surplus = dead.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
     dead.into_iter().take(surplus).map(|revision| Op::delete(revision.as_ref())).collect()
 }
 
