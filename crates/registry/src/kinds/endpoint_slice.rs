@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 
 use super::endpoints::routable;
-use crate::defaults::{fill, fill_text};
+use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, one_of, text};
+use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, immutable, items, names, one_of, text};
 
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
@@ -25,7 +25,7 @@ impl Strategy for Rules {
         object.endpoints.iter_mut().flatten().for_each(|endpoint| endpoint.deprecated_topology = None);
         for p in object.ports.iter_mut().flatten() {
             fill(&mut p.name, String::new());
-            fill_text(&mut p.protocol, "TCP");
+            fill(&mut p.protocol, "TCP".to_owned());
         }
     }
 
@@ -99,7 +99,7 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
         if !seen.insert(name) {
             errs.push(Error::duplicate(&path.child("name"), name));
         }
-        maybe_one_of(text(&p.protocol), &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
+        absent_or_one_of(&p.protocol, &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
         if let Some(protocol) = p.app_protocol.as_deref() {
             each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
         }

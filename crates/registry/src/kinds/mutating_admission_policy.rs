@@ -3,11 +3,9 @@
 use k8s_openapi::api::admissionregistration::v1::{MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation};
 use schema::cel::{Scope, Wanted};
 
-use crate::defaults::fill_text;
+use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::admission::{
-    FAILURE_POLICIES, REINVOCATION_POLICIES, conditions, expression, matching, policy,
-};
+use crate::validation::admission::{FAILURE_POLICIES, REINVOCATION_POLICIES, conditions, expression, matching, policy};
 use crate::validation::{Error, ErrorList, Path, items, one_of, spec, text};
 
 const CONFIGURATION: &str = "ApplyConfiguration";
@@ -20,7 +18,7 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut MutatingAdmissionPolicy) {
         let spec = object.spec.get_or_insert_default();
-        fill_text(&mut spec.failure_policy, "Fail");
+        fill(&mut spec.failure_policy, "Fail".to_owned());
         spec.match_constraints.iter_mut().for_each(matching::default);
     }
 

@@ -14,7 +14,7 @@ impl Strategy for Rules {
     fn default(&self, object: &mut MutatingWebhookConfiguration) {
         for hook in object.webhooks.iter_mut().flatten() {
             webhook::default(hook);
-            crate::defaults::fill_text(&mut hook.reinvocation_policy, "Never");
+            crate::defaults::fill(&mut hook.reinvocation_policy, "Never".to_owned());
         }
     }
 

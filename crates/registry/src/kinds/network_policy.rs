@@ -1,14 +1,16 @@
 //! NetworkPolicy.
 
 use ipnet::IpNet;
-use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
+use k8s_openapi::api::networking::v1::{
+    IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::defaults::{fill, fill_text};
+use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, items, json, maybe_one_of, names, port_or_name, selector, spec, text,
+    Error, ErrorList, Path, absent_or_one_of, each, items, json, names, port_or_name, selector, spec,
 };
 
 pub struct Rules;
@@ -27,7 +29,7 @@ impl Strategy for Rules {
         let ingress = spec.ingress.iter_mut().flatten().filter_map(|r| r.ports.as_mut());
         let egress = spec.egress.iter_mut().flatten().filter_map(|r| r.ports.as_mut());
         for port in ingress.chain(egress).flatten() {
-            fill_text(&mut port.protocol, "TCP");
+            fill(&mut port.protocol, "TCP".to_owned());
         }
     }
 
@@ -67,14 +69,14 @@ fn validate(s: &NetworkPolicySpec, errs: &mut ErrorList) {
     }
     for (path, kind) in items(&s.policy_types, &path) {
         if !matches!(kind.as_str(), "Ingress" | "Egress") {
-            errs.push(Error::not_supported(&path, kind.as_str(), &["Egress", "Ingress"]));
+            errs.push(Error::not_supported(&path, kind.as_str(), &["Ingress", "Egress"]));
         }
     }
 }
 
 fn ports(list: &Option<Vec<NetworkPolicyPort>>, path: &Path, errs: &mut ErrorList) {
     for (path, p) in items(list, path) {
-        maybe_one_of(text(&p.protocol), &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
+        absent_or_one_of(&p.protocol, &["TCP", "UDP", "SCTP"], &path.child("protocol"), errs);
         if let Some(port) = &p.port {
             port_or_name(port, &path.child("port"), errs);
         }

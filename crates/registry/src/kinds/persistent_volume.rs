@@ -6,7 +6,8 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, items, json, maybe_one_of, names, resources, selector, spec, text, volume,
+    Error, ErrorList, Path, absent_or_one_of, each, items, json, maybe_one_of, names, resources, selector, spec, text,
+    volume,
 };
 
 pub(super) const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
@@ -117,7 +118,7 @@ fn validate(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
         &spec().child("persistentVolumeReclaimPolicy"),
         errs,
     );
-    maybe_one_of(text(&s.volume_mode), &["Block", "Filesystem"], &spec().child("volumeMode"), errs);
+    absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &spec().child("volumeMode"), errs);
     if !text(&s.storage_class_name).is_empty() {
         each(
             names::dns_subdomain(text(&s.storage_class_name)),

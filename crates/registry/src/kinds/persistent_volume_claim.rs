@@ -6,7 +6,7 @@ use super::keep_other_half;
 use super::persistent_volume::{access_modes, positive};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, maybe_one_of, names, resources, selector, spec, text};
+use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, names, resources, selector, spec, text};
 
 const ONLY: &str =
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
@@ -112,7 +112,7 @@ pub(crate) fn claim_spec(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut 
     if let Some(class) = s.storage_class_name.as_deref().filter(|c| !c.is_empty()) {
         each(names::dns_subdomain(class), class, &path.child("storageClassName"), errs);
     }
-    maybe_one_of(text(&s.volume_mode), &["Block", "Filesystem"], &path.child("volumeMode"), errs);
+    absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &path.child("volumeMode"), errs);
 }
 
 fn access_modes_required(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList) {

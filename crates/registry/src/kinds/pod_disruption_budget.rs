@@ -5,7 +5,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec,
 use super::keep_other_half;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, json, maybe_non_negative, maybe_one_of, rolling, selector, spec, status, text,
+    Error, ErrorList, absent_or_one_of, json, maybe_non_negative, rolling, selector, spec, status,
 };
 
 pub struct Rules;
@@ -93,6 +93,6 @@ fn validate(s: &PodDisruptionBudgetSpec, errs: &mut ErrorList) {
     if let Some(s) = &s.selector {
         selector::label_selector(s, &spec().child("selector"), errs);
     }
-    let policy = text(&s.unhealthy_pod_eviction_policy);
-    maybe_one_of(policy, &["AlwaysAllow", "IfHealthyBudget"], &spec().child("unhealthyPodEvictionPolicy"), errs);
+    let policy = &s.unhealthy_pod_eviction_policy;
+    absent_or_one_of(policy, &["AlwaysAllow", "IfHealthyBudget"], &spec().child("unhealthyPodEvictionPolicy"), errs);
 }

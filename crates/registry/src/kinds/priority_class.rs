@@ -2,13 +2,12 @@
 
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 
-use crate::defaults::{fill, fill_text};
+use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, maybe_one_of, metadata, text};
+use crate::validation::{Error, ErrorList, Path, metadata, one_of, text};
 
 const USER_MAX: i32 = 1_000_000_000;
-const SYSTEM: [(&str, i32); 2] =
-    [("system-node-critical", 2_000_001_000), ("system-cluster-critical", 2_000_000_000)];
+const SYSTEM: [(&str, i32); 2] = [("system-node-critical", 2_000_001_000), ("system-cluster-critical", 2_000_000_000)];
 
 pub struct Rules;
 
@@ -16,7 +15,7 @@ impl Strategy for Rules {
     type Object = PriorityClass;
 
     fn default(&self, object: &mut PriorityClass) {
-        fill_text(&mut object.preemption_policy, "PreemptLowerPriority");
+        fill(&mut object.preemption_policy, "PreemptLowerPriority".to_owned());
         fill(&mut object.value, 0);
     }
 
@@ -25,7 +24,8 @@ impl Strategy for Rules {
         let (name, value) = (text(&object.metadata.name), object.value.unwrap_or(0));
         if name.starts_with("system-") {
             if !SYSTEM.contains(&(name, value)) {
-                let detail = "priority class names with 'system-' prefix are reserved for system use only. error: ".to_owned()
+                let detail = "priority class names with 'system-' prefix are reserved for system use only. error: "
+                    .to_owned()
                     + &format!("{name} is not a known system priority class");
                 errs.push(Error::forbidden(&metadata().child("name"), &detail));
             }
@@ -57,6 +57,6 @@ impl Strategy for Rules {
 }
 
 fn policy(object: &PriorityClass, errs: &mut ErrorList) {
-    let policies = ["Never", "PreemptLowerPriority"];
-    maybe_one_of(text(&object.preemption_policy), &policies, &Path::new("preemptionPolicy"), errs);
+    let policies = ["PreemptLowerPriority", "Never"];
+    one_of(text(&object.preemption_policy), &policies, &Path::new("preemptionPolicy"), errs);
 }

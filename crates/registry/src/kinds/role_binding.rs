@@ -17,7 +17,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &RoleBinding, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        rbac::role_ref(&object.role_ref, &["ClusterRole", "Role"], &mut errs);
+        rbac::role_ref(&object.role_ref, &["Role", "ClusterRole"], &mut errs);
         rbac::subjects(&object.subjects, true, &mut errs);
         errs
     }

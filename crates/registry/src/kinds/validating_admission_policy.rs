@@ -9,10 +9,10 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 use schema::cel::{Scope, Wanted};
 
-use crate::defaults::fill_text;
+use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{FAILURE_POLICIES, conditions, expression, matching, policy};
-use crate::validation::{Error, ErrorList, Path, each, items, maybe_one_of, one_of, spec, text};
+use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, items, spec, supported, text};
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
 const MAX_ANNOTATIONS: usize = 20;
@@ -26,7 +26,7 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut ValidatingAdmissionPolicy) {
         let spec = object.spec.get_or_insert_default();
-        fill_text(&mut spec.failure_policy, "Fail");
+        fill(&mut spec.failure_policy, "Fail".to_owned());
         spec.match_constraints.iter_mut().for_each(matching::default);
         object.status.get_or_insert_default();
     }
@@ -67,7 +67,7 @@ impl Strategy for Rules {
 }
 
 fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList) {
-    one_of(text(&of.failure_policy), FAILURE_POLICIES, &spec().child("failurePolicy"), errs);
+    supported(text(&of.failure_policy), FAILURE_POLICIES, &spec().child("failurePolicy"), errs);
     of.param_kind.iter().for_each(|kind| policy::param_kind(kind, &spec().child("paramKind"), errs));
     matching::constraints(&of.match_constraints, &spec().child("matchConstraints"), matching::check, errs);
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
@@ -98,7 +98,7 @@ fn validation(rule: &Validation, scope: Scope, path: &Path, errs: &mut ErrorList
     } else if !message.is_empty() {
         expression(message, scope, Wanted::String, "", &at, errs);
     }
-    maybe_one_of(text(&rule.reason), REASONS, &path.child("reason"), errs);
+    absent_or_one_of(&rule.reason, REASONS, &path.child("reason"), errs);
 }
 
 fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, scope: Scope, path: &Path, errs: &mut ErrorList) {

@@ -6,13 +6,13 @@ use k8s_openapi::api::core::v1::{Container, ContainerPort, EphemeralContainer, L
 
 use super::pod_spec::Pod;
 use super::{
-    Error, ErrorList, Path, each, env, items, maybe_one_of, names, one_of, pod_claims, port, probe, required,
+    Error, ErrorList, Path, absent_or_one_of, each, env, items, names, one_of, pod_claims, port, probe, required,
     resources, security, text, volume_mount,
 };
 
 pub(crate) const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
-const RESTART_POLICIES: [&str; 3] = ["Always", "OnFailure", "Never"];
+const RESTART_POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
 
 /// The main containers.
 pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
@@ -158,7 +158,7 @@ fn unique_name(name: &str, seen: &mut BTreeSet<String>, path: &Path, errs: &mut 
 }
 
 fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
-    maybe_one_of(text(&c.restart_policy), &RESTART_POLICIES, &path.child("restartPolicy"), errs);
+    absent_or_one_of(&c.restart_policy, &RESTART_POLICIES, &path.child("restartPolicy"), errs);
     if c.restart_policy.is_none() && c.restart_policy_rules.as_ref().is_some_and(|r| !r.is_empty()) {
         let detail = "must specify restartPolicy when restart rules are used";
         errs.push(Error::required(&path.child("restartPolicy"), detail));

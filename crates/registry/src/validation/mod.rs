@@ -100,6 +100,46 @@ pub(crate) fn maybe_one_of(value: &str, allowed: &[&str], path: &Path, errs: &mu
     }
 }
 
+/// An enumerated field that upstream keeps behind a pointer: it may be absent, but not empty.
+pub(crate) fn absent_or_one_of(value: &Option<String>, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
+    if let Some(value) = value {
+        supported(value, allowed, path, errs);
+    }
+}
+
+/// An enumerated field for which empty is a wrong value like any other.
+pub(crate) fn supported(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
+    if !allowed.contains(&value) {
+        errs.push(Error::not_supported(path, value, allowed));
+    }
+}
+
+/// A name that must be there, and follow its rule.
+pub(crate) fn required_name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+    required(value, path, errs);
+    maybe_name(value, rule, path, errs);
+}
+
+/// A name that may be empty.
+pub(crate) fn maybe_name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+    if !value.is_empty() {
+        each(rule(value), value, path, errs);
+    }
+}
+
+/// Refuses each of the fields that is set.
+pub(crate) fn forbid_set(fields: &[(bool, &str)], why: &str, path: &Path, errs: &mut ErrorList) {
+    for (_, field) in fields.iter().filter(|(set, _)| *set) {
+        errs.push(Error::forbidden(&path.child(field), why));
+    }
+}
+
+/// The items that are equal to one before them, with their places.
+pub(crate) fn repeated<T: Ord + Clone>(list: impl IntoIterator<Item = T>) -> impl Iterator<Item = (usize, T)> {
+    let mut seen = std::collections::BTreeSet::new();
+    list.into_iter().enumerate().filter(move |(_, item)| !seen.insert(item.clone()))
+}
+
 pub(crate) fn required(value: &str, path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         errs.push(Error::required(path, ""));

@@ -211,8 +211,9 @@ fn host_aliases(list: &Option<Vec<HostAlias>>, path: &Path, errs: &mut ErrorList
 }
 
 fn preemption(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    let policy = text(&spec.preemption_policy);
-    maybe_one_of(policy, &["Never", "PreemptLowerPriority"], &path.child("preemptionPolicy"), errs);
+    if let Some(policy) = &spec.preemption_policy {
+        one_of(policy, &["PreemptLowerPriority", "Never"], &path.child("preemptionPolicy"), errs);
+    }
 }
 
 fn operating_system(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PodSchedulingGate, Taint, Toleration, TopologySpreadConstraint};
 
-use super::{Error, ErrorList, Path, each, items, json, maybe_one_of, names, selector, text};
+use super::{Error, ErrorList, Path, absent_or_one_of, each, items, json, maybe_one_of, names, selector, text};
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
@@ -87,8 +87,8 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
             errs.push(Error::invalid(&at, domains, &detail));
         }
     }
-    maybe_one_of(text(&c.node_affinity_policy), &["Honor", "Ignore"], &path.child("nodeAffinityPolicy"), errs);
-    maybe_one_of(text(&c.node_taints_policy), &["Honor", "Ignore"], &path.child("nodeTaintsPolicy"), errs);
+    absent_or_one_of(&c.node_affinity_policy, &["Honor", "Ignore"], &path.child("nodeAffinityPolicy"), errs);
+    absent_or_one_of(&c.node_taints_policy, &["Honor", "Ignore"], &path.child("nodeTaintsPolicy"), errs);
     super::affinity::label_keys(&c.match_label_keys, c.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
     if let Some(s) = &c.label_selector {
         selector::label_selector(s, &path.child("labelSelector"), errs);

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Capabilities, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext, Sysctl,
 };
 
-use super::{Error, ErrorList, Path, items, maybe_one_of, one_of, text};
+use super::{Error, ErrorList, Path, absent_or_one_of, items, one_of, text};
 
 const ID_RANGE: &str = "must be between 0 and 2147483647, inclusive";
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
@@ -33,7 +33,7 @@ fn adds(capabilities: &Option<Capabilities>, name: &str) -> bool {
 
 fn proc_mount(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut ErrorList) {
     let mount = text(&c.proc_mount);
-    maybe_one_of(mount, &["Default", "Unmasked"], path, errs);
+    absent_or_one_of(&c.proc_mount, &["Default", "Unmasked"], path, errs);
     if mount == "Unmasked" && host_users {
         errs.push(Error::invalid(path, mount, "`hostUsers` must be false to use `Unmasked`"));
     }
@@ -88,16 +88,16 @@ pub fn pod(c: &PodSecurityContext, spec: &PodSpec, path: &Path, errs: &mut Error
     for (path, group) in items(&c.supplemental_groups, &path.child("supplementalGroups")) {
         id(Some(*group), &path, errs);
     }
-    maybe_one_of(
-        text(&c.fs_group_change_policy),
+    absent_or_one_of(
+        &c.fs_group_change_policy,
         &["Always", "OnRootMismatch"],
         &path.child("fsGroupChangePolicy"),
         errs,
     );
     let policy = path.child("supplementalGroupsPolicy");
-    maybe_one_of(text(&c.supplemental_groups_policy), &["Merge", "Strict"], &policy, errs);
-    maybe_one_of(
-        text(&c.se_linux_change_policy),
+    absent_or_one_of(&c.supplemental_groups_policy, &["Merge", "Strict"], &policy, errs);
+    absent_or_one_of(
+        &c.se_linux_change_policy,
         &["MountOption", "Recursive"],
         &path.child("seLinuxChangePolicy"),
         errs,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Container, VolumeMount};
 
 use super::pod_spec::Pod;
-use super::{Error, ErrorList, Path, items, json, maybe_one_of, required, text};
+use super::{Error, ErrorList, Path, absent_or_one_of, items, json, required, text};
 
 pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let devices: BTreeSet<&str> = c.volume_devices.iter().flatten().map(|d| d.name.as_str()).collect();
@@ -65,7 +65,7 @@ pub(crate) fn no_backsteps(target: &str, path: &Path, errs: &mut ErrorList) {
 
 fn propagation(mount: &VolumeMount, c: &Container, path: &Path, errs: &mut ErrorList) {
     let mode = text(&mount.mount_propagation);
-    maybe_one_of(mode, &["Bidirectional", "HostToContainer", "None"], path, errs);
+    absent_or_one_of(&mount.mount_propagation, &["Bidirectional", "HostToContainer", "None"], path, errs);
     let privileged = c.security_context.as_ref().and_then(|s| s.privileged).unwrap_or(false);
     if mode == "Bidirectional" && !privileged {
         errs.push(Error::forbidden(path, "Bidirectional mount propagation is available only to privileged containers"));
@@ -74,7 +74,7 @@ fn propagation(mount: &VolumeMount, c: &Container, path: &Path, errs: &mut Error
 
 fn recursive_read_only(mount: &VolumeMount, path: &Path, errs: &mut ErrorList) {
     let mode = text(&mount.recursive_read_only);
-    maybe_one_of(mode, &["Disabled", "Enabled", "IfPossible"], path, errs);
+    absent_or_one_of(&mount.recursive_read_only, &["Disabled", "Enabled", "IfPossible"], path, errs);
     if !matches!(mode, "Enabled" | "IfPossible") {
         return;
     }

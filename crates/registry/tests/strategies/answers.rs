@@ -86,3 +86,8 @@ fn accepted() {
 fn stored() {
     check(include_str!("answers/stored.txt"));
 }
+
+#[test]
+fn empty_enums() {
+    check(include_str!("answers/empty_enums.txt"));
+}

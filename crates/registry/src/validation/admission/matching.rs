@@ -3,14 +3,14 @@
 use k8s_openapi::api::admissionregistration::v1::MatchResources;
 
 use super::{MATCH_POLICIES, rules};
-use crate::defaults::{fill, fill_text};
-use crate::validation::{Error, ErrorList, Path, items, one_of, selector};
+use crate::defaults::fill;
+use crate::validation::{Error, ErrorList, Path, items, selector, supported};
 
 /// Objects are changed when they are made and when they are changed.
 const MUTABLE: &[&str] = &["CREATE", "UPDATE"];
 
 pub fn default(matching: &mut MatchResources) {
-    fill_text(&mut matching.match_policy, "Equivalent");
+    fill(&mut matching.match_policy, "Equivalent".to_owned());
     fill(&mut matching.namespace_selector, Default::default());
     fill(&mut matching.object_selector, Default::default());
     let rules = [&mut matching.resource_rules, &mut matching.exclude_resource_rules];
@@ -19,7 +19,7 @@ pub fn default(matching: &mut MatchResources) {
 
 pub fn check(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
     let policy = matching.match_policy.as_deref().unwrap_or_default();
-    one_of(policy, MATCH_POLICIES, &path.child("matchPolicy"), errs);
+    supported(policy, MATCH_POLICIES, &path.child("matchPolicy"), errs);
     for (given, field) in
         [(&matching.namespace_selector, "namespaceSelector"), (&matching.object_selector, "objectSelector")]
     {

@@ -3,8 +3,8 @@
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{NamedRuleWithOperations, RuleWithOperations};
 
-use crate::defaults::fill_text;
-use crate::validation::{Error, ErrorList, Path, each, maybe_one_of};
+use crate::defaults::fill;
+use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each};
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
@@ -16,7 +16,7 @@ pub fn named(rule: &RuleWithOperations) -> NamedRuleWithOperations {
 }
 
 pub fn default_scope(scope: &mut Option<String>) {
-    fill_text(scope, "*");
+    fill(scope, "*".to_owned());
 }
 
 pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
@@ -43,7 +43,7 @@ pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
     filled(&versions, &at, errs);
     let (at, resources) = list("resources", &rule.resources);
     resources_of(&resources, &at, errs);
-    maybe_one_of(rule.scope.as_deref().unwrap_or_default(), SCOPES, &path.child("scope"), errs);
+    absent_or_one_of(&rule.scope, SCOPES, &path.child("scope"), errs);
 }
 
 /// There is something, and `*` stands alone.

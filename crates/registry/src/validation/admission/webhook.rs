@@ -8,8 +8,10 @@ use k8s_openapi::api::admissionregistration::v1::{
 use schema::cel::Scope;
 
 use super::{FAILURE_POLICIES, MATCH_POLICIES, REINVOCATION_POLICIES, conditions, rules};
-use crate::defaults::{fill, fill_text};
-use crate::validation::{Error, ErrorList, PORT_RANGE, Path, each, items, maybe_one_of, selector, text};
+use crate::defaults::fill;
+use crate::validation::{
+    Error, ErrorList, PORT_RANGE, Path, absent_or_one_of, each, items, maybe_one_of, selector, text,
+};
 
 const REVIEWS: &[&str] = &["v1", "v1beta1"];
 const SIDE_EFFECTS: &[&str] = &["None", "NoneOnDryRun"];
@@ -52,8 +54,8 @@ pub fn as_validating(hook: MutatingWebhook) -> ValidatingWebhook {
 }
 
 pub fn default(hook: &mut MutatingWebhook) {
-    fill_text(&mut hook.failure_policy, "Fail");
-    fill_text(&mut hook.match_policy, "Equivalent");
+    fill(&mut hook.failure_policy, "Fail".to_owned());
+    fill(&mut hook.match_policy, "Equivalent".to_owned());
     fill(&mut hook.namespace_selector, Default::default());
     fill(&mut hook.object_selector, Default::default());
     fill(&mut hook.timeout_seconds, DEFAULT_TIMEOUT_SECONDS);
@@ -79,8 +81,8 @@ fn one(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
     for (path, rule) in items(&hook.rules, &path.child("rules")) {
         rules::rule(&rules::named(rule), &path, errs);
     }
-    maybe_one_of(text(&hook.failure_policy), FAILURE_POLICIES, &path.child("failurePolicy"), errs);
-    maybe_one_of(text(&hook.match_policy), MATCH_POLICIES, &path.child("matchPolicy"), errs);
+    absent_or_one_of(&hook.failure_policy, FAILURE_POLICIES, &path.child("failurePolicy"), errs);
+    absent_or_one_of(&hook.match_policy, MATCH_POLICIES, &path.child("matchPolicy"), errs);
     if hook.side_effects.is_empty() {
         let why = format!("must specify one of {}", SIDE_EFFECTS.join(", "));
         errs.push(Error::required(&path.child("sideEffects"), &why));
@@ -93,7 +95,7 @@ fn one(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
     for (given, field) in [(&hook.namespace_selector, "namespaceSelector"), (&hook.object_selector, "objectSelector")] {
         given.iter().for_each(|given| selector::label_selector(given, &path.child(field), errs));
     }
-    maybe_one_of(text(&hook.reinvocation_policy), REINVOCATION_POLICIES, &path.child("reinvocationPolicy"), errs);
+    absent_or_one_of(&hook.reinvocation_policy, REINVOCATION_POLICIES, &path.child("reinvocationPolicy"), errs);
     client_config(&hook.client_config, &path.child("clientConfig"), errs);
     conditions(&hook.match_conditions, Scope::default(), &path.child("matchConditions"), errs);
     reviews(&hook.admission_review_versions, &path.child("admissionReviewVersions"), errs);
