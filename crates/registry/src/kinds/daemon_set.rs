@@ -59,7 +59,7 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &DaemonSet, old: &DaemonSet, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if ctx.status {
-            validate_status(&new.status.clone().unwrap_or_default(), &mut errs);
+            validate_status(&new.status.clone().unwrap_or_default(), old, &mut errs);
             return errs;
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
@@ -120,7 +120,7 @@ fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &Path, errs: &mut
     }
 }
 
-fn validate_status(s: &DaemonSetStatus, errs: &mut ErrorList) {
+fn validate_status(s: &DaemonSetStatus, old: &DaemonSet, errs: &mut ErrorList) {
     let counts = [
         (s.current_number_scheduled, "currentNumberScheduled"),
         (s.number_misscheduled, "numberMisscheduled"),
@@ -130,6 +130,11 @@ fn validate_status(s: &DaemonSetStatus, errs: &mut ErrorList) {
         (s.number_available.unwrap_or(0), "numberAvailable"),
         (s.number_unavailable.unwrap_or(0), "numberUnavailable"),
     ];
+    maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
+    let collisions = s.collision_count.unwrap_or(0);
+    if collisions < old.status.as_ref().and_then(|was| was.collision_count).unwrap_or(0) {
+        errs.push(Error::invalid(&status().child("collisionCount"), collisions, "cannot be decremented"));
+    }
     for (count, name) in counts {
         non_negative(count, &status().child(name), errs);
     }

@@ -121,10 +121,12 @@ fn validate_status(new: &Deployment, old: &Deployment, errs: &mut ErrorList) {
         (s.ready_replicas, "readyReplicas"),
         (s.available_replicas, "availableReplicas"),
         (s.unavailable_replicas, "unavailableReplicas"),
+        (s.terminating_replicas, "terminatingReplicas"),
     ];
     for (count, name) in counts {
         maybe_non_negative(count, &status().child(name), errs);
     }
+    maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
     let all = s.replicas.unwrap_or(0);
     for (count, name) in &counts[1..4] {
         let count = count.unwrap_or(0);
@@ -134,7 +136,11 @@ fn validate_status(new: &Deployment, old: &Deployment, errs: &mut ErrorList) {
     }
     let (available, ready) = (s.available_replicas.unwrap_or(0), s.ready_replicas.unwrap_or(0));
     if available > ready {
-        errs.push(Error::invalid(&status().child("availableReplicas"), available, "cannot be greater than readyReplicas"));
+        errs.push(Error::invalid(
+            &status().child("availableReplicas"),
+            available,
+            "cannot be greater than readyReplicas",
+        ));
     }
     if let Some(count) = was.collision_count
         && s.collision_count.unwrap_or(0) < count

@@ -8,7 +8,10 @@ use k8s_openapi::api::autoscaling::v2::{
 use super::keep_other_half;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, items, one_of, required, resources, spec};
+use crate::validation::{
+    Error, ErrorList, Path, items, maybe_non_negative, metric, non_negative, one_of, reference, resources, spec,
+    status, supported, text,
+};
 
 const TARGET_UTILIZATION: i32 = 80;
 const MAX_WINDOW_SECONDS: i32 = 3600;
@@ -53,7 +56,13 @@ impl Strategy for Rules {
         _old: &HorizontalPodAutoscaler,
         ctx: &Context,
     ) -> ErrorList {
-        if ctx.status { ErrorList::new() } else { Strategy::validate_create(self, new, ctx) }
+        if !ctx.status {
+            return Strategy::validate_create(self, new, ctx);
+        }
+        let (s, mut errs) = (new.status.clone().unwrap_or_default(), ErrorList::new());
+        maybe_non_negative(s.current_replicas, &status().child("currentReplicas"), &mut errs);
+        non_negative(s.desired_replicas, &status().child("desiredReplicas"), &mut errs);
+        errs
     }
 }
 
@@ -97,9 +106,9 @@ fn validate(s: &HorizontalPodAutoscalerSpec, errs: &mut ErrorList) {
         let detail = "must be greater than or equal to `minReplicas`";
         errs.push(Error::invalid(&spec().child("maxReplicas"), max, detail));
     }
-    reference(&s.scale_target_ref, &spec().child("scaleTargetRef"), errs);
+    scaled(&s.scale_target_ref, &spec().child("scaleTargetRef"), errs);
     for (path, m) in items(&s.metrics, &spec().child("metrics")) {
-        metric(m, &path, errs);
+        metric::metric(m, &path, errs);
     }
     if let Some(behavior) = &s.behavior {
         let path = spec().child("behavior");
@@ -112,70 +121,12 @@ fn validate(s: &HorizontalPodAutoscalerSpec, errs: &mut ErrorList) {
     }
 }
 
-fn reference(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
-    for (value, name) in [(&r.kind, "kind"), (&r.name, "name")] {
-        if value.is_empty() {
-            errs.push(Error::required(&path.child(name), ""));
-        } else {
-            each(api::names::path_segment(value, false), value, &path.child(name), errs);
-        }
-    }
-}
-
-fn metric(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
-    let types = ["ContainerResource", "External", "Object", "Pods", "Resource"];
-    one_of(&m.type_, &types, &path.child("type"), errs);
-    let set = [
-        (m.object.is_some(), "object", "Object"),
-        (m.pods.is_some(), "pods", "Pods"),
-        (m.resource.is_some(), "resource", "Resource"),
-        (m.container_resource.is_some(), "containerResource", "ContainerResource"),
-        (m.external.is_some(), "external", "External"),
-    ];
-    for (is_set, field, kind) in set {
-        if !is_set && kind == m.type_ {
-            let detail = "must populate information for the given metric source";
-            errs.push(Error::required(&path.child(field), detail));
-        } else if is_set && kind != m.type_ {
-            let detail = "must populate the given metric source only";
-            errs.push(Error::forbidden(&path.child(field), detail));
-        }
-    }
-    if let Some(resource) = &m.resource {
-        let path = path.child("resource");
-        required(&resource.name, &path.child("name"), errs);
-        resource_target(&resource.target, &path.child("target"), errs);
-    }
-    if let Some(resource) = &m.container_resource {
-        let path = path.child("containerResource");
-        required(&resource.name, &path.child("name"), errs);
-        required(&resource.container, &path.child("container"), errs);
-        resource_target(&resource.target, &path.child("target"), errs);
-    }
-}
-
-/// A resource has a share of the request as its target, or a plain amount per pod.
-fn resource_target(target: &MetricTarget, path: &Path, errs: &mut ErrorList) {
-    one_of(&target.type_, &["AverageValue", "Utilization", "Value"], &path.child("type"), errs);
-    if let Some(share) = target.average_utilization.filter(|s| *s < 1) {
-        errs.push(Error::invalid(&path.child("averageUtilization"), share, "must be greater than 0"));
-    }
-    let positive = |q: &k8s_openapi::apimachinery::pkg::api::resource::Quantity| {
-        resources::value(&q.0).is_some_and(|v| !v.is_zero() && !v.is_negative())
-    };
-    if let Some(amount) = target.average_value.as_ref().filter(|q| !positive(q)) {
-        errs.push(Error::invalid(&path.child("averageValue"), amount.0.as_str(), "must be positive"));
-    }
-    match (&target.average_utilization, &target.average_value) {
-        (None, None) => {
-            let detail = "must set either a target raw value or a target utilization";
-            errs.push(Error::required(&path.child("averageUtilization"), detail));
-        }
-        (Some(_), Some(_)) => {
-            let detail = "may not set both a target raw value and a target utilization";
-            errs.push(Error::forbidden(&path.child("averageValue"), detail));
-        }
-        _ => {}
+fn scaled(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
+    reference::kind_and_name(&r.kind, &r.name, path, errs);
+    // Nothing else of the core group has a scale.
+    let version = text(&r.api_version);
+    if r.kind != "ReplicationController" && version.split_once('/').is_none_or(|(group, _)| group.is_empty()) {
+        errs.push(Error::invalid(&path.child("apiVersion"), version, "apiVersion must specify API group"));
     }
 }
 
@@ -190,12 +141,15 @@ fn scaling_rules(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
     if let Some(policy) = &rules.select_policy {
         one_of(policy, &["Disabled", "Max", "Min"], &path.child("selectPolicy"), errs);
     }
+    if let Some(tolerance) = &rules.tolerance {
+        resources::quantity("", tolerance, &path.child("tolerance"), errs);
+    }
     let at = path.child("policies");
     if rules.policies.as_ref().is_some_and(Vec::is_empty) {
         errs.push(Error::required(&at, "must specify at least one Policy"));
     }
     for (path, p) in items(&rules.policies, &at) {
-        one_of(&p.type_, &["Percent", "Pods"], &path.child("type"), errs);
+        supported(&p.type_, &["Percent", "Pods"], &path.child("type"), errs);
         if p.value <= 0 {
             errs.push(Error::invalid(&path.child("value"), p.value, "must be greater than zero"));
         }

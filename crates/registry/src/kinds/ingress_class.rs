@@ -4,7 +4,7 @@ use k8s_openapi::api::networking::v1::{IngressClass, IngressClassParametersRefer
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, one_of, required, spec, text};
+use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, one_of, reference, required, spec, text};
 
 const MAX_CONTROLLER_BYTES: usize = 250;
 
@@ -27,7 +27,7 @@ impl Strategy for Rules {
         if controller.len() > MAX_CONTROLLER_BYTES {
             errs.push(Error::too_long(&path, MAX_CONTROLLER_BYTES));
         }
-        domain_prefixed(controller, &path, &mut errs);
+        reference::domain_prefixed(controller, &path, &mut errs);
         if let Some(p) = &s.parameters {
             parameters(p, &spec().child("parameters"), &mut errs);
         }
@@ -43,23 +43,6 @@ impl Strategy for Rules {
 
     fn has_generation(&self) -> bool {
         true
-    }
-}
-
-/// `example.com/path`
-fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
-    if value.is_empty() {
-        errs.push(Error::required(path, ""));
-        return;
-    }
-    match value.split_once('/') {
-        Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
-            each(names::dns_subdomain(domain), domain, path, errs);
-        }
-        _ => {
-            let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
-            errs.push(Error::invalid(path, value, detail));
-        }
     }
 }
 

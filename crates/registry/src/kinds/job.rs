@@ -1,15 +1,14 @@
 //! Job. Unless its author wants otherwise, it selects its pods by its own uid, which the server must have set before
 //! `prepare_create`.
 
-use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus, PodFailurePolicy, SuccessPolicy};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 
 use super::keep_other_half;
-use crate::defaults::{fill, template};
+use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, immutable, json, maybe_non_negative, maybe_one_of, non_negative, one_of, selector, spec,
-    status, template as check, text,
+    Error, ErrorList, Path, absent_or_one_of, immutable, job_policy, job_status, json, maybe_non_negative, metadata,
+    names, reference, selector, spec, supported, template as check, text,
 };
 use crate::warnings;
 
@@ -18,7 +17,7 @@ const OLD_UID_LABEL: &str = "controller-uid";
 const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const OLD_NAME_LABEL: &str = "job-name";
 const MAX_INDEXED: i32 = 100_000;
-const MAX_RULES: usize = 20;
+const MAX_MANAGER_BYTES: usize = 63;
 
 pub struct Rules;
 
@@ -48,9 +47,8 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &Job, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let job = object.spec.clone().unwrap_or_default();
-        if job.manual_selector != Some(true) {
-            generated_selector(object, &job, &mut errs);
-        }
+        generated_selector(object, &job, &mut errs);
+        host_names(text(&object.metadata.name), &job, &mut errs);
         validate(&job, &mut errs);
         errs
     }
@@ -58,10 +56,11 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Job, old: &Job, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if ctx.status {
-            validate_status(new, &mut errs);
+            job_status::update(new, old, &mut errs);
             return errs;
         }
         let (now, was) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
+        generated_selector(new, &now, &mut errs);
         validate(&now, &mut errs);
         completions(&now, &was, &mut errs);
         immutable(&now.selector, &was.selector, &spec().child("selector"), &mut errs);
@@ -103,7 +102,7 @@ fn defaults(spec: &mut JobSpec) {
     fill(&mut spec.pod_replacement_policy, replacement.to_owned());
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|p| &mut p.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
-            fill(&mut pattern.status, "True".to_owned());
+            fill_text(&mut pattern.status, "True");
         }
     }
     template::template(&mut spec.template);
@@ -135,25 +134,33 @@ fn generate_selector(object: &mut Job) {
 
 fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
     let (name, uid) = (text(&object.metadata.name), text(&object.metadata.uid));
-    if uid.is_empty() {
+    if uid.is_empty() || job.manual_selector == Some(true) {
         return;
     }
     let labels = job.template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default();
     let at = spec().child("template").child("metadata").child("labels");
-    for (label, value) in [(OLD_UID_LABEL, uid), (UID_LABEL, uid), (OLD_NAME_LABEL, name), (NAME_LABEL, name)] {
-        if labels.get(label).is_none_or(|v| v != value) {
-            errs.push(Error::invalid(&at, json(&labels), &format!("must be '{value}'")));
+    let own = [(OLD_UID_LABEL, uid), (UID_LABEL, uid), (OLD_NAME_LABEL, name), (NAME_LABEL, name)];
+    for (label, value) in own {
+        let detail = format!("must be '{value}'");
+        match labels.get(label) {
+            None => errs.push(Error::required(&at.key(label), &detail)),
+            Some(given) if given != value => errs.push(Error::invalid(&at.key(label), json(&labels), &detail)),
+            Some(_) => {}
         }
     }
-    let own = |label: &str| LabelSelector {
-        match_labels: Some([(label.to_owned(), uid.to_owned())].into()),
-        match_expressions: None,
-    };
-    if let Some(s) = &job.selector
-        && *s != own(UID_LABEL)
-        && *s != own(OLD_UID_LABEL)
-    {
+    let own = own.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
+    if let Some(s) = job.selector.as_ref().filter(|s| !selector::matches(s, &own)) {
         errs.push(Error::invalid(&spec().child("selector"), json(s), "`selector` not auto-generated"));
+    }
+}
+
+/// The pods of an indexed job have its name and their index for a host name.
+fn host_names(name: &str, job: &JobSpec, errs: &mut ErrorList) {
+    let Some(count) = job.completions.filter(|n| *n > 0 && text(&job.completion_mode) == "Indexed") else { return };
+    let longest = format!("{name}-{}", count - 1);
+    if !names::dns_label(&longest).is_empty() {
+        let detail = format!("will not able to create pod with invalid DNS label: {longest}");
+        errs.push(Error::invalid(&metadata().child("name"), name, &detail));
     }
 }
 
@@ -186,35 +193,39 @@ pub(super) fn job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
         maybe_non_negative(number, &path.child(name), errs);
     }
     indexes(job, path, errs);
-    maybe_one_of(
-        text(&job.pod_replacement_policy),
-        &["Failed", "TerminatingOrFailed"],
-        &path.child("podReplacementPolicy"),
-        errs,
-    );
-    let template = path.child("template");
-    check::template(&job.template, &template, errs);
-    let policy = job.template.spec.as_ref().map_or("", |s| text(&s.restart_policy));
-    let at = template.child("spec").child("restartPolicy");
-    if !matches!(policy, "OnFailure" | "Never") {
-        errs.push(Error::required(&at, "valid values: \"OnFailure\", \"Never\""));
-    }
-    if let Some(failure) = &job.pod_failure_policy {
-        if policy != "Never" {
-            let detail = "only \"Never\" is supported when podFailurePolicy is specified";
-            errs.push(Error::invalid(&at, policy, detail));
+    if let Some(manager) = &job.managed_by {
+        reference::domain_prefixed(manager, &path.child("managedBy"), errs);
+        if manager.len() > MAX_MANAGER_BYTES {
+            errs.push(Error::too_long(&path.child("managedBy"), MAX_MANAGER_BYTES));
         }
-        failure_policy(failure, &path.child("podFailurePolicy"), errs);
     }
-    if let Some(success) = &job.success_policy {
-        success_policy(success, job, &path.child("successPolicy"), errs);
+    job_policy::policies(job, path, errs);
+    check::template(&job.template, &path.child("template"), errs);
+    restart_policy(job, &path.child("template.spec.restartPolicy"), errs);
+}
+
+fn restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+    match job.template.spec.as_ref().map_or("", |s| text(&s.restart_policy)) {
+        "" | "Always" => errs.push(Error::required(path, "valid values: \"OnFailure\", \"Never\"")),
+        "OnFailure" if job.pod_failure_policy.is_some() => {
+            let detail = "only \"Never\" is supported when podFailurePolicy is specified";
+            errs.push(Error::invalid(path, "OnFailure", detail));
+        }
+        other => supported(other, &["OnFailure", "Never"], path, errs),
     }
 }
 
 fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let mode = text(&job.completion_mode);
-    maybe_one_of(mode, &["NonIndexed", "Indexed"], &path.child("completionMode"), errs);
+    absent_or_one_of(&job.completion_mode, &["NonIndexed", "Indexed"], &path.child("completionMode"), errs);
+    if job.max_failed_indexes.is_some() && job.backoff_limit_per_index.is_none() {
+        errs.push(Error::required(&path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified"));
+    }
     if mode == "Indexed" {
+        if let Some(most) = job.max_failed_indexes.filter(|most| job.completions.is_some_and(|all| *most > all)) {
+            let detail = "must be less than or equal to completions";
+            errs.push(Error::invalid(&path.child("maxFailedIndexes"), most, detail));
+        }
         if job.completions.is_none() {
             errs.push(Error::required(&path.child("completions"), "when completion mode is Indexed"));
         }
@@ -230,57 +241,6 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     }
     if let Some(limit) = job.max_failed_indexes {
         errs.push(Error::invalid(&path.child("maxFailedIndexes"), limit, "requires indexed completion mode"));
-    }
-}
-
-fn failure_policy(policy: &PodFailurePolicy, path: &Path, errs: &mut ErrorList) {
-    let path = path.child("rules");
-    if policy.rules.len() > MAX_RULES {
-        errs.push(Error::too_many(&path, policy.rules.len(), MAX_RULES));
-    }
-    for (i, rule) in policy.rules.iter().enumerate() {
-        let path = path.index(i);
-        one_of(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &path.child("action"), errs);
-        let conditions = rule.on_pod_conditions.as_ref().is_some_and(|c| !c.is_empty());
-        match (&rule.on_exit_codes, conditions) {
-            (Some(_), true) => {
-                let detail = "specifying both OnExitCodes and OnPodConditions is not supported";
-                errs.push(Error::invalid(&path, json(rule), detail));
-            }
-            (None, false) => {
-                let detail = "specifying one of OnExitCodes and OnPodConditions is required";
-                errs.push(Error::invalid(&path, json(rule), detail));
-            }
-            (Some(codes), false) => {
-                let path = path.child("onExitCodes");
-                one_of(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
-                if codes.values.is_empty() {
-                    errs.push(Error::invalid(
-                        &path.child("values"),
-                        json(&codes.values),
-                        "at least one value is required",
-                    ));
-                }
-            }
-            (None, true) => {}
-        }
-    }
-}
-
-fn success_policy(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
-    if text(&job.completion_mode) != "Indexed" {
-        errs.push(Error::invalid(path, json(policy), "requires indexed completion mode"));
-        return;
-    }
-    let path = path.child("rules");
-    if policy.rules.is_empty() {
-        errs.push(Error::required(&path, "at least one rules must be specified when the successPolicy is specified"));
-    }
-    for (i, rule) in policy.rules.iter().enumerate() {
-        if rule.succeeded_count.is_none() && rule.succeeded_indexes.is_none() {
-            let detail = "at least one of succeededCount or succeededIndexes must be specified";
-            errs.push(Error::required(&path.index(i), detail));
-        }
     }
 }
 
@@ -316,18 +276,5 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     }
     if template != was.template {
         immutable(&now.template, &was.template, &spec().child("template"), errs);
-    }
-}
-
-fn validate_status(new: &Job, errs: &mut ErrorList) {
-    let s = new.status.clone().unwrap_or_default();
-    let counts = [(s.active, "active"), (s.succeeded, "succeeded"), (s.failed, "failed"), (s.ready, "ready")];
-    for (count, name) in counts {
-        non_negative(count.unwrap_or(0), &status().child(name), errs);
-    }
-    let holds = |kind: &str| s.conditions.iter().flatten().any(|c| c.type_ == kind && c.status == "True");
-    if holds("Complete") && holds("Failed") {
-        let detail = "cannot set Complete=True and Failed=true conditions";
-        errs.push(Error::invalid(&status().child("conditions"), json(&s.conditions), detail));
     }
 }

@@ -5,7 +5,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec,
 use super::keep_other_half;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, absent_or_one_of, json, maybe_non_negative, rolling, selector, spec, status,
+    Error, ErrorList, absent_or_one_of, condition, json, maybe_non_negative, rolling, selector, spec, status,
 };
 
 pub struct Rules;
@@ -41,6 +41,7 @@ impl Strategy for Rules {
             return errs;
         }
         let s = new.status.clone().unwrap_or_default();
+        condition::conditions(&s.conditions, &status().child("conditions"), &mut errs);
         let counts = [
             (s.disruptions_allowed, "disruptionsAllowed"),
             (s.current_healthy, "currentHealthy"),

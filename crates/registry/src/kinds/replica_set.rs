@@ -5,9 +5,7 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec, ReplicaSetStatus};
 use super::keep_other_half;
 use crate::defaults::{fill, template};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{
-    Error, ErrorList, Path, immutable, maybe_non_negative, spec, status, template as check,
-};
+use crate::validation::{Error, ErrorList, Path, immutable, maybe_non_negative, spec, status, template as check};
 use crate::warnings;
 
 pub struct Rules;
@@ -47,6 +45,8 @@ impl Strategy for Rules {
                 (s.available_replicas, "availableReplicas"),
             ];
             counts(&all, &status(), &mut errs);
+            maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), &mut errs);
+            maybe_non_negative(s.terminating_replicas, &status().child("terminatingReplicas"), &mut errs);
             return errs;
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());

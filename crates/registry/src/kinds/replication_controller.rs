@@ -6,7 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use super::keep_other_half;
 use crate::defaults::{fill, template};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, maybe_non_negative, non_negative, selector, spec, status, template as check};
+use crate::validation::{
+    Error, ErrorList, maybe_non_negative, non_negative, selector, spec, status, template as check,
+};
 use crate::warnings;
 
 pub struct Rules;
@@ -56,6 +58,7 @@ impl Strategy for Rules {
                 (s.available_replicas, "availableReplicas"),
             ];
             super::replica_set::counts(&counts, &status(), &mut errs);
+            maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), &mut errs);
         } else {
             validate(&new.spec.clone().unwrap_or_default(), &mut errs);
         }

@@ -12,8 +12,8 @@ use super::{keep_other_half, persistent_volume_claim};
 use crate::defaults::{fill, fill_text, template, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, items, json, maybe_non_negative, non_negative, one_of, rolling, spec, status,
-    template as check, text,
+    Error, ErrorList, Path, items, json, maybe_name, maybe_non_negative, names, non_negative, one_of, rolling, spec,
+    status, template as check, text,
 };
 use crate::warnings;
 
@@ -113,6 +113,7 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
     retention(&s.persistent_volume_claim_retention_policy, &spec().child("persistentVolumeClaimRetentionPolicy"), errs);
     maybe_non_negative(s.replicas, &spec().child("replicas"), errs);
     maybe_non_negative(s.min_ready_seconds, &spec().child("minReadySeconds"), errs);
+    maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
     let start = s.ordinals.as_ref().and_then(|o| o.start);
     maybe_non_negative(start, &spec().child("ordinals").child("start"), errs);
     check::workload(&s.selector, &s.template, &spec(), errs);
@@ -179,6 +180,7 @@ fn validate_status(new: &StatefulSet, old: &StatefulSet, errs: &mut ErrorList) {
         (s.available_replicas, "availableReplicas"),
     ];
     non_negative(s.replicas, &status().child("replicas"), errs);
+    maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
     for (count, name) in parts {
         maybe_non_negative(count, &status().child(name), errs);
         if count.unwrap_or(0) > s.replicas {

@@ -18,3 +18,7 @@ pub fn cidr(value: &str) -> Vec<String> {
     let fits = value.parse::<ipnet::IpNet>().is_ok();
     if fits { Vec::new() } else { vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()] }
 }
+
+pub fn path_segment(value: &str) -> Vec<String> {
+    api::names::path_segment(value, false)
+}

@@ -2,9 +2,32 @@
 
 use k8s_openapi::api::core::v1::SecretReference;
 
-use super::{ErrorList, Path, required, text};
+use super::{Error, ErrorList, Path, each, names, required, required_name, text};
 
 pub fn secret(reference: &SecretReference, path: &Path, errs: &mut ErrorList) {
     required(text(&reference.name), &path.child("name"), errs);
     required(text(&reference.namespace), &path.child("namespace"), errs);
+}
+
+/// `example.com/path`
+pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
+    if value.is_empty() {
+        errs.push(Error::required(path, ""));
+        return;
+    }
+    match value.split_once('/') {
+        Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
+            each(names::dns_subdomain(domain), domain, path, errs);
+        }
+        _ => {
+            let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
+            errs.push(Error::invalid(path, value, detail));
+        }
+    }
+}
+
+/// The kind and name of an object, which become parts of its URL.
+pub fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) {
+    required_name(kind, names::path_segment, &path.child("kind"), errs);
+    required_name(name, names::path_segment, &path.child("name"), errs);
 }

@@ -90,7 +90,7 @@ pub(crate) fn resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn container_resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn container_resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
     resource_name(name, path, errs);
     if !name.contains('/') {
         if !is_standard_for_containers(name) {

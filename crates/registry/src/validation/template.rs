@@ -9,9 +9,8 @@ use super::{Error, ErrorList, Path, json, pod_spec, selector, text};
 /// A template by itself.
 pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let metadata = t.metadata.clone().unwrap_or_default();
-    let at = path.child("metadata");
-    selector::labels(&metadata.labels, &at.child("labels"), errs);
-    selector::annotations(&metadata.annotations, &at.child("annotations"), errs);
+    selector::labels(&metadata.labels, &path.child("labels"), errs);
+    selector::annotations(&metadata.annotations, &path.child("annotations"), errs);
     let empty = PodSpec::default();
     let spec = t.spec.as_ref().unwrap_or(&empty);
     pod_spec::pod_spec(spec, &pod_spec::Options { is_pod: false }, &path.child("spec"), errs);

@@ -91,3 +91,8 @@ fn stored() {
 fn empty_enums() {
     check(include_str!("answers/empty_enums.txt"));
 }
+
+#[test]
+fn workloads() {
+    check(include_str!("answers/workloads.txt"));
+}

@@ -103,7 +103,7 @@ fn priorities() {
 fn autoscalers() {
     let scaler = || {
         json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 3,
-        "scaleTargetRef": {"kind": "Deployment", "name": "d"}}})
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}}})
     };
     let filled = defaulted("HorizontalPodAutoscaler", scaler());
     assert_eq!(filled["spec"]["minReplicas"], 1);

@@ -1,0 +1,142 @@
+//! The policies of a job: which failures count, when a pod is replaced, and which successes are enough.
+
+use k8s_openapi::api::batch::v1::{
+    JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule, SuccessPolicy, SuccessPolicyRule,
+};
+
+use super::{
+    Error, ErrorList, Path, absent_or_one_of, each, items, json, maybe_one_of, names, non_negative, one_of, repeated,
+    text,
+};
+
+const MAX_RULES: usize = 20;
+const MAX_EXIT_CODES: usize = 255;
+
+pub fn policies(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+    if let Some(policy) = &job.pod_failure_policy {
+        let path = path.child("podFailurePolicy.rules");
+        at_most(policy.rules.len(), MAX_RULES, &path, errs);
+        for (i, rule) in policy.rules.iter().enumerate() {
+            failure_rule(rule, job, &path.index(i), errs);
+        }
+    }
+    if let Some(policy) = &job.success_policy {
+        success(policy, job, &path.child("successPolicy"), errs);
+    }
+    // How a pod failed is known only when it has ended.
+    let allowed: &[&str] =
+        if job.pod_failure_policy.is_some() { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
+    absent_or_one_of(&job.pod_replacement_policy, allowed, &path.child("podReplacementPolicy"), errs);
+}
+
+/// How many indexes a text such as `1,3-5` names. They must rise, and stay below `bound`.
+pub(super) fn count_indexes(list: &str, bound: i32) -> Result<i32, String> {
+    if list.is_empty() {
+        return Ok(0);
+    }
+    let (mut count, mut last) = (0, -1);
+    for range in list.split(',') {
+        if range.matches('-').count() > 1 {
+            return Err(format!(
+                "the fragment {range:?} violates the requirement that an index interval can have at most two parts separated by '-'"
+            ));
+        }
+        for (place, end) in range.split('-').enumerate() {
+            let index: i32 = end.parse().map_err(|_| format!("cannot convert string to integer for index: {end:?}"))?;
+            if index >= bound {
+                return Err(format!("too large index: {end:?}"));
+            }
+            if index <= last {
+                return Err(format!("non-increasing order, previous: {last}, current: {index}"));
+            }
+            count += if place == 0 { 1 } else { index - last };
+            last = index;
+        }
+    }
+    Ok(count)
+}
+
+fn at_most(count: usize, max: usize, path: &Path, errs: &mut ErrorList) {
+    if count > max {
+        errs.push(Error::too_many(path, count, max));
+    }
+}
+
+fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+    let at = path.child("action");
+    one_of(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &at, errs);
+    if rule.action == "FailIndex" && job.backoff_limit_per_index.is_none() {
+        errs.push(Error::invalid(&at, "FailIndex", "requires the backoffLimitPerIndex to be set"));
+    }
+    if let Some(codes) = &rule.on_exit_codes {
+        exit_codes(codes, job, &path.child("onExitCodes"), errs);
+    }
+    for (path, pattern) in items(&rule.on_pod_conditions, &path.child("onPodConditions")) {
+        each(names::qualified_name(&pattern.type_), &pattern.type_, &path.child("type"), errs);
+        maybe_one_of(text(&pattern.status), &["False", "True", "Unknown"], &path.child("status"), errs);
+    }
+    let detail = match (&rule.on_exit_codes, rule.on_pod_conditions.iter().flatten().next()) {
+        (Some(_), Some(_)) => "specifying both OnExitCodes and OnPodConditions is not supported",
+        (None, None) => "specifying one of OnExitCodes and OnPodConditions is required",
+        _ => return,
+    };
+    errs.push(Error::invalid_shown(path, detail, ""));
+}
+
+fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+    one_of(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
+    let mut all = job.template.spec.iter().flat_map(|pod| pod.init_containers.iter().flatten().chain(&pod.containers));
+    if let Some(name) = codes.container_name.as_deref().filter(|name| !all.any(|c| c.name == *name)) {
+        let detail = "must be one of the container or initContainer names in the pod template";
+        errs.push(Error::invalid(&path.child("containerName"), name, detail));
+    }
+    let (values, path) = (&codes.values, path.child("values"));
+    if values.is_empty() {
+        errs.push(Error::invalid(&path, json(values), "at least one value is required"));
+    }
+    at_most(values.len(), MAX_EXIT_CODES, &path, errs);
+    if let Some(i) = values.iter().position(|code| *code == 0 && codes.operator == "In") {
+        errs.push(Error::invalid(&path.index(i), 0, "must not be 0 for the In operator"));
+    }
+    repeated(values).for_each(|(i, code)| errs.push(Error::duplicate(&path.index(i), *code)));
+    if !values.is_sorted() {
+        errs.push(Error::invalid(&path, json(values), "must be ordered"));
+    }
+}
+
+fn success(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+    if text(&job.completion_mode) != "Indexed" {
+        return errs.push(Error::invalid(path, json(policy), "requires indexed completion mode"));
+    }
+    let path = path.child("rules");
+    if policy.rules.is_empty() {
+        errs.push(Error::required(&path, "at least one rules must be specified when the successPolicy is specified"));
+    }
+    at_most(policy.rules.len(), MAX_RULES, &path, errs);
+    for (i, rule) in policy.rules.iter().enumerate() {
+        success_rule(rule, job.completions.unwrap_or(i32::MAX), &path.index(i), errs);
+    }
+}
+
+fn success_rule(rule: &SuccessPolicyRule, completions: i32, path: &Path, errs: &mut ErrorList) {
+    if rule.succeeded_count.is_none() && rule.succeeded_indexes.is_none() {
+        errs.push(Error::required(path, "at least one of succeededCount or succeededIndexes must be specified"));
+    }
+    let listed = rule.succeeded_indexes.as_deref().map(|list| {
+        count_indexes(list, completions).unwrap_or_else(|why| {
+            let detail = format!("error parsing succeededIndexes: {why}");
+            errs.push(Error::invalid(&path.child("succeededIndexes"), list, &detail));
+            0
+        })
+    });
+    let (Some(count), path) = (rule.succeeded_count, path.child("succeededCount")) else { return };
+    non_negative(count, &path, errs);
+    let bounds =
+        [(Some(completions), "specified completions"), (listed, "indexes in the specified succeededIndexes field")];
+    for (most, what) in bounds {
+        if let Some(most) = most.filter(|most| count > *most) {
+            let detail = format!("must be less than or equal to {most} (the number of {what})");
+            errs.push(Error::invalid(&path, count, &detail));
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The status of a job. Any controller may manage one, and whoever waits for it relies on these rules: a verdict comes
+//! before the end, neither is taken back, and at the end nothing runs.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
+
+use super::{Error, ErrorList, IMMUTABLE, items, job_policy, json, maybe_non_negative, non_negative, status, text};
+
+const MET: &str = "SuccessCriteriaMet";
+const TARGET: &str = "FailureTarget";
+/// A condition that holds, another, and whether that one must hold with it or must not.
+const PAIRS: [(&str, &str, bool, &str); 5] = [
+    ("Complete", "Failed", false, "cannot set Complete=True and Failed=true conditions"),
+    ("Complete", TARGET, false, "cannot set Complete=True and FailureTarget=true conditions"),
+    (MET, TARGET, false, "cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"),
+    ("Failed", TARGET, true, "cannot set Failed=True condition without the FailureTarget=true condition"),
+    ("Complete", MET, true, "cannot set Complete=True condition without the SuccessCriteriaMet=true condition"),
+];
+
+pub fn update(new: &Job, old: &Job, errs: &mut ErrorList) {
+    let Some(job) = &new.spec else { return };
+    let (now, was) = (new.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
+    running(&now, errs);
+    ended(&now, &was, job, errs);
+    uncounted(&now, errs);
+    conditions(&now, &was, errs);
+    start(&now, &was, job, errs);
+    completion(&now, &was, errs);
+    indexes(&now, job, errs);
+}
+
+fn holds(of: &JobStatus, kind: &str) -> bool {
+    of.conditions.iter().flatten().any(|c| c.type_ == kind && c.status == "True")
+}
+
+fn is_finished(of: &JobStatus) -> bool {
+    holds(of, "Complete") || holds(of, "Failed")
+}
+
+fn running(now: &JobStatus, errs: &mut ErrorList) {
+    for (count, name) in [(now.active, "active"), (now.terminating, "terminating")] {
+        maybe_non_negative(count, &status().child(name), errs);
+        if count > Some(0) && is_finished(now) {
+            errs.push(Error::invalid(&status().child(name), count, &format!("{name}>0 is invalid for finished job")));
+        }
+    }
+    maybe_non_negative(now.ready, &status().child("ready"), errs);
+    if now.ready > now.active.or(Some(0)) {
+        errs.push(Error::invalid(&status().child("ready"), now.ready, "cannot set more ready pods than active"));
+    }
+}
+
+fn ended(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
+    // An indexed job that shrinks loses successes with their indexes.
+    let elastic = text(&job.completion_mode) == "Indexed" && job.completions == job.parallelism;
+    for (count, least, name) in
+        [(now.succeeded, was.succeeded.filter(|_| !elastic), "succeeded"), (now.failed, was.failed, "failed")]
+    {
+        let (count, path) = (count.unwrap_or(0), status().child(name));
+        non_negative(count, &path, errs);
+        if Some(count) < least {
+            errs.push(Error::invalid(&path, count, &format!("cannot decrease the {name} counter")));
+        }
+    }
+}
+
+fn uncounted(now: &JobStatus, errs: &mut ErrorList) {
+    let Some(pods) = &now.uncounted_terminated_pods else { return };
+    let (path, mut seen) = (status().child("uncountedTerminatedPods"), BTreeSet::new());
+    for (path, uid) in
+        items(&pods.succeeded, &path.child("succeeded")).chain(items(&pods.failed, &path.child("failed")))
+    {
+        if uid.is_empty() {
+            errs.push(Error::invalid(&path, "", "must not be empty"));
+        } else if !seen.insert(uid) {
+            errs.push(Error::duplicate(&path, uid.as_str()));
+        }
+    }
+    if is_finished(now) && !seen.is_empty() {
+        errs.push(Error::invalid(&path, json(pods), "must be empty for finished job"));
+    }
+}
+
+fn conditions(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
+    let mut refuse = |detail: &str| errs.push(Error::invalid_shown(&status().child("conditions"), detail, ""));
+    for (kind, other, wanted, detail) in PAIRS {
+        if holds(now, kind) && holds(now, other) != wanted {
+            refuse(detail);
+        }
+    }
+    for (kind, sort) in [("Complete", "terminal "), ("Failed", "terminal "), (TARGET, "terminal "), (MET, "")] {
+        if holds(was, kind) && !holds(now, kind) {
+            refuse(&format!("cannot disable the {sort}{kind}=True condition"));
+        }
+    }
+}
+
+fn start(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
+    if now.start_time.is_some() || job.suspend == Some(true) {
+        return;
+    }
+    let path = status().child("startTime");
+    if is_finished(now) {
+        errs.push(Error::required(&path, "startTime is required for finished job"));
+    }
+    if was.start_time.is_some() {
+        errs.push(Error::required(&path, "startTime cannot be removed for unsuspended job"));
+    }
+}
+
+fn completion(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
+    let path = status().child("completionTime");
+    let Some(time) = &now.completion_time else {
+        if holds(now, "Complete") {
+            errs.push(Error::required(&path, "completionTime is required for Complete jobs"));
+        }
+        return;
+    };
+    let faults = [
+        (!holds(now, "Complete"), "cannot set completionTime when there is no Complete=True condition"),
+        (now.start_time.as_ref().is_some_and(|start| time < start), "must be equal to or after `startTime`"),
+        (was.completion_time.as_ref().is_some_and(|before| time != before), IMMUTABLE),
+    ];
+    for (_, detail) in faults.iter().filter(|(found, _)| *found) {
+        errs.push(Error::invalid(&path, json(time), detail));
+    }
+}
+
+fn indexes(now: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
+    let (completed, failed) = (text(&now.completed_indexes), text(&now.failed_indexes));
+    if !completed.is_empty() && text(&job.completion_mode) != "Indexed" {
+        let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
+        errs.push(Error::invalid(&status().child("completedIndexes"), completed, detail));
+    }
+    if now.failed_indexes.is_some() && job.backoff_limit_per_index.is_none() {
+        let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
+        errs.push(Error::invalid(&status().child("failedIndexes"), failed, detail));
+    }
+    for (list, name) in [(completed, "completedIndexes"), (failed, "failedIndexes")] {
+        // Not bounded by `completions`: the controller keeps the indexes of a job that has shrunk.
+        if let Err(why) = job_policy::count_indexes(list, i32::MAX) {
+            errs.push(Error::invalid(&status().child(name), list, &format!("error parsing {name}: {why}")));
+        }
+    }
+}
