@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::storage::v1::CSINode;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, each, json, maybe_non_negative, names, spec};
+use crate::validation::{Error, ErrorList, each, json, maybe_non_negative, names, repeated, spec};
 
 pub struct Rules;
 
@@ -31,6 +31,9 @@ impl Strategy for Rules {
             maybe_non_negative(count, &path.child("allocatable").child("count"), &mut errs);
             for key in driver.topology_keys.iter().flatten() {
                 each(names::qualified_name(key), key, &path, &mut errs);
+            }
+            for (_, key) in repeated(driver.topology_keys.iter().flatten()) {
+                errs.push(Error::duplicate(&path, key.as_str()));
             }
             if !seen.insert(driver.name.as_str()) {
                 errs.push(Error::duplicate(&path.child("name"), driver.name.as_str()));

@@ -1,13 +1,15 @@
 //! PersistentVolume: where it lies is given once.
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus};
+use k8s_openapi::api::core::v1::{
+    CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus,
+};
 
 use super::keep_other_half;
 use crate::defaults::{fill, fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, json, maybe_one_of, names, resources, selector, spec, text,
-    volume,
+    Error, ErrorList, Path, absent_or_one_of, items, json, maybe_name, maybe_one_of, names, reference, required,
+    resources, selector, spec, text, volume, volume_driver,
 };
 
 pub(super) const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
@@ -74,9 +76,9 @@ impl Strategy for Rules {
             errs.push(Error::forbidden(&spec().child("persistentvolumesource"), detail));
         }
         crate::validation::immutable(&new.volume_mode, &old.volume_mode, &spec().child("volumeMode"), &mut errs);
-        if old.node_affinity.is_some() {
-            let path = spec().child("nodeAffinity");
-            crate::validation::immutable(&new.node_affinity, &old.node_affinity, &path, &mut errs);
+        if old.node_affinity.is_some() && new.node_affinity != old.node_affinity {
+            let detail = "field is immutable, except for updating from beta label to GA";
+            errs.push(Error::invalid(&Path::new("nodeAffinity"), json(&new.node_affinity), detail));
         }
         errs
     }
@@ -119,18 +121,24 @@ fn validate(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
         errs,
     );
     absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &spec().child("volumeMode"), errs);
-    if !text(&s.storage_class_name).is_empty() {
-        each(
-            names::dns_subdomain(text(&s.storage_class_name)),
-            text(&s.storage_class_name),
-            &spec().child("storageClassName"),
-            errs,
-        );
-    }
-    if let Some(required) = s.node_affinity.as_ref().and_then(|a| a.required.as_ref()) {
-        selector::node_selector(required, &spec().child("nodeAffinity").child("required"), errs);
+    classes(s, errs);
+    if let Some(affinity) = &s.node_affinity {
+        let at = spec().child("nodeAffinity.required");
+        match &affinity.required {
+            Some(nodes) => selector::node_selector(nodes, &at, errs),
+            None => errs.push(Error::required(&at, "must specify required node constraints")),
+        }
     }
     sources(s, errs);
+}
+
+fn classes(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
+    maybe_name(text(&s.storage_class_name), names::dns_subdomain, &spec().child("storageClassName"), errs);
+    let at = spec().child("volumeAttributesClassName");
+    if s.volume_attributes_class_name.as_deref() == Some("") {
+        errs.push(Error::required(&at, "an empty string is disallowed"));
+    }
+    maybe_name(text(&s.volume_attributes_class_name), names::dns_subdomain, &at, errs);
 }
 
 fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
@@ -154,9 +162,22 @@ fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     if s.local.is_some() && s.node_affinity.is_none() {
         errs.push(Error::required(&spec().child("nodeAffinity"), "Local volume requires node affinity"));
     }
-    if let Some(csi) = &s.csi {
-        crate::validation::required(&csi.driver, &spec().child("csi").child("driver"), errs);
-        crate::validation::required(&csi.volume_handle, &spec().child("csi").child("volumeHandle"), errs);
+    if count == 1 {
+        volume_driver::sources(&source(s), &spec(), errs);
+    }
+    s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));
+}
+
+fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {
+    required(&of.volume_handle, &path.child("volumeHandle"), errs);
+    let secrets = [
+        (&of.controller_publish_secret_ref, "controllerPublishSecretRef"),
+        (&of.controller_expand_secret_ref, "controllerExpandSecretRef"),
+        (&of.node_publish_secret_ref, "nodePublishSecretRef"),
+        (&of.node_expand_secret_ref, "nodeExpandSecretRef"),
+    ];
+    for (secret, field) in secrets {
+        secret.iter().for_each(|secret| reference::secret(secret, &path.child(field), errs));
     }
 }
 

@@ -6,7 +6,10 @@ use super::keep_other_half;
 use super::persistent_volume::{access_modes, positive};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, names, resources, selector, spec, text};
+use crate::validation::{
+    Error, ErrorList, Path, absent_or_one_of, each, maybe_name, names, required, resources, selector, spec, status,
+    supported, text,
+};
 
 const ONLY: &str =
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
@@ -47,6 +50,7 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &PersistentVolumeClaim, old: &PersistentVolumeClaim, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if ctx.status {
+            new.status.iter().for_each(|of| validate_status(of, &mut errs));
             return errs;
         }
         let bound = old.status.as_ref().is_some_and(|s| text(&s.phase) == "Bound");
@@ -79,7 +83,9 @@ fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, boun
     if bound && let (Some(now), Some(was)) = (&mut spec.resources, &old.resources) {
         now.requests.clone_from(&was.requests);
     }
-    spec.volume_attributes_class_name.clone_from(&old.volume_attributes_class_name);
+    if bound {
+        spec.volume_attributes_class_name.clone_from(&old.volume_attributes_class_name);
+    }
     spec
 }
 
@@ -113,6 +119,9 @@ pub(crate) fn claim_spec(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut 
         each(names::dns_subdomain(class), class, &path.child("storageClassName"), errs);
     }
     absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &path.child("volumeMode"), errs);
+    data_sources(s, path, errs);
+    let class = text(&s.volume_attributes_class_name);
+    maybe_name(class, names::dns_subdomain, &path.child("volumeAttributesClassName"), errs);
 }
 
 fn access_modes_required(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList) {
@@ -120,5 +129,42 @@ fn access_modes_required(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut 
         errs.push(Error::required(path, "at least 1 access mode is required"));
     } else {
         access_modes(&s.access_modes, path, errs);
+    }
+}
+
+fn data_sources(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList) {
+    let old = s.data_source.as_ref().map(|of| (text(&of.api_group), of.kind.as_str(), of.name.as_str()));
+    let new = s.data_source_ref.as_ref().map(|of| (text(&of.api_group), of.kind.as_str(), of.name.as_str()));
+    for (source, field) in [(old, "dataSource"), (new, "dataSourceRef")] {
+        let (Some((group, kind, name)), path) = (source, path.child(field)) else { continue };
+        required(name, &path.child("name"), errs);
+        required(kind, &path.child("kind"), errs);
+        maybe_name(group, names::dns_subdomain, &path.child("apiGroup"), errs);
+        if group.is_empty() && kind != "PersistentVolumeClaim" {
+            let detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
+            errs.push(Error::invalid(&path, kind, detail));
+        }
+    }
+    if old.is_some() && new.is_some() && old != new {
+        errs.push(Error::invalid_shown(path, "{}", "must match dataSourceRef"));
+    }
+}
+
+fn validate_status(of: &PersistentVolumeClaimStatus, errs: &mut ErrorList) {
+    for (list, field) in [(&of.capacity, "capacity"), (&of.allocated_resources, "allocatedResources")] {
+        for (name, quantity) in list.iter().flatten() {
+            if let Some(amount) = resources::value(&quantity.0).filter(|amount| amount.is_negative()) {
+                let at = status().child(field).key(name);
+                errs.push(Error::invalid(&at, amount.value(), "must be a valid resource quantity"));
+            }
+        }
+    }
+    let amounts = of.allocated_resources.iter().flatten().map(|(name, _)| (name, "allocatedResources"));
+    let states = of.allocated_resource_statuses.iter().flatten().map(|(name, _)| (name, "allocatedResourceStatuses"));
+    for (name, field) in amounts.chain(states) {
+        each(names::qualified_name(name), name, &status().child(field), errs);
+        if resources::is_native(name) {
+            supported(name, &["storage"], &status().child(field), errs);
+        }
     }
 }

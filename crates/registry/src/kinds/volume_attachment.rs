@@ -3,7 +3,7 @@
 use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentStatus, VolumeError};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, json, names, spec, status, text};
+use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, json, maybe_name, names, spec, status, text};
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -63,7 +63,7 @@ fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
             let detail = "must specify non empty persistentVolumeName";
             errs.push(Error::required(&path.child("persistentVolumeName"), detail));
         }
-        _ => {}
+        (_, name) => maybe_name(text(name), names::dns_subdomain, &path.child("persistentVolumeName"), errs),
     }
 }
 

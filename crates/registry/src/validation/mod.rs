@@ -31,6 +31,7 @@ pub mod selector;
 pub mod signer;
 pub mod template;
 pub mod volume;
+pub mod volume_driver;
 pub mod volume_mount;
 
 pub(crate) use api::field::{Error, ErrorList, Path};

@@ -2,11 +2,11 @@
 
 use k8s_openapi::api::core::v1::SecretReference;
 
-use super::{Error, ErrorList, Path, each, names, required, required_name, text};
+use super::{Error, ErrorList, Path, each, names, required_name, text};
 
 pub fn secret(reference: &SecretReference, path: &Path, errs: &mut ErrorList) {
-    required(text(&reference.name), &path.child("name"), errs);
-    required(text(&reference.namespace), &path.child("namespace"), errs);
+    required_name(text(&reference.name), names::dns_subdomain, &path.child("name"), errs);
+    required_name(text(&reference.namespace), names::dns_label, &path.child("namespace"), errs);
 }
 
 /// `example.com/path`

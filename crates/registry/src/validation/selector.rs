@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, TopologySelectorTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
-use super::{Error, ErrorList, Path, each, items, names};
+use super::{Error, ErrorList, Path, each, items, names, repeated};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
@@ -77,6 +77,11 @@ pub fn node_selector(selector: &NodeSelector, path: &Path, errs: &mut ErrorList)
     }
     for (i, term) in selector.node_selector_terms.iter().enumerate() {
         node_selector_term(term, &path.index(i), errs);
+        for (path, r) in items(&term.match_expressions, &path.index(i).child("matchExpressions")) {
+            for (path, value) in items(&r.values, &path.child("values")) {
+                each(names::label_value(value), value, &path, errs);
+            }
+        }
     }
 }
 
@@ -129,6 +134,9 @@ fn node_field(r: &NodeSelectorRequirement, path: &Path, errs: &mut ErrorList) {
 pub fn topology_term(term: &TopologySelectorTerm, path: &Path, errs: &mut ErrorList) {
     let mut seen = std::collections::BTreeSet::new();
     for (path, r) in items(&term.match_label_expressions, &path.child("matchLabelExpressions")) {
+        for (i, value) in repeated(&r.values) {
+            errs.push(Error::duplicate(&path.child("values").index(i), value.as_str()));
+        }
         if r.values.is_empty() {
             errs.push(Error::required(&path.child("values"), ""));
         }

@@ -8,7 +8,10 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::volume_mount::descending;
-use super::{Error, ErrorList, Path, each, env, items, json, maybe_one_of, names, required, resources, text};
+use super::{
+    Error, ErrorList, Path, each, env, items, json, maybe_one_of, names, required, resources, selector, text,
+    volume_driver,
+};
 
 const HOST_PATH_TYPES: [&str; 8] =
     ["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
@@ -79,15 +82,17 @@ fn source(v: &Volume, path: &Path, errs: &mut ErrorList) {
         Some("emptyDir") => empty_dir(v, &path.child("emptyDir"), errs),
         Some("hostPath") => v.host_path.iter().for_each(|h| host_path(h, &path.child("hostPath"), errs)),
         Some("secret" | "configMap" | "downwardAPI" | "projected") => files(v, path, errs),
-        Some("nfs") => nfs(v, &path.child("nfs"), errs),
         Some("persistentVolumeClaim") => {
             let name = v.persistent_volume_claim.as_ref().map_or("", |c| c.claim_name.as_str());
             required(name, &path.child("persistentVolumeClaim").child("claimName"), errs);
         }
-        Some("csi") => csi(v, &path.child("csi"), errs),
+        Some("csi") => {
+            volume_driver::sources(&json(v), path, errs);
+            csi(v, &path.child("csi"), errs);
+        }
         Some("ephemeral") => v.ephemeral.iter().for_each(|e| ephemeral(e, &path.child("ephemeral"), errs)),
         Some("image") => image(v, &path.child("image"), errs),
-        _ => {}
+        _ => volume_driver::sources(&json(v), path, errs),
     }
 }
 
@@ -107,18 +112,8 @@ pub(crate) fn host_path(h: &HostPathVolumeSource, path: &Path, errs: &mut ErrorL
     maybe_one_of(text(&h.type_), &HOST_PATH_TYPES, &path.child("type"), errs);
 }
 
-fn nfs(v: &Volume, path: &Path, errs: &mut ErrorList) {
-    let Some(nfs) = &v.nfs else { return };
-    required(&nfs.server, &path.child("server"), errs);
-    required(&nfs.path, &path.child("path"), errs);
-    if !nfs.path.starts_with('/') {
-        errs.push(Error::invalid(&path.child("path"), nfs.path.as_str(), "must be an absolute path"));
-    }
-}
-
 fn csi(v: &Volume, path: &Path, errs: &mut ErrorList) {
     let Some(csi) = &v.csi else { return };
-    required(&csi.driver, &path.child("driver"), errs);
     if let Some(secret) = &csi.node_publish_secret_ref {
         required(&secret.name, &path.child("nodePublishSecretRef").child("name"), errs);
     }
@@ -130,6 +125,10 @@ fn ephemeral(e: &EphemeralVolumeSource, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&path, ""));
         return;
     };
+    if let Some(of) = &template.metadata {
+        selector::labels(&of.labels, &path.child("metadata.labels"), errs);
+        selector::annotations(&of.annotations, &path.child("metadata.annotations"), errs);
+    }
     crate::kinds::persistent_volume_claim::claim_spec(&template.spec, &path.child("spec"), errs);
 }
 

@@ -96,3 +96,8 @@ fn empty_enums() {
 fn workloads() {
     check(include_str!("answers/workloads.txt"));
 }
+
+#[test]
+fn volumes() {
+    check(include_str!("answers/volumes.txt"));
+}
