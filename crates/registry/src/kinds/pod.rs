@@ -5,7 +5,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::defaults::{fill_text, label_keys, pod_spec as defaults};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, pod_claims, pod_spec, pod_update, resources, spec, text};
+use crate::validation::{
+    Error, ErrorList, Path, pod_annotations, pod_claims, pod_spec, pod_update, resources, spec, text,
+};
 use crate::warnings;
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -74,6 +76,7 @@ impl Strategy for Rules {
             let detail = "cannot be set until all schedulingGates have been cleared";
             errs.push(Error::forbidden(&spec().child("nodeName"), detail));
         }
+        pod_annotations::annotations(&object.metadata.annotations, &Path::new("metadata.annotations"), &mut errs);
         mirror(object, pod, &mut errs);
         errs
     }
@@ -87,6 +90,7 @@ impl Strategy for Rules {
         let empty = PodSpec::default();
         let pod = new.spec.as_ref().unwrap_or(&empty);
         pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
+        pod_annotations::annotations(&new.metadata.annotations, &Path::new("metadata.annotations"), &mut errs);
         pod_update::pod_update(new, old, &spec(), &mut errs);
         let mirror = |pod: &Pod| pod.metadata.annotations.as_ref().and_then(|a| a.get(MIRROR).cloned());
         if mirror(new) != mirror(old) {

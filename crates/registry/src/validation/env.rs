@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, EnvVarSource, ObjectFieldSelector, ResourceFieldSelector};
 
-use super::{Error, ErrorList, Path, each, items, json, names, required, resources, text};
+use super::{Error, ErrorList, Path, each, items, json, names, required, required_name, resources, text};
 
 const ENV_FIELDS: [&str; 8] = [
     "metadata.name",
@@ -93,7 +93,10 @@ pub(crate) fn field_ref(field: &ObjectFieldSelector, allowed: &[&str], path: &Pa
         errs.push(Error::required(&at, ""));
         return;
     }
-    if let Some((map, key)) = subscript(&field.field_path) {
+    if let Some(version) = field.api_version.as_deref().filter(|version| *version != "v1") {
+        let detail = format!("error converting fieldPath: unsupported pod version: {version}");
+        errs.push(Error::invalid(&at, field.field_path.as_str(), &detail));
+    } else if let Some((map, key)) = subscript(&field.field_path) {
         match map {
             "metadata.annotations" => each(names::qualified_name(&key.to_lowercase()), key, path, errs),
             "metadata.labels" => each(names::qualified_name(key), key, path, errs),
@@ -163,7 +166,7 @@ fn divisor_fits(resource: &str, divisor: &str) -> bool {
 }
 
 fn key_ref(name: &str, key: &str, path: &Path, errs: &mut ErrorList) {
-    required(name, &path.child("name"), errs);
+    required_name(name, names::dns_subdomain, &path.child("name"), errs);
     if key.is_empty() {
         errs.push(Error::required(&path.child("key"), ""));
     } else {
@@ -178,10 +181,10 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, path: &Path, errs: &mut Er
             each(names::env_name(prefix), prefix, &path.child("prefix"), errs);
         }
         if let Some(config_map) = &source.config_map_ref {
-            required(&config_map.name, &path.child("configMapRef").child("name"), errs);
+            required_name(&config_map.name, names::dns_subdomain, &path.child("configMapRef").child("name"), errs);
         }
         if let Some(secret) = &source.secret_ref {
-            required(&secret.name, &path.child("secretRef").child("name"), errs);
+            required_name(&secret.name, names::dns_subdomain, &path.child("secretRef").child("name"), errs);
         }
         match (&source.config_map_ref, &source.secret_ref) {
             (None, None) => {

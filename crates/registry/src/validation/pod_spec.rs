@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{HostAlias, PodDNSConfig, PodReadinessGate, PodSpec};
 
 use super::{
-    Error, ErrorList, Path, affinity, container, each, items, json, maybe_one_of, names, one_of, pod_claims,
+    Error, ErrorList, Path, affinity, container, each, items, json, maybe_one_of, names, one_of, pod_claims, pod_os,
     pod_resources, resources, scheduling, security, selector, text, volume,
 };
 
@@ -74,10 +74,13 @@ pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut Error
     host_aliases(&spec.host_aliases, &path.child("hostAliases"), errs);
     preemption(spec, path, errs);
     for (name, quantity) in spec.overhead.iter().flatten() {
-        resources::quantity(name, quantity, &path.child("overhead").key(name), errs);
+        let at = path.child("overhead.limits").key(name);
+        resources::container_resource_name(name, &at, errs);
+        resources::quantity(name, quantity, &at, errs);
     }
     pod_resources::pod_resources(spec, &path.child("resources"), errs);
     operating_system(spec, path, errs);
+    pod_os::fields(spec, path, errs);
 }
 
 fn containers(spec: &PodSpec, options: &Options, path: &Path, errs: &mut ErrorList) {
@@ -174,7 +177,6 @@ fn name_fields(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let subdomains = [
         (&spec.service_account_name, "serviceAccountName"),
         (&spec.node_name, "nodeName"),
-        (&spec.runtime_class_name, "runtimeClassName"),
         (&spec.priority_class_name, "priorityClassName"),
     ];
     for (value, name) in subdomains {
@@ -186,6 +188,9 @@ fn name_fields(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
         if !text(value).is_empty() {
             each(names::dns_label(text(value)), text(value), &path.child(name), errs);
         }
+    }
+    if let Some(name) = &spec.runtime_class_name {
+        each(names::dns_subdomain(name), name, &path.child("runtimeClassName"), errs);
     }
     if let Some(name) = spec.hostname_override.as_deref() {
         each(names::dns_subdomain(name), name, &path.child("hostnameOverride"), errs);

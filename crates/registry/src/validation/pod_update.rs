@@ -1,10 +1,10 @@
 //! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
 
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Toleration,
+    Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodStatus, Toleration,
 };
 
-use super::{Error, ErrorList, Path, json, pod_claims, text};
+use super::{Error, ErrorList, Path, each, items, json, names, pod_claims, text};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -164,7 +164,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     if text(&now.nominated_node_name) != text(&before.nominated_node_name) && !text(&now.nominated_node_name).is_empty()
     {
         let name = text(&now.nominated_node_name);
-        super::each(super::names::dns_subdomain(name), name, &path.child("nominatedNodeName"), errs);
+        each(names::dns_subdomain(name), name, &path.child("nominatedNodeName"), errs);
     }
     if let (Some(class), Some(was)) = (&now.qos_class, &before.qos_class)
         && class != was
@@ -174,8 +174,26 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     let claims = new.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
     restarts(new, old, &path, errs);
-    for (i, ip) in now.pod_ips.iter().flatten().enumerate() {
-        super::each(super::names::ip(&ip.ip), &ip.ip, &path.child("podIPs").index(i), errs);
+    reported(now, &path, errs);
+}
+
+fn reported(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
+    for (path, of) in items(&now.pod_ips, &path.child("podIPs")) {
+        each(names::ip(&of.ip), &of.ip, &path, errs);
+    }
+    for (path, of) in items(&now.host_ips, &path.child("hostIPs")) {
+        each(names::ip(&of.ip), &of.ip, &path, errs);
+    }
+    observed(now.observed_generation, path, errs);
+    for (path, of) in items(&now.conditions, &path.child("conditions")) {
+        each(names::qualified_name(&of.type_), &of.type_, &path.child("Type"), errs);
+        observed(of.observed_generation, &path, errs);
+    }
+}
+
+fn observed(generation: Option<i64>, path: &Path, errs: &mut ErrorList) {
+    if generation.is_some_and(i64::is_negative) {
+        errs.push(Error::invalid(&path.child("observedGeneration"), generation, "must be a non-negative integer"));
     }
 }
 

@@ -154,11 +154,22 @@ fn against_limit(name: &str, request: &Quantity, limits: Option<&ResourceList>, 
 
 fn huge_pages(r: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
     let mut all = r.limits.iter().flatten().chain(r.requests.iter().flatten()).map(|(name, _)| name.as_str());
+    for (list, field) in [(&r.limits, "limits"), (&r.requests, "requests")] {
+        for (name, q) in list.iter().flatten().filter(|(name, q)| splits_a_page(name, q)) {
+            let detail = format!("{} is not positive integer multiple of {name}", q.0);
+            errs.push(Error::invalid(&path.child(field).key(name), q.0.as_str(), &detail));
+        }
+    }
     let named = |name: &str| name == "cpu" || name == "memory";
     let has_pages = all.clone().any(|n| n.starts_with(HUGE_PAGES));
     if has_pages && !all.any(named) {
         errs.push(Error::forbidden(path, "HugePages require cpu or memory"));
     }
+}
+
+fn splits_a_page(name: &str, quantity: &Quantity) -> bool {
+    let Some(size) = name.strip_prefix(HUGE_PAGES) else { return false };
+    value(&quantity.0).zip(value(size)).and_then(|(amount, size)| amount.value().checked_rem(size.value())) != Some(0)
 }
 
 /// The quality of service that a pod's requests and limits earn it.

@@ -65,6 +65,11 @@ fn profile_of(what: &str, kind: &str, localhost: &Option<String>, path: &Path, e
         ("Localhost", None) => {
             errs.push(Error::required(&at, &format!("must be set when {what} type is Localhost")));
         }
+        ("Localhost", Some(profile)) if what == "AppArmor" => {
+            if profile.is_empty() {
+                errs.push(Error::required(&at, "must be set when AppArmor type is Localhost"));
+            }
+        }
         ("Localhost", Some(profile)) => super::volume_mount::descending(profile, &at, errs),
         (kind, Some(profile)) if what == "seccomp" => {
             errs.push(Error::invalid(

@@ -4,13 +4,14 @@ use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use super::{Error, ErrorList, Path, json, pod_spec, selector, text};
+use super::{Error, ErrorList, Path, json, pod_annotations, pod_spec, selector, text};
 
 /// A template by itself.
 pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let metadata = t.metadata.clone().unwrap_or_default();
     selector::labels(&metadata.labels, &path.child("labels"), errs);
     selector::annotations(&metadata.annotations, &path.child("annotations"), errs);
+    pod_annotations::annotations(&metadata.annotations, &path.child("annotations"), errs);
     let empty = PodSpec::default();
     let spec = t.spec.as_ref().unwrap_or(&empty);
     pod_spec::pod_spec(spec, &pod_spec::Options { is_pod: false }, &path.child("spec"), errs);

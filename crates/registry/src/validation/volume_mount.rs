@@ -25,6 +25,9 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
         propagation(mount, c, &path.child("mountPropagation"), errs);
         recursive_read_only(mount, &path.child("recursiveReadOnly"), errs);
     }
+    if !pod.host_users && !devices.is_empty() {
+        errs.push(Error::forbidden(&path.child("volumeDevices"), "when `hostUsers` is false"));
+    }
     self::devices(c, pod, &points, &path.child("volumeDevices"), errs);
 }
 

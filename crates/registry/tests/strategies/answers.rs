@@ -101,3 +101,8 @@ fn workloads() {
 fn volumes() {
     check(include_str!("answers/volumes.txt"));
 }
+
+#[test]
+fn pods() {
+    check(include_str!("answers/pods.txt"));
+}
