@@ -3,6 +3,7 @@
 
 mod addresses;
 mod allocator;
+mod families;
 pub mod kubernetes;
 mod service;
 

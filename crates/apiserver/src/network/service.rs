@@ -11,8 +11,8 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::addresses;
 use super::allocator::{self, Allocator};
+use super::{addresses, families};
 use crate::catalog::Kind;
 use crate::state::Api;
 
@@ -116,10 +116,8 @@ impl Services {
             return Ok(allocated);
         }
         settle(service, old);
-        if service["spec"]["ipFamilyPolicy"] == "RequireDualStack" {
-            let at = Path::new("spec").child("ipFamilyPolicy");
-            let why = "this cluster is not configured for dual-stack services";
-            let errors = ErrorList::from_iter([Error::invalid(&at, "RequireDualStack", why)]);
+        if let Some(error) = families::unserved(&service["spec"], old.map(|old| &old["spec"])) {
+            let errors = ErrorList::from_iter([error]);
             return Err(ApiError::invalid("", "Service", meta::name(service), &errors));
         }
         let had = old.map(Held::of).unwrap_or_default();
@@ -158,7 +156,8 @@ async fn allocate_address(
         addresses::next(api, rand::random(), service, dry_run).await
     } else {
         let Ok(address) = given.parse::<Ipv4Addr>() else { return Ok(None) };
-        if had.address == Some(address) {
+        // Two fields that disagree are left for validation to refuse.
+        if had.address == Some(address) || service["spec"]["clusterIPs"][0] != given {
             return Ok(None);
         }
         addresses::take(api, address, service, dry_run).await.map(|()| address)
@@ -191,7 +190,9 @@ fn settle(service: &mut Value, old: Option<&Value>) {
     let fields = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy", "internalTrafficPolicy"];
     if external {
         if let Some(map) = spec.as_object_mut() {
-            for field in fields {
+            // Only a service that had addresses gives them up; any other that names some is refused.
+            let had = old.is_some_and(|old| old["spec"]["type"] != "ExternalName");
+            for field in fields.into_iter().filter(|field| had || *field == "internalTrafficPolicy") {
                 map.remove(field);
             }
         }
@@ -213,12 +214,7 @@ fn settle(service: &mut Value, old: Option<&Value>) {
         (ip, Some(first)) if ip.is_empty() => spec["clusterIP"] = first.into(),
         _ => {}
     }
-    if spec["ipFamilies"].as_array().is_none_or(Vec::is_empty) {
-        spec["ipFamilies"] = json!(["IPv4"]);
-    }
-    if spec["ipFamilyPolicy"].is_null() {
-        spec["ipFamilyPolicy"] = "SingleStack".into();
-    }
+    families::settle(spec);
     if spec["internalTrafficPolicy"].is_null() {
         spec["internalTrafficPolicy"] = "Cluster".into();
     }

@@ -68,3 +68,21 @@ async fn a_range_is_added_while_all_runs() {
     assert_eq!(code, 200, "{patched}");
     assert_eq!(c.post(SERVICES, &service("b", "10.200.0.10".into())).await.0, 422);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_service_without_address_and_selector_has_both_families() {
+    let h = Harness::start().await;
+    let cases = [
+        (json!({"clusterIP": "None"}), 201, json!(["IPv4", "IPv6"])),
+        (json!({"clusterIP": "None", "selector": {"a": "b"}}), 201, json!(["IPv4"])),
+        (json!({"clusterIP": "fd00::1"}), 422, json!(null)),
+        (json!({"ipFamilies": ["IPv6"]}), 422, json!(null)),
+        (json!({"type": "ExternalName", "externalName": "a.b", "clusterIP": "None"}), 422, json!(null)),
+    ];
+    for (mut spec, code, families) in cases {
+        spec["ports"] = json!([{"port": 80}]);
+        let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"generateName": "s"}, "spec": spec});
+        let (got, made) = h.admin().post("/api/v1/namespaces/default/services", &service).await;
+        assert_eq!((got, &made["spec"]["ipFamilies"]), (code, &families), "{made}");
+    }
+}

@@ -8,7 +8,9 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use super::endpoints::routable;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, immutable, items, names, one_of, text};
+use crate::validation::{
+    Error, ErrorList, Path, absent_or_one_of, each, immutable, items, names, one_of, repeated, text,
+};
 
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
@@ -72,6 +74,19 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
     if let Some(host) = e.hostname.as_deref() {
         each(names::dns_label(host), host, &path.child("hostname"), errs);
     }
+    if let Some(of) = &e.hints {
+        let zones: Vec<_> = of.for_zones.iter().flatten().map(|zone| zone.name.as_str()).collect();
+        hints(&zones, names::label_value, &path.child("hints.forZones"), errs);
+        let nodes: Vec<_> = of.for_nodes.iter().flatten().map(|node| node.name.as_str()).collect();
+        hints(&nodes, names::dns_subdomain, &path.child("hints.forNodes"), errs);
+    }
+}
+
+fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+    for (i, name) in list.iter().enumerate() {
+        each(rule(name), name, &path.index(i).child("name"), errs);
+    }
+    repeated(list).for_each(|(i, name)| errs.push(Error::duplicate(&path.index(i).child("name"), *name)));
 }
 
 fn address(value: &str, kind: &str, path: &Path, errs: &mut ErrorList) {

@@ -6,8 +6,12 @@ use k8s_openapi::api::networking::v1::{
 
 use super::keep_other_half;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, items, json, names, port, required, spec, text};
+use crate::validation::{
+    Error, ErrorList, Path, balancer, each, items, json, maybe_name, names, port, reference, required_name, spec,
+    status, text,
+};
 
+const CLASS: &str = "kubernetes.io/ingress.class";
 const PATH_TYPES: [&str; 3] = ["Exact", "ImplementationSpecific", "Prefix"];
 const BAD_SEQUENCES: [&str; 7] = ["//", "/./", "/../", "%2f", "%2F", "/..", "/."];
 
@@ -33,16 +37,36 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &Ingress, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        if let (Some(annotated), Some(named)) = classes(object)
+            && annotated != named
+        {
+            let detail = "must match `ingressClassName` when both are specified";
+            errs.push(Error::invalid(&Path::new("annotations").child(CLASS), annotated.as_str(), detail));
+        }
         errs
     }
 
     fn validate_update(&self, new: &Ingress, _old: &Ingress, ctx: &Context) -> ErrorList {
-        if ctx.status { ErrorList::new() } else { Strategy::validate_create(self, new, ctx) }
+        let mut errs = ErrorList::new();
+        if !ctx.status {
+            validate(&new.spec.clone().unwrap_or_default(), &mut errs);
+        } else if let Some(of) = new.status.as_ref().and_then(|s| s.load_balancer.as_ref()) {
+            for (path, point) in items(&of.ingress, &status().child("loadBalancer.ingress")) {
+                balancer::address(text(&point.ip), text(&point.hostname), &path, &mut errs);
+            }
+        }
+        errs
     }
 
     fn has_generation(&self) -> bool {
         true
     }
+}
+
+/// The class in the old annotation, and that in the spec.
+fn classes(object: &Ingress) -> (Option<&String>, Option<&String>) {
+    let annotated = object.metadata.annotations.as_ref().and_then(|all| all.get(CLASS));
+    (annotated, object.spec.as_ref().and_then(|s| s.ingress_class_name.as_ref()))
 }
 
 fn validate(s: &IngressSpec, errs: &mut ErrorList) {
@@ -66,8 +90,10 @@ fn validate(s: &IngressSpec, errs: &mut ErrorList) {
     }
     for (path, tls) in items(&s.tls, &spec().child("tls")) {
         for (path, name) in items(&tls.hosts, &path.child("hosts")) {
-            host(name, &path, errs);
+            let rule = if name.contains('*') { names::wildcard_subdomain } else { names::dns_subdomain };
+            each(rule(name), name, &path, errs);
         }
+        maybe_name(text(&tls.secret_name), names::dns_subdomain, &path.child("secretName"), errs);
     }
     if let Some(class) = s.ingress_class_name.as_deref() {
         each(names::dns_subdomain(class), class, &spec().child("ingressClassName"), errs);
@@ -98,7 +124,8 @@ fn http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
             for bad in BAD_SEQUENCES {
                 let last = bad == "/.." || bad == "/.";
                 if (last && target.ends_with(bad)) || (!last && target.contains(bad)) {
-                    let detail = if last { format!("cannot end with '{bad}'") } else { format!("must not contain '{bad}'") };
+                    let detail =
+                        if last { format!("cannot end with '{bad}'") } else { format!("must not contain '{bad}'") };
                     errs.push(Error::invalid(&path.child("path"), target, &detail));
                 }
             }
@@ -120,22 +147,17 @@ fn backend(b: &IngressBackend, path: &Path, errs: &mut ErrorList) {
         }
         (None, None) => errs.push(Error::invalid(path, "", "resource or service backend is required")),
         (None, Some(resource)) => {
-            required(&resource.kind, &path.child("resource").child("kind"), errs);
-            required(&resource.name, &path.child("resource").child("name"), errs);
+            reference::group(&resource.api_group, &path.child("resource"), errs);
+            reference::kind_and_name(&resource.kind, &resource.name, &path.child("resource"), errs);
         }
         (Some(service), None) => {
-            let path = path.child("service");
-            if service.name.is_empty() {
-                errs.push(Error::required(&path.child("name"), ""));
-            } else {
-                each(names::dns1035_label(&service.name), &service.name, &path.child("name"), errs);
-            }
+            required_name(&service.name, names::dns1035_label, &path.child("service.name"), errs);
             let (name, number) = service.port.as_ref().map_or(("", 0), |p| (text(&p.name), p.number.unwrap_or(0)));
             match (name, number) {
-                ("", 0) => errs.push(Error::required(&path, "port name or number is required")),
-                ("", number) => port(number, &path.child("port").child("number"), errs),
-                (name, 0) => each(names::port_name(name), name, &path.child("port").child("name"), errs),
-                _ => errs.push(Error::invalid(&path, "", "cannot set both port name & port number")),
+                ("", 0) => errs.push(Error::required(path, "port name or number is required")),
+                ("", number) => port(number, &path.child("service.port").child("number"), errs),
+                (name, 0) => each(names::port_name(name), name, &path.child("service.port").child("name"), errs),
+                _ => errs.push(Error::invalid(path, "", "cannot set both port name & port number")),
             }
         }
     }

@@ -4,7 +4,7 @@ use k8s_openapi::api::networking::v1::{IngressClass, IngressClassParametersRefer
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, one_of, reference, required, spec, text};
+use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, one_of, reference, spec, text};
 
 const MAX_CONTROLLER_BYTES: usize = 250;
 
@@ -47,8 +47,8 @@ impl Strategy for Rules {
 }
 
 fn parameters(p: &IngressClassParametersReference, path: &Path, errs: &mut ErrorList) {
-    required(&p.kind, &path.child("kind"), errs);
-    required(&p.name, &path.child("name"), errs);
+    reference::group(&p.api_group, path, errs);
+    reference::kind_and_name(&p.kind, &p.name, path, errs);
     let scope = text(&p.scope);
     one_of(scope, &["Cluster", "Namespace"], &path.child("scope"), errs);
     let namespace = text(&p.namespace);

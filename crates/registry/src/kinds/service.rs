@@ -2,6 +2,7 @@
 //! write; an update that leaves them out keeps them.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{
     ClientIPConfig, LoadBalancerStatus, Service, ServicePort, ServiceSpec, ServiceStatus, SessionAffinityConfig,
@@ -12,7 +13,8 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, items, json as shown, maybe_one_of, names, one_of, port, port_or_name, selector, spec, text,
+    Error, ErrorList, Path, absent_or_one_of, balancer, each, forbid_set, items, json as shown, names, one_of, port,
+    port_or_name, selector, spec, text,
 };
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
@@ -74,12 +76,13 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Service, old: &Service, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if ctx.status {
+            new.status.iter().for_each(|of| balancer::reported(of, &mut errs));
             return errs;
         }
         validate(new, &mut errs);
         if let (Some(new), Some(old)) = (&new.spec, &old.spec) {
             primary_ip(new, old, &mut errs);
-            balancer_class(new, old, &mut errs);
+            balancer::kept(new, old, &mut errs);
         }
         errs
     }
@@ -240,7 +243,10 @@ fn drop_unneeded(new: &mut ServiceSpec, old: &ServiceSpec) {
     if externally_accessible(old) && !externally_accessible(new) && same_policy {
         new.external_traffic_policy = None;
     }
-    if text(&old.type_) == "ExternalName" && text(&new.type_) != "ExternalName" && new.external_name == old.external_name {
+    if text(&old.type_) == "ExternalName"
+        && text(&new.type_) != "ExternalName"
+        && new.external_name == old.external_name
+    {
         new.external_name = None;
     }
 }
@@ -263,9 +269,7 @@ fn validate(object: &Service, errs: &mut ErrorList) {
     }
     traffic(s, &at, errs);
     cluster_ips(s, &at, errs);
-    for (path, range) in items(&s.load_balancer_source_ranges, &at.child("loadBalancerSourceRanges")) {
-        each(names::cidr(range.trim()), range, &path, errs);
-    }
+    balancer::asked(s, errs);
 }
 
 fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
@@ -280,9 +284,12 @@ fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
             errs.push(Error::invalid(&at.child("clusterIPs").index(0), "None", &detail));
         }
         "ExternalName" => {
-            if !ips(s).is_empty() {
-                errs.push(Error::forbidden(&at.child("clusterIPs"), "may not be set for ExternalName services"));
-            }
+            let set = [
+                (!ips(s).is_empty(), "clusterIPs"),
+                (s.ip_families.as_ref().is_some_and(|families| !families.is_empty()), "ipFamilies"),
+                (s.ip_family_policy.is_some(), "ipFamilyPolicy"),
+            ];
+            forbid_set(&set, "may not be set for ExternalName services", at, errs);
             let name = text(&s.external_name);
             let bare = name.strip_suffix('.').unwrap_or(name);
             if name.is_empty() {
@@ -391,14 +398,11 @@ fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     if number != 0 && !needs_health_check_port(s) {
         let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
         errs.push(Error::invalid(&at.child("healthCheckNodePort"), number, detail));
+    } else if number != 0 {
+        port(number, &at.child("healthCheckNodePort"), errs);
     }
-    let distributions = ["PreferClose", "PreferSameNode", "PreferSameZone"];
-    let distribution = text(&s.traffic_distribution);
-    maybe_one_of(distribution, &distributions, &at.child("trafficDistribution"), errs);
-    if s.allocate_load_balancer_node_ports.is_some() && text(&s.type_) != "LoadBalancer" {
-        let detail = "may only be used when `type` is 'LoadBalancer'";
-        errs.push(Error::forbidden(&at.child("allocateLoadBalancerNodePorts"), detail));
-    }
+    let distributions = ["PreferClose", "PreferSameZone", "PreferSameNode"];
+    absent_or_one_of(&s.traffic_distribution, &distributions, &at.child("trafficDistribution"), errs);
 }
 
 fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
@@ -419,6 +423,13 @@ fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
         let detail = "may only hold up to 2 values";
         errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
     }
+    if let [first, second] = list
+        && let (Ok(first), Ok(second)) = (first.parse::<IpAddr>(), second.parse::<IpAddr>())
+        && first.is_ipv4() == second.is_ipv4()
+    {
+        let detail = "may specify no more than one IP for each IP family";
+        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
+    }
     for (i, value) in list.iter().enumerate() {
         if value != "None" {
             each(names::ip(value), value, &path.index(i), errs);
@@ -432,8 +443,7 @@ fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
 
 fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
-    let policy = text(&s.ip_family_policy);
-    maybe_one_of(policy, &policies, &at.child("ipFamilyPolicy"), errs);
+    absent_or_one_of(&s.ip_family_policy, &policies, &at.child("ipFamilyPolicy"), errs);
     let mut seen = BTreeSet::new();
     for (path, family) in items(&s.ip_families, &at.child("ipFamilies")) {
         one_of(family, &["IPv4", "IPv6"], &path, errs);
@@ -456,13 +466,5 @@ fn primary_ip(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
             errs.push(Error::invalid(&path, shown(&new.cluster_ips), "may not change once set"));
         }
         Some(_) => {}
-    }
-}
-
-fn balancer_class(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
-    let both = text(&new.type_) == "LoadBalancer" && text(&old.type_) == "LoadBalancer";
-    if both && new.load_balancer_class != old.load_balancer_class {
-        let path = spec().child("loadBalancerClass");
-        errs.push(Error::invalid(&path, shown(&new.load_balancer_class), "may not change once set"));
     }
 }

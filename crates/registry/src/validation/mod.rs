@@ -5,6 +5,7 @@
 
 pub mod admission;
 pub mod affinity;
+pub mod balancer;
 pub mod condition;
 pub mod container;
 pub mod crd;

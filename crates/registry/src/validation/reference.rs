@@ -31,3 +31,9 @@ pub fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) 
     required_name(kind, names::path_segment, &path.child("kind"), errs);
     required_name(name, names::path_segment, &path.child("name"), errs);
 }
+
+pub fn group(group: &Option<String>, path: &Path, errs: &mut ErrorList) {
+    if let Some(group) = group {
+        each(names::dns_subdomain(group), group, &path.child("apiGroup"), errs);
+    }
+}

@@ -106,3 +106,8 @@ fn volumes() {
 fn pods() {
     check(include_str!("answers/pods.txt"));
 }
+
+#[test]
+fn network() {
+    check(include_str!("answers/network.txt"));
+}

@@ -67,7 +67,7 @@ fn ingress_mistakes() {
     one(
         "rules/0/http/paths/0/backend",
         json!({"service": {"name": "web"}}),
-        "spec.rules[0].http.paths[0].backend.service: Required value: port name or number is required",
+        "spec.rules[0].http.paths[0].backend: Required value: port name or number is required",
     );
 }
 

@@ -1,0 +1,61 @@
+//! Load balancers: what a service asks of one, and where services and ingresses are said to be reached.
+
+use k8s_openapi::api::core::v1::{ServiceSpec, ServiceStatus};
+
+use super::{
+    Error, ErrorList, IMMUTABLE, Path, absent_or_one_of, each, forbid_set, items, json, maybe_name, names, spec,
+    status, text,
+};
+
+/// Upstream's path has the capital.
+const RANGES: &str = "LoadBalancerSourceRanges";
+
+pub fn asked(s: &ServiceSpec, errs: &mut ErrorList) {
+    if text(&s.type_) != "LoadBalancer" {
+        let set = [
+            (s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty()), RANGES),
+            (s.allocate_load_balancer_node_ports.is_some(), "allocateLoadBalancerNodePorts"),
+            (s.load_balancer_class.is_some(), "loadBalancerClass"),
+        ];
+        forbid_set(&set, "may only be used when `type` is 'LoadBalancer'", &spec(), errs);
+    } else if let Some(class) = &s.load_balancer_class {
+        each(names::qualified_name(class), class, &spec().child("loadBalancerClass"), errs);
+    }
+    for (path, range) in items(&s.load_balancer_source_ranges, &spec().child(RANGES)) {
+        each(names::cidr(range.trim()), range, &path, errs);
+    }
+}
+
+/// What the balancer was set up with stays as long as it does.
+pub fn kept(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+    if text(&new.type_) != "LoadBalancer" || text(&old.type_) != "LoadBalancer" {
+        return;
+    }
+    if new.load_balancer_class != old.load_balancer_class {
+        let path = spec().child("loadBalancerClass");
+        errs.push(Error::invalid(&path, json(&new.load_balancer_class), "may not change once set"));
+    }
+    let [now, was] = [new, old].map(|s| s.health_check_node_port.unwrap_or(0));
+    if now != 0 && was != 0 && now != was {
+        errs.push(Error::forbidden(&spec().child("healthCheckNodePort"), IMMUTABLE));
+    }
+}
+
+pub fn reported(of: &ServiceStatus, errs: &mut ErrorList) {
+    let Some(balancer) = &of.load_balancer else { return };
+    for (path, point) in items(&balancer.ingress, &status().child("loadBalancer.ingress")) {
+        address(text(&point.ip), text(&point.hostname), &path, errs);
+        if point.ip_mode.is_some() && text(&point.ip).is_empty() {
+            errs.push(Error::forbidden(&path.child("ipMode"), "may not be specified when `ip` is not set"));
+        }
+        absent_or_one_of(&point.ip_mode, &["Proxy", "VIP"], &path.child("ipMode"), errs);
+    }
+}
+
+pub fn address(ip: &str, hostname: &str, path: &Path, errs: &mut ErrorList) {
+    maybe_name(ip, names::ip, &path.child("ip"), errs);
+    maybe_name(hostname, names::dns_subdomain, &path.child("hostname"), errs);
+    if names::ip(hostname).is_empty() {
+        errs.push(Error::invalid(&path.child("hostname"), hostname, "must be a DNS name, not an IP address"));
+    }
+}
