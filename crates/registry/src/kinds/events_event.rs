@@ -1,10 +1,11 @@
 //! Event of `events.k8s.io`: the same object as the core group's, under other field names and stricter rules.
 
 use k8s_openapi::api::events::v1::Event;
+use serde_json::Value;
 
 use super::event;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, immutable_text, text};
+use crate::validation::{Error, ErrorList, Path, immutable, json, text};
 
 pub struct Rules;
 
@@ -25,26 +26,64 @@ impl Strategy for Rules {
         event::recorder(text(&object.reporting_controller), text(&object.reporting_instance), &mut errs);
         event::action_and_reason(text(&object.action), text(&object.reason), &mut errs);
         if !matches!(text(&object.type_), "Normal" | "Warning") {
-            errs.push(Error::invalid(&Path::new("type"), "", "has invalid value: "));
+            errs.push(Error::invalid(&Path::new("type"), "", &format!("has invalid value: {}", text(&object.type_))));
         }
-        if let Some(series) = &object.series
-            && series.count < 2
-        {
-            errs.push(Error::invalid(&Path::new("series.count"), "", "should be at least 2"));
-        }
+        series(object, &mut errs);
+        unset(object, &mut errs);
         errs
     }
 
-    fn validate_update(&self, new: &Event, old: &Event, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
-        let root = Path::default();
-        immutable_text(&new.reason, &old.reason, &root.child("reason"), &mut errs);
-        immutable_text(&new.note, &old.note, &root.child("note"), &mut errs);
-        immutable_text(&new.type_, &old.type_, &root.child("type"), &mut errs);
+    /// Only the series goes on. Paths are those of the core group's fields.
+    fn validate_update(&self, new: &Event, old: &Event, _ctx: &Context) -> ErrorList {
+        let mut errs = ErrorList::new();
+        series(new, &mut errs);
+        for ((field, now), (_, was)) in recorded(new).iter().zip(&recorded(old)) {
+            immutable(now, was, &Path::new(field), &mut errs);
+        }
         errs
     }
 
     fn allow_create_on_update(&self) -> bool {
         true
     }
+}
+
+fn series(object: &Event, errs: &mut ErrorList) {
+    if let Some(series) = &object.series
+        && series.count < 2
+    {
+        errs.push(Error::invalid(&Path::new("series.count"), "", "should be at least 2"));
+    }
+}
+
+/// The deprecated fields only show what was written through the core group.
+fn unset(e: &Event, errs: &mut ErrorList) {
+    let set = [
+        (e.deprecated_first_timestamp.is_some(), "firstTimestamp"),
+        (e.deprecated_last_timestamp.is_some(), "lastTimestamp"),
+        (e.deprecated_count.unwrap_or(0) != 0, "count"),
+        (e.deprecated_source.as_ref().is_some_and(|source| *source != Default::default()), "source"),
+    ];
+    for (_, field) in set.iter().filter(|(set, _)| *set) {
+        errs.push(Error::invalid(&Path::new(field), "", "needs to be unset"));
+    }
+}
+
+/// What happened, with absent and empty made the same.
+fn recorded(e: &Event) -> [(&'static str, Value); 13] {
+    [
+        ("involvedObject", json(&e.regarding.clone().unwrap_or_default())),
+        ("source", json(&e.deprecated_source.clone().unwrap_or_default())),
+        ("count", e.deprecated_count.unwrap_or(0).into()),
+        ("firstTimestamp", json(&e.deprecated_first_timestamp)),
+        ("lastTimestamp", json(&e.deprecated_last_timestamp)),
+        ("eventTime", json(&e.event_time)),
+        ("related", json(&e.related)),
+        ("reason", text(&e.reason).into()),
+        ("message", text(&e.note).into()),
+        ("type", text(&e.type_).into()),
+        ("action", text(&e.action).into()),
+        ("reportingController", text(&e.reporting_controller).into()),
+        ("reportingInstance", text(&e.reporting_instance).into()),
+    ]
 }

@@ -6,7 +6,10 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::defaults::fill_number;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, items, one_of, required, spec, text};
+use crate::validation::{
+    Error, ErrorList, Path, condition, items, maybe_name, names, one_of, required, required_name, spec, status,
+    supported, text,
+};
 
 const MAX_PRECEDENCE: i32 = 10_000;
 const METHODS: &[&str] = &["ByNamespace", "ByUser"];
@@ -52,13 +55,22 @@ impl Strategy for Rules {
             one_of(&method.type_, METHODS, &spec().child("distinguisherMethod").child("type"), &mut errs);
         }
         let level = &of.priority_level_configuration.name;
-        required(level, &spec().child("priorityLevelConfiguration").child("name"), &mut errs);
+        required_name(
+            level,
+            names::dns_subdomain,
+            &spec().child("priorityLevelConfiguration").child("name"),
+            &mut errs,
+        );
         items(&of.rules, &spec().child("rules")).for_each(|(path, rules)| check(rules, &path, &mut errs));
         errs
     }
 
     fn validate_update(&self, new: &FlowSchema, _old: &FlowSchema, ctx: &Context) -> ErrorList {
-        self.validate_create(new, ctx)
+        let mut errs = self.validate_create(new, ctx);
+        let conditions = new.status.iter().flat_map(|of| of.conditions.iter().flatten());
+        let types: Vec<_> = conditions.map(|of| text(&of.type_)).collect();
+        condition::types(&types, &status().child("conditions"), &mut errs);
+        errs
     }
 
     fn has_generation(&self) -> bool {
@@ -84,7 +96,7 @@ fn check(rules: &PolicyRulesWithSubjects, path: &Path, errs: &mut ErrorList) {
 
 /// Exactly what the kind names is given.
 fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
-    one_of(&subject.kind, SUBJECTS, &path.child("kind"), errs);
+    supported(&subject.kind, SUBJECTS, &path.child("kind"), errs);
     let user = subject.user.as_ref().map(|user| user.name.as_str());
     let group = subject.group.as_ref().map(|group| group.name.as_str());
     let account = subject.service_account.as_ref().map(|account| account.name.as_str());
@@ -105,7 +117,10 @@ fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
         }
     }
     if let Some(account) = &subject.service_account {
-        required(&account.namespace, &path.child("serviceAccount").child("namespace"), errs);
+        if account.name != "*" {
+            maybe_name(&account.name, names::dns_subdomain, &path.child("serviceAccount.name"), errs);
+        }
+        required_name(&account.namespace, names::dns_label, &path.child("serviceAccount").child("namespace"), errs);
     }
 }
 
@@ -146,6 +161,12 @@ fn resources_of(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&path.child("namespaces"), why));
     }
     alone(namespaces, "namespaces", &path.child("namespaces"), errs);
+    for (path, name) in items(&rule.namespaces, &path.child("namespaces")).filter(|(_, name)| *name != "*") {
+        for why in names::dns_label(name) {
+            let why = format!("each member of this list must be '*' or a DNS-1123 label; {why}");
+            errs.push(Error::invalid(&path, name.as_str(), &why));
+        }
+    }
 }
 
 fn urls(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {

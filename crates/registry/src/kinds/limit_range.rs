@@ -86,6 +86,37 @@ fn validate(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
         }
     }
     ordered(item, path, errs);
+    ratios(item, &path.child("maxLimitRequestRatio"), errs);
+    by_type(item, path, errs);
+}
+
+fn by_type(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+    match item.type_.as_str() {
+        "PersistentVolumeClaim" if !item.min.iter().chain(&item.max).any(|list| list.contains_key("storage")) => {
+            let detail = "either minimum or maximum storage value is required, but neither was provided";
+            errs.push(Error::required(&path.child("limits"), detail));
+        }
+        "Container" | "PersistentVolumeClaim" | "Pod" => {}
+        other if !other.contains('/') && names::qualified_name(other).is_empty() => {
+            errs.push(Error::invalid(&path.child("type"), other, "must be a standard limit type or fully qualified"));
+        }
+        _ => {}
+    }
+}
+
+fn ratios(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+    for (name, given) in item.max_limit_request_ratio.iter().flatten() {
+        // In thousandths, which are whole, so that 300m over 100m is exactly 3.
+        let milli =
+            |list: &Option<ResourceList>| Some(resources::value(&list.as_ref()?.get(name)?.0)?.milli_value() as f64);
+        let Some(ratio) = milli(&item.max_limit_request_ratio).map(|ratio| ratio / 1000.0) else { continue };
+        let why = match milli(&item.max).zip(milli(&item.min)).map(|(max, min)| max / min) {
+            _ if ratio < 1.0 => "less than 1".to_owned(),
+            Some(most) if ratio > most => format!("greater than max/min = {most:.6}"),
+            _ => continue,
+        };
+        errs.push(Error::invalid(&path.key(name), given.0.as_str(), &format!("ratio {} is {why}", given.0)));
+    }
 }
 
 /// Every lower bound lies below every upper one.

@@ -1,6 +1,7 @@
 //! Namespace: carries its own name as a label, and a finalizer that keeps it until its contents are gone.
 
 use k8s_openapi::api::core::v1::{Namespace, NamespaceSpec, NamespaceStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, each, items, metadata, names, spec, status, text};
@@ -44,6 +45,10 @@ impl Strategy for Rules {
         for (path, finalizer) in items(&finalizers, &spec().child("finalizers")) {
             each(names::qualified_name(finalizer), finalizer, &path, &mut errs);
         }
+        errs.extend(api::objectmeta::validate_known_finalizers(
+            &ObjectMeta { finalizers, ..ObjectMeta::default() },
+            &spec(),
+        ));
         errs
     }
 

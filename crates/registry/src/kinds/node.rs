@@ -5,7 +5,9 @@ use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 use super::keep_other_half;
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, items, json, names, resources, scheduling, spec, status, text};
+use crate::validation::{
+    Error, ErrorList, Path, each, items, json, names, repeated, resources, scheduling, spec, status, text,
+};
 
 pub struct Rules;
 
@@ -56,7 +58,7 @@ fn validate(object: &Node, errs: &mut ErrorList) {
     for (path, cidr) in items(&node.pod_cidrs, &spec().child("podCIDRs")) {
         each(names::cidr(cidr), cidr, &path, errs);
     }
-    if node.pod_cidrs.as_ref().is_some_and(|c| c.len() > 2) {
+    if repeated(node.pod_cidrs.iter().flatten().map(|cidr| cidr.contains(':'))).next().is_some() {
         let detail = "may specify no more than one CIDR for each IP family";
         errs.push(Error::invalid(&spec().child("podCIDRs"), json(&node.pod_cidrs), detail));
     }
@@ -77,6 +79,9 @@ fn given_once(new: &Node, old: &Node, errs: &mut ErrorList) {
     if old.pod_cidrs.as_ref().is_some_and(|c| !c.is_empty()) && new.pod_cidrs != old.pod_cidrs {
         let detail = "node updates may not change podCIDR except from \"\" to valid";
         errs.push(Error::forbidden(&spec().child("podCIDRs"), detail));
+    }
+    if text(&new.external_id) != text(&old.external_id) {
+        errs.push(Error::forbidden(&spec().child("externalID"), "may not be updated"));
     }
     if !text(&old.provider_id).is_empty() && text(&new.provider_id) != text(&old.provider_id) {
         let detail = "node updates may not change providerID except from \"\" to valid";

@@ -6,7 +6,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::defaults::{fill, fill_number};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, one_of, spec, text};
+use crate::validation::{Error, ErrorList, Path, condition, one_of, spec, status, supported, text};
 
 const MAX_QUEUES: i32 = 10_000_000;
 const MAX_ENTROPY: f64 = 60.0;
@@ -51,6 +51,9 @@ impl Strategy for Rules {
             let why = format!("must be 'Exempt' if and only if `name` is 'exempt', but is {:?}", of.type_);
             errs.push(Error::invalid(&spec().child("type"), of.type_.as_str(), &why));
         }
+        if of.type_ == "Limited" && of.exempt.is_some() {
+            errs.push(Error::forbidden(&spec().child("exempt"), "must be nil if the type is Limited"));
+        }
         match (&of.limited, of.type_.as_str()) {
             (None, "Limited") => {
                 errs.push(Error::required(&spec().child("limited"), "must not be empty when type is Limited"));
@@ -70,7 +73,11 @@ impl Strategy for Rules {
         _old: &PriorityLevelConfiguration,
         ctx: &Context,
     ) -> ErrorList {
-        self.validate_create(new, ctx)
+        let mut errs = self.validate_create(new, ctx);
+        let conditions = new.status.iter().flat_map(|of| of.conditions.iter().flatten());
+        let types: Vec<_> = conditions.map(|of| text(&of.type_)).collect();
+        condition::types(&types, &status().child("conditions"), &mut errs);
+        errs
     }
 
     fn has_generation(&self) -> bool {
@@ -95,7 +102,7 @@ fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut Er
     }
     let response = limited.limit_response.clone().unwrap_or_default();
     let path = path.child("limitResponse");
-    one_of(&response.type_, &["Queue", "Reject"], &path.child("type"), errs);
+    supported(&response.type_, &["Queue", "Reject"], &path.child("type"), errs);
     match (&response.queuing, response.type_.as_str()) {
         (Some(_), "Reject") => {
             errs.push(Error::forbidden(

@@ -8,7 +8,7 @@ use super::keep_other_half;
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
-use crate::validation::{Error, ErrorList, Path, immutable, items, json, one_of, spec, status};
+use crate::validation::{Error, ErrorList, Path, immutable, items, json, spec, status};
 
 const SCOPES: [&str; 7] = [
     "BestEffort",
@@ -19,6 +19,11 @@ const SCOPES: [&str; 7] = [
     "Terminating",
     "VolumeAttributesClass",
 ];
+
+const NOT_COVERED: &str = "unsupported scope applied to resource";
+const ONLY_EXISTS: &str = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, \
+    ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or \
+    ResourceQuotaScopeCrossNamespacePodAffinity";
 
 pub struct Rules;
 
@@ -66,16 +71,40 @@ fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     for (_, scope) in items(&s.scopes, &path) {
         if !SCOPES.contains(&scope.as_str()) {
             errs.push(Error::invalid(&path, json(&s.scopes), "unsupported scope"));
+        } else if !covers(scope, s) {
+            errs.push(Error::invalid(&path, json(&s.scopes), NOT_COVERED));
         }
     }
     let held = |scope: &str| s.scopes.iter().flatten().any(|s| s == scope);
     if (held("BestEffort") && held("NotBestEffort")) || (held("Terminating") && held("NotTerminating")) {
         errs.push(Error::invalid(&path, json(&s.scopes), "conflicting scopes"));
     }
-    let path = spec().child("scopeSelector").child("matchExpressions");
-    let expressions = s.scope_selector.as_ref().and_then(|s| s.match_expressions.clone());
-    for (path, e) in items(&expressions, &path) {
-        one_of(&e.scope_name, &SCOPES, &path.child("scopeName"), errs);
+    scope_selector(s, errs);
+}
+
+/// Whether the scope has a bearing on each standard resource that the quota limits.
+fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
+    let mut standard =
+        s.hard.iter().flatten().map(|(name, _)| name.as_str()).filter(|name| resources::is_standard(name));
+    standard.all(|name| match scope {
+        "BestEffort" => name == "pods",
+        "VolumeAttributesClass" => matches!(name, "persistentvolumeclaims" | "requests.storage"),
+        _ => matches!(name.rsplit('.').next(), Some("pods" | "cpu" | "memory")),
+    })
+}
+
+fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
+    let path = spec().child("scopeSelector.matchExpressions");
+    for e in s.scope_selector.iter().flat_map(|of| of.match_expressions.iter().flatten()) {
+        let scope = e.scope_name.as_str();
+        if !SCOPES.contains(&scope) {
+            errs.push(Error::invalid(&path.child("scopeName"), scope, "unsupported scope"));
+        } else if !matches!(scope, "PriorityClass" | "VolumeAttributesClass") && e.operator != "Exists" {
+            errs.push(Error::invalid(&path.child("operator"), e.operator.as_str(), ONLY_EXISTS));
+        }
+        if !covers(scope, s) {
+            errs.push(Error::invalid(&path, json(&s.scope_selector), NOT_COVERED));
+        }
         let values = e.values.as_ref().map_or(0, Vec::len);
         match e.operator.as_str() {
             "In" | "NotIn" if values == 0 => {

@@ -12,7 +12,9 @@ use schema::cel::{Scope, Wanted};
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{FAILURE_POLICIES, conditions, expression, matching, policy};
-use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, items, spec, supported, text};
+use crate::validation::{
+    Error, ErrorList, Path, absent_or_one_of, condition, each, items, required, spec, status, supported, text,
+};
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
 const MAX_ANNOTATIONS: usize = 20;
@@ -53,8 +55,11 @@ impl Strategy for Rules {
         old: &ValidatingAdmissionPolicy,
         ctx: &Context,
     ) -> ErrorList {
+        if let Some(of) = new.status.as_ref().filter(|_| ctx.status) {
+            return validate_status(of);
+        }
         // What was accepted once is not refused by newer rules.
-        if ctx.status || new.spec == old.spec { ErrorList::new() } else { self.validate_create(new, ctx) }
+        if new.spec == old.spec { ErrorList::new() } else { self.validate_create(new, ctx) }
     }
 
     fn has_generation(&self) -> bool {
@@ -125,4 +130,16 @@ fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, scope: Sco
             expression(value, scope, Wanted::StringOrNull, "valueExpression is not specified", &at, errs);
         }
     }
+}
+
+fn validate_status(of: &ValidatingAdmissionPolicyStatus) -> ErrorList {
+    let mut errs = ErrorList::new();
+    condition::conditions(&of.conditions, &status().child("conditions"), &mut errs);
+    if let Some(checked) = &of.type_checking {
+        for (path, found) in items(&checked.expression_warnings, &status().child("typeChecking.expressionWarnings")) {
+            required(&found.field_ref, &path.child("fieldRef"), &mut errs);
+            required(&found.warning, &path.child("warning"), &mut errs);
+        }
+    }
+    errs
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::{Error, ErrorList, Path, each, items, names};
+use super::{Error, ErrorList, Path, each, items, names, repeated, required};
 
 /// What Go's time is when it was never set: the beginning of the year 1.
 const NO_TIME: i64 = -62_135_596_800;
@@ -21,6 +21,12 @@ pub fn conditions(list: &Option<Vec<Condition>>, path: &Path, errs: &mut ErrorLi
     }
 }
 
+/// All that flow control asks of its conditions: each has a type of its own.
+pub fn types(list: &[&str], path: &Path, errs: &mut ErrorList) {
+    repeated(list).for_each(|(i, kind)| errs.push(Error::duplicate(&path.index(i).child("type"), *kind)));
+    list.iter().enumerate().for_each(|(i, kind)| required(kind, &path.index(i).child("type"), errs));
+}
+
 fn condition(of: &Condition, path: &Path, errs: &mut ErrorList) {
     each(names::qualified_name(&of.type_), &of.type_, &path.child("type"), errs);
     let known = ["False", "True", "Unknown"];
@@ -32,7 +38,7 @@ fn condition(of: &Condition, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::invalid(&path.child("observedGeneration"), generation, detail));
     }
     if of.last_transition_time.0.as_second() == NO_TIME {
-        errs.push(Error::required(&path.child("lastTransitionTime"), "must be set"));
+        errs.push(Error::required(&path.child("lastTransitionTime"), ""));
     }
     reason(&of.reason, &path.child("reason"), errs);
     if of.message.len() > MAX_MESSAGE {
@@ -45,7 +51,7 @@ fn reason(reason: &str, path: &Path, errs: &mut ErrorList) {
                          alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
     const FORM: &str = "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?";
     if reason.is_empty() {
-        return errs.push(Error::required(path, "must be set"));
+        return errs.push(Error::required(path, ""));
     }
     let starts = reason.starts_with(|c: char| c.is_ascii_alphabetic());
     let ends = reason.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_');

@@ -63,7 +63,7 @@ fn is_standard_for_containers(name: &str) -> bool {
     CONTAINER_RESOURCES.contains(&name) || name.starts_with(HUGE_PAGES)
 }
 
-fn is_standard(name: &str) -> bool {
+pub(crate) fn is_standard(name: &str) -> bool {
     STANDARD_RESOURCES.contains(&name)
         || name.starts_with(HUGE_PAGES)
         || name.starts_with("requests.hugepages-")

@@ -111,3 +111,8 @@ fn pods() {
 fn network() {
     check(include_str!("answers/network.txt"));
 }
+
+#[test]
+fn cluster() {
+    check(include_str!("answers/cluster.txt"));
+}
