@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 
 use api::Path;
-use k8s_openapi::api::core::v1::{Container, EnvVar, PodSpec, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerPort, EnvVar, PersistentVolumeClaimSpec, PodSpec, PodTemplateSpec,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::validation::text;
+use crate::validation::{items, names, pod_annotations, text};
 
 /// Node labels that had other names before.
-const OLD_NODE_LABELS: [(&str, &str); 5] = [
-    ("beta.kubernetes.io/arch", "use \"kubernetes.io/arch\" instead"),
-    ("beta.kubernetes.io/os", "use \"kubernetes.io/os\" instead"),
-    ("failure-domain.beta.kubernetes.io/region", "use \"topology.kubernetes.io/region\" instead"),
-    ("failure-domain.beta.kubernetes.io/zone", "use \"topology.kubernetes.io/zone\" instead"),
-    ("beta.kubernetes.io/instance-type", "use \"node.kubernetes.io/instance-type\" instead"),
+const OLD_NODE_LABELS: [(&str, &str, &str); 5] = [
+    ("beta.kubernetes.io/arch", "v1.14", "kubernetes.io/arch"),
+    ("beta.kubernetes.io/os", "v1.14", "kubernetes.io/os"),
+    ("failure-domain.beta.kubernetes.io/region", "v1.17", "topology.kubernetes.io/region"),
+    ("failure-domain.beta.kubernetes.io/zone", "v1.17", "topology.kubernetes.io/zone"),
+    ("beta.kubernetes.io/instance-type", "v1.17", "node.kubernetes.io/instance-type"),
 ];
 const OLD_ANNOTATIONS: [(&str, &str); 2] = [
     (
@@ -22,6 +25,46 @@ const OLD_ANNOTATIONS: [(&str, &str); 2] = [
     ),
     ("security.alpha.kubernetes.io/sysctls", "non-functional in v1.11+; use the \"sysctls\" field instead"),
 ];
+
+/// Whether the object is being made: advice about what cannot be changed is given once.
+pub fn is_new(of: &ObjectMeta) -> bool {
+    text(&of.resource_version).is_empty()
+}
+
+/// `used_in` says where the name ends up.
+pub fn host_name(of: &ObjectMeta, used_in: &str) -> Option<String> {
+    const ADVICE: &str = "which can result in surprising behavior; a DNS label is recommended";
+    let faults = names::dns_label(of.name.as_ref().filter(|_| is_new(of))?).join(" ");
+    (!faults.is_empty()).then(|| format!("metadata.name: this is used in {used_in}, {ADVICE}: [{faults}]"))
+}
+
+/// Of an object that names pods after itself.
+pub fn workload(of: &ObjectMeta, pods: Option<&PodTemplateSpec>, path: &Path) -> Vec<String> {
+    host_name(of, "Pod names and hostnames")
+        .into_iter()
+        .chain(pods.into_iter().flat_map(|t| template(t, path)))
+        .collect()
+}
+
+pub fn old_node_label(key: &str, path: &Path) -> Option<String> {
+    let (_, since, new) = OLD_NODE_LABELS.iter().find(|(old, ..)| *old == key)?;
+    Some(format!("{path}: deprecated since {since}; use {new:?} instead"))
+}
+
+pub fn address(given: &str, path: &Path) -> Option<String> {
+    let canonical = given.parse::<std::net::Ipv6Addr>().ok()?.to_string();
+    (canonical != given)
+        .then(|| format!("{path}: IPv6 address {given:?} should be in RFC 5952 canonical format ({canonical:?})"))
+}
+
+pub fn claim(spec: &PersistentVolumeClaimSpec, path: &Path) -> Option<String> {
+    let size = &spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0;
+    fractional(size, &path.child("resources.requests").key("storage"))
+}
+
+fn fractional(bytes: &str, path: &Path) -> Option<String> {
+    bytes.ends_with('m').then(|| format!("{path}: fractional byte value {bytes:?} is invalid, must be an integer"))
+}
 
 pub fn template(t: &PodTemplateSpec, path: &Path) -> Vec<String> {
     let mut found = Vec::new();
@@ -38,6 +81,14 @@ pub fn old_annotations(
     metadata: &Path,
     found: &mut Vec<String>,
 ) {
+    for (key, _) in annotations.into_iter().flatten() {
+        let at = || metadata.child("annotations").key(key);
+        if pod_annotations::is_seccomp(key) {
+            found.push(format!("{}: non-functional in v1.27+; use the \"seccompProfile\" field instead", at()));
+        } else if key.starts_with(pod_annotations::APP_ARMOR) {
+            found.push(format!("{}: deprecated since v1.30; use the \"appArmorProfile\" field instead", at()));
+        }
+    }
     for (key, advice) in OLD_ANNOTATIONS {
         if annotations.is_some_and(|a| a.contains_key(key)) {
             found.push(format!("{}: {advice}", metadata.child("annotations").key(key)));
@@ -48,13 +99,11 @@ pub fn old_annotations(
 pub fn pod_spec(spec: &PodSpec, path: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for key in spec.node_selector.iter().flatten().map(|(key, _)| key) {
-        if let Some((_, advice)) = OLD_NODE_LABELS.iter().find(|(old, _)| old == key) {
-            found.push(format!("{}: deprecated since v1.14; {advice}", path.child("nodeSelector").key(key)));
-        }
+        found.extend(old_node_label(key, &path.child("nodeSelector").key(key)));
     }
     for (i, reference) in spec.image_pull_secrets.iter().flatten().enumerate() {
         if reference.name.is_empty() {
-            let at = path.child("imagePullSecrets").index(i);
+            let at = path.child("imagePullSecrets").index(i).child("name");
             found.push(format!("{at}: invalid empty name \"\""));
         }
     }
@@ -67,6 +116,11 @@ pub fn pod_spec(spec: &PodSpec, path: &Path) -> Vec<String> {
         container(c, &path.child("containers").index(i), &mut found);
     }
     ports(spec, path, &mut found);
+    addresses(spec, path, &mut found);
+    if spec.termination_grace_period_seconds.is_some_and(i64::is_negative) {
+        let at = path.child("terminationGracePeriodSeconds");
+        found.push(format!("{at}: must be >= 0; negative values are invalid and will be treated as 1"));
+    }
     found
 }
 
@@ -83,6 +137,9 @@ fn duplicate_pull_secrets(spec: &PodSpec, path: &Path, found: &mut Vec<String>) 
 fn volumes(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     for (i, v) in spec.volumes.iter().flatten().enumerate() {
         let at = path.child("volumes").index(i);
+        if let Some(of) = v.ephemeral.as_ref().and_then(|e| e.volume_claim_template.as_ref()) {
+            found.extend(claim(&of.spec, &at.child("ephemeral.volumeClaimTemplate.spec")));
+        }
         let mut old = |set: bool, field: &str, advice: &str| {
             if set {
                 found.push(format!("{}: {advice}", at.child(field)));
@@ -103,10 +160,8 @@ fn container(c: &Container, path: &Path, found: &mut Vec<String>) {
     if let Some(resources) = &c.resources {
         for (list, name) in [(&resources.limits, "limits"), (&resources.requests, "requests")] {
             for (resource, quantity) in list.iter().flatten() {
-                if matches!(resource.as_str(), "memory" | "ephemeral-storage") && quantity.0.ends_with('m') {
-                    let at = path.child("resources").child(name).key(resource);
-                    found
-                        .push(format!("{at}: fractional byte value \"{}\" is invalid, must be an integer", quantity.0));
+                if matches!(resource.as_str(), "memory" | "ephemeral-storage") {
+                    found.extend(fractional(&quantity.0, &path.child("resources").child(name).key(resource)));
                 }
             }
         }
@@ -129,18 +184,38 @@ fn duplicate_env(env: &[EnvVar], path: &Path, found: &mut Vec<String>) {
     }
 }
 
+fn addresses(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
+    if let Some(dns) = &spec.dns_config {
+        found.extend(
+            items(&dns.nameservers, &path.child("dnsConfig.nameservers")).filter_map(|(at, ip)| address(ip, &at)),
+        );
+    }
+    let mut seen = BTreeSet::new();
+    for (at, alias) in items(&spec.host_aliases, &path.child("hostAliases")) {
+        found.extend(address(&alias.ip, &at.child("ip")));
+        if !seen.insert(&alias.ip) {
+            found.push(format!("{at}.ip: duplicate ip {:?}", alias.ip));
+        }
+    }
+}
+
 /// The same port and protocol twice in one pod: within a container it is dropped by apply, across them it clashes.
 fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
-    let mut seen: Vec<(i32, String, String)> = Vec::new();
+    let mut seen: Vec<(Path, &ContainerPort)> = Vec::new();
     for (i, c) in spec.containers.iter().enumerate() {
-        for (j, p) in c.ports.iter().flatten().enumerate() {
-            let at = path.child("containers").index(i).child("ports").index(j);
-            let protocol = p.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
-            if let Some((_, _, first)) = seen.iter().find(|(n, q, _)| *n == p.container_port && *q == protocol) {
-                found.push(format!("{at}: duplicate port definition with {first}"));
-            } else {
-                seen.push((p.container_port, protocol, at.to_string()));
+        for (at, p) in items(&c.ports, &path.child("containers").index(i).child("ports")) {
+            if let Some((first, q)) =
+                seen.iter().find(|(_, q)| q.container_port == p.container_port && q.protocol == p.protocol)
+            {
+                let how =
+                    if q.host_ip == p.host_ip && q.host_port == p.host_port { "duplicate" } else { "overlapping" };
+                found.push(format!("{at}: {how} port definition with {first}"));
             }
+            if let Some((first, _)) = seen.iter().find(|(_, q)| p.name.is_some() && q.name == p.name) {
+                let effect = format!("services and probes that select ports by name will use {first}");
+                found.push(format!("{at}: duplicate port name {:?} with {first}, {effect}", text(&p.name)));
+            }
+            seen.push((at, p));
         }
     }
 }

@@ -57,7 +57,7 @@ impl Strategy for Rules {
 
     fn warnings(&self, object: &CronJob) -> Vec<String> {
         let path = spec().child("jobTemplate").child("spec").child("template");
-        object.spec.job_template.spec.as_ref().map(|j| warnings::template(&j.template, &path)).unwrap_or_default()
+        warnings::workload(&object.metadata, object.spec.job_template.spec.as_ref().map(|job| &job.template), &path)
     }
 
     fn has_generation(&self) -> bool {

@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, NOT_NEGATIVE, Path, each, immutable, names, resources, selector};
+use crate::warnings;
 
 pub struct Rules;
 
@@ -29,6 +30,12 @@ impl Strategy for Rules {
         immutable(&new.node_topology, &old.node_topology, &Path::new("nodeTopology"), &mut errs);
         immutable(&new.storage_class_name, &old.storage_class_name, &Path::new("storageClassName"), &mut errs);
         errs
+    }
+
+    fn warnings(&self, object: &CSIStorageCapacity) -> Vec<String> {
+        let labels = object.node_topology.iter().flat_map(|of| of.match_labels.iter().flatten());
+        let path = Path::new("nodeTopology.matchLabels");
+        labels.filter_map(|(key, _)| warnings::old_node_label(key, &path.child(key))).collect()
     }
 
     fn allow_unconditional_update(&self) -> bool {

@@ -62,7 +62,7 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &Deployment) -> Vec<String> {
-        object.spec.as_ref().map(|s| warnings::template(&s.template, &spec().child("template"))).unwrap_or_default()
+        warnings::workload(&object.metadata, object.spec.as_ref().map(|s| &s.template), &spec().child("template"))
     }
 
     fn has_generation(&self) -> bool {

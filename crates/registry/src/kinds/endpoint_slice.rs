@@ -53,6 +53,12 @@ impl Strategy for Rules {
         errs
     }
 
+    fn warnings(&self, object: &EndpointSlice) -> Vec<String> {
+        let advice = "spec.addressType: FQDN endpoints are deprecated";
+        let applies = object.address_type == "FQDN";
+        Vec::from_iter(applies.then(|| advice.to_owned()))
+    }
+
     fn has_generation(&self) -> bool {
         true
     }

@@ -10,6 +10,7 @@ use crate::validation::{
     Error, ErrorList, Path, balancer, each, items, json, maybe_name, names, port, reference, required_name, spec,
     status, text,
 };
+use crate::warnings;
 
 const CLASS: &str = "kubernetes.io/ingress.class";
 const PATH_TYPES: [&str; 3] = ["Exact", "ImplementationSpecific", "Prefix"];
@@ -56,6 +57,13 @@ impl Strategy for Rules {
             }
         }
         errs
+    }
+
+    fn warnings(&self, object: &Ingress) -> Vec<String> {
+        let advice = "annotation \"kubernetes.io/ingress.class\" is deprecated, \
+            please use 'spec.ingressClassName' instead";
+        let applies = warnings::is_new(&object.metadata) && matches!(classes(object), (Some(_), None));
+        Vec::from_iter(applies.then(|| advice.to_owned()))
     }
 
     fn has_generation(&self) -> bool {

@@ -50,6 +50,12 @@ impl Strategy for Rules {
         given_once(new, old, &mut errs);
         errs
     }
+
+    fn warnings(&self, object: &Node) -> Vec<String> {
+        let advice = "spec.externalID: this field is deprecated, and is unused by Kubernetes";
+        let applies = object.spec.as_ref().is_some_and(|s| !text(&s.external_id).is_empty());
+        Vec::from_iter(applies.then(|| advice.to_owned()))
+    }
 }
 
 fn validate(object: &Node, errs: &mut ErrorList) {

@@ -82,6 +82,13 @@ impl Strategy for Rules {
         }
         errs
     }
+
+    fn warnings(&self, object: &PersistentVolume) -> Vec<String> {
+        let advice = "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. \
+            Instead, the recommended approach is to use dynamic provisioning.";
+        let applies = object.spec.as_ref().is_some_and(|s| text(&s.persistent_volume_reclaim_policy) == "Recycle");
+        Vec::from_iter(applies.then(|| advice.to_owned()))
+    }
 }
 
 /// The source fields as JSON: whatever is not a setting of the volume itself.

@@ -10,6 +10,7 @@ use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, each, maybe_name, names, required, resources, selector, spec, status,
     supported, text,
 };
+use crate::warnings;
 
 const ONLY: &str =
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
@@ -61,6 +62,10 @@ impl Strategy for Rules {
         }
         shrunk(&new, &old, &mut errs);
         errs
+    }
+
+    fn warnings(&self, object: &PersistentVolumeClaim) -> Vec<String> {
+        object.spec.iter().filter_map(|of| warnings::claim(of, &spec())).collect()
     }
 }
 

@@ -101,7 +101,10 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &Pod) -> Vec<String> {
-        let mut found = Vec::new();
+        if !warnings::is_new(&object.metadata) {
+            return Vec::new();
+        }
+        let mut found = Vec::from_iter(warnings::host_name(&object.metadata, "the Pod's hostname"));
         warnings::old_annotations(object.metadata.annotations.as_ref(), &Path::new("metadata"), &mut found);
         found.extend(object.spec.iter().flat_map(|s| warnings::pod_spec(s, &spec())));
         found

@@ -57,7 +57,7 @@ impl Strategy for Rules {
 
     fn warnings(&self, object: &ReplicaSet) -> Vec<String> {
         let template = object.spec.as_ref().and_then(|s| s.template.as_ref());
-        template.map(|t| warnings::template(t, &spec().child("template"))).unwrap_or_default()
+        warnings::workload(&object.metadata, template, &spec().child("template"))
     }
 
     fn has_generation(&self) -> bool {

@@ -67,7 +67,7 @@ impl Strategy for Rules {
 
     fn warnings(&self, object: &ReplicationController) -> Vec<String> {
         let template = object.spec.as_ref().and_then(|s| s.template.as_ref());
-        template.map(|t| warnings::template(t, &spec().child("template"))).unwrap_or_default()
+        warnings::workload(&object.metadata, template, &spec().child("template"))
     }
 
     fn orphans_by_default(&self) -> bool {

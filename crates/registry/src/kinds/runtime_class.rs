@@ -6,6 +6,7 @@ use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, NOT_NEGATIVE, Path, each, immutable, names, resources, scheduling, selector,
 };
+use crate::warnings;
 
 pub struct Rules;
 
@@ -36,6 +37,11 @@ impl Strategy for Rules {
         let mut errs = Strategy::validate_create(self, new, ctx);
         immutable(&new.handler, &old.handler, &Path::new("handler"), &mut errs);
         errs
+    }
+
+    fn warnings(&self, object: &RuntimeClass) -> Vec<String> {
+        let labels = object.scheduling.iter().flat_map(|of| of.node_selector.iter().flatten());
+        labels.filter_map(|(key, _)| warnings::old_node_label(key, &Path::new("scheduling.nodeSelector"))).collect()
     }
 
     fn allow_unconditional_update(&self) -> bool {

@@ -16,6 +16,7 @@ use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, balancer, each, forbid_set, items, json as shown, names, one_of, port,
     port_or_name, selector, spec, text,
 };
+use crate::warnings;
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 const CLIENT_IP_SECONDS: i32 = 3 * 60 * 60;
@@ -88,18 +89,20 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &Service) -> Vec<String> {
-        let Some(service) = &object.spec else { return Vec::new() };
-        let mut found = Vec::new();
-        if !text(&service.load_balancer_ip).is_empty() && text(&service.type_) != "LoadBalancer" {
-            found.push("spec.loadBalancerIP is ignored when spec.type is not LoadBalancer".to_owned());
-        }
-        if service.external_ips.as_ref().is_some_and(|e| !e.is_empty()) && text(&service.type_) == "ExternalName" {
-            found.push("spec.externalIPs is ignored when spec.type is \"ExternalName\"".to_owned());
-        }
-        if text(&service.session_affinity) == "ClientIP" && is_headless(service) {
-            found.push("spec.SessionAffinity is ignored for headless services".to_owned());
-        }
-        found
+        let Some(s) = &object.spec else { return Vec::new() };
+        let (headless, external) = (is_headless(s), text(&s.type_) == "ExternalName");
+        let has_ips = s.external_ips.as_ref().is_some_and(|ips| !ips.is_empty());
+        let ignored = [
+            (headless && !text(&s.load_balancer_ip).is_empty(), "loadBalancerIP", "for headless services"),
+            (headless && has_ips, "externalIPs", "for headless services"),
+            (headless && text(&s.session_affinity) == "ClientIP", "SessionAffinity", "for headless services"),
+            (external && has_ips, "externalIPs", "when spec.type is \"ExternalName\""),
+            (!external && !text(&s.external_name).is_empty(), "externalName", "when spec.type is not \"ExternalName\""),
+        ];
+        let ignored =
+            ignored.iter().filter(|(set, ..)| *set).map(|(_, field, when)| format!("spec.{field} is ignored {when}"));
+        let path = spec().child("externalIPs");
+        items(&s.external_ips, &path).filter_map(|(at, ip)| warnings::address(ip, &at)).chain(ignored).collect()
     }
 
     fn allow_create_on_update(&self) -> bool {

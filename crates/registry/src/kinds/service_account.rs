@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{ObjectReference, ServiceAccount};
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::ErrorList;
+use crate::warnings;
 
 pub struct Rules;
 
@@ -26,6 +27,18 @@ impl Strategy for Rules {
 
     fn validate_update(&self, _new: &ServiceAccount, _old: &ServiceAccount, _ctx: &Context) -> ErrorList {
         ErrorList::new()
+    }
+
+    fn warnings(&self, object: &ServiceAccount) -> Vec<String> {
+        let advice = "metadata.annotations[kubernetes.io/enforce-mountable-secrets]: deprecated in v1.32+; \
+            prefer separate namespaces to isolate access to mounted secrets";
+        let applies = object
+            .metadata
+            .annotations
+            .as_ref()
+            .is_some_and(|all| all.contains_key("kubernetes.io/enforce-mountable-secrets"))
+            && warnings::is_new(&object.metadata);
+        Vec::from_iter(applies.then(|| advice.to_owned()))
     }
 }
 

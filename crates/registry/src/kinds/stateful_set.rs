@@ -82,7 +82,16 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &StatefulSet) -> Vec<String> {
-        object.spec.as_ref().map(|s| warnings::template(&s.template, &spec().child("template"))).unwrap_or_default()
+        let Some(s) = &object.spec else { return Vec::new() };
+        let mut found = warnings::template(&s.template, &spec().child("template"));
+        for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {
+            found.extend(claim.spec.as_ref().and_then(|of| warnings::claim(of, &path)));
+        }
+        if s.revision_history_limit.is_some_and(i32::is_negative) {
+            let advice = "a negative value retains all historical revisions; a value >= 0 is recommended";
+            found.push(format!("spec.revisionHistoryLimit: {advice}"));
+        }
+        found
     }
 
     fn has_generation(&self) -> bool {

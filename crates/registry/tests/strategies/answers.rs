@@ -116,3 +116,8 @@ fn network() {
 fn cluster() {
     check(include_str!("answers/cluster.txt"));
 }
+
+#[test]
+fn warnings() {
+    check(include_str!("answers/warnings.txt"));
+}
