@@ -1,0 +1,233 @@
+//! What the spec of a service is refused for.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+
+use super::{externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port};
+use crate::validation::{
+    Error, ErrorList, Path, absent_or_one_of, balancer, each, forbid_set, items, json as shown, names, one_of, port,
+    port_or_name, selector, spec, text,
+};
+
+const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
+const MAX_AFFINITY_SECONDS: i32 = 24 * 60 * 60;
+
+pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
+    let empty = ServiceSpec::default();
+    let (s, at) = (object.spec.as_ref().unwrap_or(&empty), spec());
+    by_type(s, &at, errs);
+    ports(s, &at.child("ports"), errs);
+    selector::labels(&s.selector, &at.child("selector"), errs);
+    affinity(s, &at, errs);
+    one_of(text(&s.type_), &TYPES, &at.child("type"), errs);
+    for (path, ip) in items(&s.external_ips, &at.child("externalIPs")) {
+        let messages = names::ip(ip);
+        let fine = messages.is_empty();
+        each(messages, ip, &path, errs);
+        if fine {
+            crate::kinds::endpoints::routable(ip, &path, errs);
+        }
+    }
+    traffic(s, &at, errs);
+    cluster_ips(s, &at, errs);
+    balancer::asked(s, errs);
+}
+
+fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+    let kind = text(&s.type_);
+    let has_ports = s.ports.as_ref().is_some_and(|p| !p.is_empty());
+    if !has_ports && !is_headless(s) && kind != "ExternalName" {
+        errs.push(Error::required(&at.child("ports"), ""));
+    }
+    match kind {
+        "LoadBalancer" | "NodePort" if is_headless(s) => {
+            let detail = format!("may not be set to 'None' for {kind} services");
+            errs.push(Error::invalid(&at.child("clusterIPs").index(0), "None", &detail));
+        }
+        "ExternalName" => {
+            let set = [
+                (!ips(s).is_empty(), "clusterIPs"),
+                (s.ip_families.as_ref().is_some_and(|families| !families.is_empty()), "ipFamilies"),
+                (s.ip_family_policy.is_some(), "ipFamilyPolicy"),
+            ];
+            forbid_set(&set, "may not be set for ExternalName services", at, errs);
+            let name = text(&s.external_name);
+            let bare = name.strip_suffix('.').unwrap_or(name);
+            if name.is_empty() {
+                errs.push(Error::required(&at.child("externalName"), ""));
+            } else {
+                each(names::dns_subdomain(bare), name, &at.child("externalName"), errs);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn ports(s: &ServiceSpec, path: &Path, errs: &mut ErrorList) {
+    let many = s.ports.as_ref().is_some_and(|p| p.len() > 1);
+    let (mut seen, mut taken, mut on_nodes) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for (path, p) in items(&s.ports, path) {
+        port_name(text(&p.name), many, &mut seen, &path.child("name"), errs);
+        port(p.port, &path.child("port"), errs);
+        one_of(text(&p.protocol), &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
+        if let Some(target) = &p.target_port {
+            port_or_name(target, &path.child("targetPort"), errs);
+        }
+        if let Some(protocol) = p.app_protocol.as_deref() {
+            each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
+        }
+        if !taken.insert((text(&p.protocol), p.port)) {
+            // The words of upstream's internal type, field names and all.
+            let (protocol, port) = (shown(&p.protocol), p.port);
+            let key = format!(
+                r#"{{"Name":"","Protocol":{protocol},"AppProtocol":null,"Port":{port},"TargetPort":0,"NodePort":0}}"#
+            );
+            errs.push(Error::duplicate_shown(&path, &key));
+        }
+        node_port(s, p, &mut on_nodes, &path.child("nodePort"), errs);
+    }
+}
+
+fn port_name<'a>(name: &'a str, needed: bool, seen: &mut BTreeSet<&'a str>, path: &Path, errs: &mut ErrorList) {
+    if name.is_empty() {
+        if needed {
+            errs.push(Error::required(path, ""));
+        }
+        return;
+    }
+    each(names::dns_label(name), name, path, errs);
+    if !seen.insert(name) {
+        errs.push(Error::duplicate(path, name));
+    }
+}
+
+fn node_port<'a>(
+    s: &ServiceSpec,
+    p: &'a ServicePort,
+    seen: &mut BTreeSet<(&'a str, i32)>,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
+    let number = p.node_port.unwrap_or(0);
+    if number == 0 {
+        return;
+    }
+    match text(&s.type_) {
+        "ClusterIP" => errs.push(Error::forbidden(path, "may not be used when `type` is 'ClusterIP'")),
+        "NodePort" | "LoadBalancer" if !seen.insert((text(&p.protocol), number)) => {
+            errs.push(Error::duplicate(path, number));
+        }
+        _ => {}
+    }
+}
+
+fn affinity(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+    let mode = text(&s.session_affinity);
+    one_of(mode, &["ClientIP", "None"], &at.child("sessionAffinity"), errs);
+    let path = at.child("sessionAffinityConfig");
+    if mode == "None" && s.session_affinity_config.is_some() {
+        let detail = "must not be set when session affinity is None";
+        errs.push(Error::forbidden(&path, detail));
+    } else if mode == "ClientIP" {
+        let config = s.session_affinity_config.as_ref().and_then(|c| c.client_ip.as_ref());
+        let at = path.child("clientIP").child("timeoutSeconds");
+        match config.and_then(|c| c.timeout_seconds) {
+            Some(seconds) if !(1..=MAX_AFFINITY_SECONDS).contains(&seconds) => {
+                let detail = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
+                errs.push(Error::invalid(&at, seconds, &detail));
+            }
+            Some(_) => {}
+            None => errs.push(Error::required(&path, "when session affinity type is ClientIP")),
+        }
+    }
+}
+
+fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+    let (external, internal) = (text(&s.external_traffic_policy), text(&s.internal_traffic_policy));
+    let path = at.child("externalTrafficPolicy");
+    if !externally_accessible(s) {
+        if !external.is_empty() {
+            errs.push(Error::invalid(&path, external, "may only be set for externally-accessible services"));
+        }
+    } else {
+        one_of(external, &["Cluster", "Local"], &path, errs);
+    }
+    if text(&s.type_) != "ExternalName" {
+        one_of(internal, &["Cluster", "Local"], &at.child("internalTrafficPolicy"), errs);
+    }
+    let number = s.health_check_node_port.unwrap_or(0);
+    if number != 0 && !needs_health_check_port(s) {
+        let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
+        errs.push(Error::invalid(&at.child("healthCheckNodePort"), number, detail));
+    } else if number != 0 {
+        port(number, &at.child("healthCheckNodePort"), errs);
+    }
+    let distributions = ["PreferClose", "PreferSameZone", "PreferSameNode"];
+    absent_or_one_of(&s.traffic_distribution, &distributions, &at.child("trafficDistribution"), errs);
+}
+
+fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+    let path = at.child("clusterIPs");
+    let (ip, list) = (text(&s.cluster_ip), ips(s));
+    if ip.is_empty() && !list.is_empty() {
+        let detail = "must be empty when `clusterIP` is not specified";
+        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
+        return;
+    }
+    if let Some(first) = list.first()
+        && first != ip
+    {
+        let detail = "first value must match `clusterIP`";
+        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
+    }
+    if list.len() > 2 {
+        let detail = "may only hold up to 2 values";
+        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
+    }
+    if let [first, second] = list
+        && let (Ok(first), Ok(second)) = (first.parse::<IpAddr>(), second.parse::<IpAddr>())
+        && first.is_ipv4() == second.is_ipv4()
+    {
+        let detail = "may specify no more than one IP for each IP family";
+        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
+    }
+    for (i, value) in list.iter().enumerate() {
+        if value != "None" {
+            each(names::ip(value), value, &path.index(i), errs);
+        } else if list.len() > 1 {
+            let detail = "'None' must be the first and only value";
+            errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
+        }
+    }
+    families(s, at, errs);
+}
+
+fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+    let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
+    absent_or_one_of(&s.ip_family_policy, &policies, &at.child("ipFamilyPolicy"), errs);
+    let mut seen = BTreeSet::new();
+    for (path, family) in items(&s.ip_families, &at.child("ipFamilies")) {
+        one_of(family, &["IPv4", "IPv6"], &path, errs);
+        if !seen.insert(family) {
+            errs.push(Error::duplicate(&path, family.as_str()));
+        }
+    }
+}
+
+/// The first address is the service's identity; only a change of type may give it up.
+pub(super) fn primary_ip(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+    let path = spec().child("clusterIPs").index(0);
+    if !needs_cluster_ip(new) || !needs_cluster_ip(old) {
+        return;
+    }
+    let (Some(was), now) = (ips(old).first(), ips(new).first()) else { return };
+    match now {
+        None => errs.push(Error::invalid(&path, shown(&new.cluster_ips), "primary clusterIP can not be unset")),
+        Some(now) if now != was => {
+            errs.push(Error::invalid(&path, shown(&new.cluster_ips), "may not change once set"));
+        }
+        Some(_) => {}
+    }
+}
