@@ -55,12 +55,11 @@ impl Strategy for Rules {
             one_of(&method.type_, METHODS, &spec().child("distinguisherMethod").child("type"), &mut errs);
         }
         let level = &of.priority_level_configuration.name;
-        required_name(
-            level,
-            names::dns_subdomain,
-            &spec().child("priorityLevelConfiguration").child("name"),
-            &mut errs,
-        );
+        let at = spec().child("priorityLevelConfiguration.name");
+        if level.is_empty() {
+            errs.push(Error::required(&at, "must reference a priority level"));
+        }
+        maybe_name(level, names::dns_subdomain, &at, &mut errs);
         items(&of.rules, &spec().child("rules")).for_each(|(path, rules)| check(rules, &path, &mut errs));
         errs
     }

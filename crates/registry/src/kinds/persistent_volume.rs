@@ -1,7 +1,7 @@
 //! PersistentVolume: where it lies is given once.
 
 use k8s_openapi::api::core::v1::{
-    CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus,
+    CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, VolumeNodeAffinity,
 };
 
 use super::keep_other_half;
@@ -11,6 +11,7 @@ use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, items, json, maybe_name, maybe_one_of, names, reference, required,
     resources, selector, spec, text, volume, volume_driver,
 };
+use crate::warnings::OLD_NODE_LABELS;
 
 pub(super) const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 const RECLAIM: [&str; 3] = ["Delete", "Recycle", "Retain"];
@@ -76,7 +77,10 @@ impl Strategy for Rules {
             errs.push(Error::forbidden(&spec().child("persistentvolumesource"), detail));
         }
         crate::validation::immutable(&new.volume_mode, &old.volume_mode, &spec().child("volumeMode"), &mut errs);
-        if old.node_affinity.is_some() && new.node_affinity != old.node_affinity {
+        if old.node_affinity.is_some()
+            && new.node_affinity != old.node_affinity
+            && new.node_affinity != with_new_labels(&old)
+        {
             let detail = "field is immutable, except for updating from beta label to GA";
             errs.push(Error::invalid(&Path::new("nodeAffinity"), json(&new.node_affinity), detail));
         }
@@ -89,6 +93,17 @@ impl Strategy for Rules {
         let applies = object.spec.as_ref().is_some_and(|s| text(&s.persistent_volume_reclaim_policy) == "Recycle");
         Vec::from_iter(applies.then(|| advice.to_owned()))
     }
+}
+
+fn with_new_labels(s: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
+    let mut affinity = s.node_affinity.clone()?;
+    let terms = affinity.required.iter_mut().flat_map(|nodes| &mut nodes.node_selector_terms);
+    for requirement in terms.flat_map(|term| term.match_expressions.iter_mut().flatten()) {
+        if let Some((.., new)) = OLD_NODE_LABELS.iter().find(|(old, ..)| *old == requirement.key) {
+            requirement.key = (*new).to_owned();
+        }
+    }
+    Some(affinity)
 }
 
 /// The source fields as JSON: whatever is not a setting of the volume itself.

@@ -225,7 +225,7 @@ fn operating_system(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let Some(os) = &spec.os else { return };
     let at = path.child("os").child("name");
     if os.name.is_empty() {
-        errs.push(Error::required(&at, "cannot be empty"));
+        errs.push(Error::required(&at, ""));
     } else {
         maybe_one_of(&os.name, &["linux", "windows"], &at, errs);
     }

@@ -81,7 +81,7 @@ fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     for (i, gate) in new.scheduling_gates.iter().flatten().enumerate() {
         if !was(&gate.name) {
             let detail = "only deletion is allowed, but found new scheduling gate '".to_owned() + &gate.name + "'";
-            errs.push(Error::forbidden(&path.index(i), &detail));
+            errs.push(Error::forbidden(&path.index(i).child("name"), &detail));
         }
     }
 }

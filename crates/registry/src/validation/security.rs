@@ -71,15 +71,8 @@ fn profile_of(what: &str, kind: &str, localhost: &Option<String>, path: &Path, e
             }
         }
         ("Localhost", Some(profile)) => super::volume_mount::descending(profile, &at, errs),
-        (kind, Some(profile)) if what == "seccomp" => {
-            errs.push(Error::invalid(
-                &at,
-                profile.as_str(),
-                &format!("can only be set when seccomp type is Localhost: {kind}"),
-            ));
-        }
         (_, Some(profile)) => {
-            errs.push(Error::invalid(&at, profile.as_str(), "can only be set when AppArmor type is Localhost"));
+            errs.push(Error::invalid(&at, profile.as_str(), &format!("can only be set when {what} type is Localhost")));
         }
         (_, None) => {}
     }

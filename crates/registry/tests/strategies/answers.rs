@@ -121,3 +121,8 @@ fn cluster() {
 fn warnings() {
     check(include_str!("answers/warnings.txt"));
 }
+
+#[test]
+fn words() {
+    check(include_str!("answers/words.txt"));
+}

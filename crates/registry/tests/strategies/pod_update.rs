@@ -53,7 +53,7 @@ fn what_may_not() {
     change(
         "/spec/schedulingGates",
         json!([{"name": "late"}]),
-        "spec.schedulingGates[0]: Forbidden: only deletion is allowed, but found new scheduling gate 'late'",
+        "spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new scheduling gate 'late'",
     );
 }
 
