@@ -356,8 +356,10 @@ mod tests {
         let settled = json!({"type": "ClusterIP", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"],
             "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack", "internalTrafficPolicy": "Cluster"});
         check(json!({"type": "ClusterIP", "clusterIP": "10.0.0.5"}), None, settled.clone());
-        check(json!({"type": "ClusterIP"}), Some(settled.clone()), settled);
-        check(json!({"type": "ExternalName", "clusterIP": "10.0.0.5"}), None, json!({"type": "ExternalName"}));
+        check(json!({"type": "ClusterIP"}), Some(settled.clone()), settled.clone());
+        let external = json!({"type": "ExternalName", "clusterIP": "10.0.0.5"});
+        check(external.clone(), Some(settled), json!({"type": "ExternalName"}));
+        check(external.clone(), None, external);
     }
 
     #[test]

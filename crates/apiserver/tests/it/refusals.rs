@@ -209,3 +209,23 @@ async fn bad_input() {
     routes(&c).await;
     documents(&c).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn names_follow_the_rule_of_their_kind() {
+    let h = Harness::start().await;
+    let cases = [
+        ("api", "v1", "Event", "system:a.1", false),
+        ("apis", "policy/v1", "PodDisruptionBudget", "A:b", false),
+        ("apis", "apps/v1", "StatefulSet", "a.b", true),
+    ];
+    for (root, version, kind, name, refused) in cases {
+        let path = format!("/{root}/{version}/namespaces/default/{}s", kind.to_lowercase());
+        let object = json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}});
+        let (code, answer) = h.admin().post(&path, &object).await;
+        assert_eq!(
+            (code != 201, answer["message"].to_string().contains("metadata.name")),
+            (refused, refused),
+            "{answer}"
+        );
+    }
+}
