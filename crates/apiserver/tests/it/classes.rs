@@ -77,7 +77,10 @@ async fn admin_access_to_devices_is_for_labelled_namespaces() {
     const ROOT: &str = "/apis/resource.k8s.io/v1/namespaces/default";
     let h = Harness::start().await;
     let c = h.admin();
-    let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let object = |kind: &str, name: &str, spec: Value| {
+        json!({"apiVersion": "resource.k8s.io/v1", "kind": kind,
+            "metadata": {"name": name}, "spec": spec})
+    };
     let request = |admin: bool| json!({"name": "r", "exactly": {"deviceClassName": "c", "adminAccess": admin}});
     let spec = |admin: bool| json!({"devices": {"requests": [request(admin)]}});
     let (claims, templates) = (format!("{ROOT}/resourceclaims"), format!("{ROOT}/resourceclaimtemplates"));

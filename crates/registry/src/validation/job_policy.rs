@@ -38,7 +38,8 @@ pub(super) fn count_indexes(list: &str, bound: i32) -> Result<i32, String> {
     for range in list.split(',') {
         if range.matches('-').count() > 1 {
             return Err(format!(
-                "the fragment {range:?} violates the requirement that an index interval can have at most two parts separated by '-'"
+                "the fragment {range:?} violates the requirement that an index interval can have at most two parts \
+                 separated by '-'"
             ));
         }
         for (place, end) in range.split('-').enumerate() {
