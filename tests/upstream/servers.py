@@ -104,12 +104,13 @@ def commands(options, upstream_flags):
         "--service-account-key-file=sa.pub",
         "--service-account-signing-key-file=sa.key",
         "--authorization-mode=RBAC",
+        "--allow-privileged=true",
         "--service-cluster-ip-range=10.96.0.0/16",
         "--kubelet-client-certificate=admin.crt",
         "--kubelet-client-key=admin.key",
         "--advertise-address=10.77.0.1",
     ]
     upstream = [options.upstream.resolve(), f"--secure-port={options.port}", "--etcd-prefix=/upstream", *flags]
-    upstream += ["--cert-dir=upstream", "--allow-privileged=true", *upstream_flags]
+    upstream += ["--cert-dir=upstream", *upstream_flags]
     ours = [options.ours.resolve(), f"--secure-port={options.port + 1}", "--etcd-prefix=/ours", *flags]
     return {"etcd": etcd, "upstream": upstream, "ours": ours}
