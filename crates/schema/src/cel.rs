@@ -191,6 +191,11 @@ impl Variables {
         Value::List(items)
     }
 
+    /// Once no name stands for such a list any more.
+    pub(crate) fn forget_unordered(&mut self) {
+        self.unordered.clear();
+    }
+
     fn is_unordered(&self, items: &Arc<Vec<Value>>) -> bool {
         self.unordered.contains_key(&Arc::as_ptr(items).addr())
     }

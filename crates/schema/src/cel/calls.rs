@@ -7,6 +7,7 @@ use kube_cel::cel::ExecutionError::{self, NoSuchOverload};
 use kube_cel::cel::{ResolveResult, Value};
 
 use super::budget::{BYTE, Budget, Paid, STEP};
+use super::macros::LISTED;
 use super::operators::bytes;
 use super::standard::{self, KEYS};
 use super::values::{fault, optional, present};
@@ -25,6 +26,7 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
         ("size", [value]) => budget.spend(bytes(value) / 8, 1).and_then(|()| standard::size(value)),
         (KEYS, [value]) => keys(value, budget).map(Value::from),
         ("optional.of", [value]) => Ok(optional(Some(value.clone()))),
+        (LISTED, [value]) => Ok(Value::List(Arc::new(present(value)?.into_iter().collect()))),
         ("hasValue", [value]) => Ok(Value::Bool(present(value)?.is_some())),
         ("value", [value]) => present(value)?.ok_or_else(|| fault("optional.none() dereference")),
         ("join", [Value::List(items)]) => join(items, "", budget),

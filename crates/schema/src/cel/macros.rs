@@ -25,7 +25,7 @@ use super::standard::KEYS;
 pub(super) const RESULT: &str = "@result";
 /// What the macro is called on.
 const TARGET: &str = "@target";
-const LISTED: &str = "@listed";
+pub(super) const LISTED: &str = "@listed";
 const MERGED: &str = "@merged";
 const SORTED: &str = "@sorted";
 

@@ -154,8 +154,10 @@ pub(super) fn select(of: &Value, name: &str, test: bool) -> ResolveResult {
 
 /// An object's fields are escaped and a map's keys are not, but both are maps here.
 fn field(of: &Value, name: &str) -> Found {
-    let escaped = if name.contains("__") { find(of, KeyRef::String(&unescaped(name)))? } else { None };
-    if escaped.is_some() { Ok(escaped) } else { find(of, KeyRef::String(name)) }
+    match find(of, KeyRef::String(name))? {
+        None if name.contains("__") => find(of, KeyRef::String(&unescaped(name))),
+        found => Ok(found),
+    }
 }
 
 fn key(value: &Value) -> Result<KeyRef<'_>, ExecutionError> {

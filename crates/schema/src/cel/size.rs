@@ -66,6 +66,12 @@ fn is_deep(text: &str) -> bool {
                 chain.members += 1;
                 chain.below = chain.below.max(closed.deepest);
             }
+            // The end of `in`, or of a name, which then counts for more than it is.
+            'n' if before == 'i'
+                && !rest.as_str().starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_') =>
+            {
+                chain.others += 1
+            }
             // `==` is one.
             '=' if sign == before => {}
             _ => chain.operator(sign),
@@ -106,6 +112,7 @@ mod tests {
         let nested = |times: usize| "(".repeat(times) + "1" + &")".repeat(times);
         for deep in [
             chained("1+", 251),
+            chained("1in ", 251),
             chained("!", 251),
             nested(251),
             format!("(({})+{})", chained("1+", 150), chained("1+", 150)),

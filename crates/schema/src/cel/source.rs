@@ -6,10 +6,33 @@ use kube_cel::cel::parser::Parser;
 
 use super::size;
 
-pub(crate) fn parse(text: &str) -> Result<IdedExpr, String> {
-    size::check(text).map_err(|error| format!("ERROR: {error}"))?;
-    let parse = |text: &str| Parser::default().enable_optional_syntax(true).parse(text);
-    parse(&plain(text)).map_err(|error| error.to_string().replace("\n| ", "\n | "))
+/// Of a text with syntax errors the parser skips what it likes and makes a tree of the rest, whose depth no look at the text
+/// foretells. But each level takes two characters, and of a stack only what is used takes memory.
+const STACK_BYTES_PER_CHARACTER: usize = 8 << 10;
+/// Each is shown with its whole line.
+const MAX_ERRORS: usize = 10;
+
+pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
+    size::check(written).map_err(|error| format!("ERROR: {error}"))?;
+    let text = plain(written);
+    let parse = move || {
+        Parser::default().enable_optional_syntax(true).parse(&text).map_err(|mut found| {
+            found.errors.truncate(MAX_ERRORS);
+            found.to_string().replace("\n| ", "\n | ")
+        })
+    };
+    let stack = super::STACK_BYTES + written.chars().count() * STACK_BYTES_PER_CHARACTER;
+    let parsing = std::thread::Builder::new().stack_size(stack).spawn(parse);
+    let parsed = parsing.map_err(|error| format!("ERROR: no room to parse it: {error}"))?.join();
+    parsed.unwrap_or_else(|_| Err("ERROR: Syntax error".to_owned()))
+}
+
+/// From the next token on.
+fn skip_blank(mut text: &str) -> &str {
+    while let Some(comment) = text.trim_start().strip_prefix("//") {
+        text = comment.trim_start_matches(|sign| sign != '\n');
+    }
+    text.trim_start()
 }
 
 fn plain(text: &str) -> String {
@@ -23,9 +46,9 @@ fn plain(text: &str) -> String {
         }
         rest = match sign {
             '"' | '\'' => literal(rest, sign, &mut out),
-            '!' | '-' if !behind_operand && after.trim_start().starts_with(sign) => {
+            '!' | '-' if !behind_operand && skip_blank(after).starts_with(sign) => {
                 out.push_str("  ");
-                &after.trim_start()[1..]
+                &skip_blank(after)[1..]
             }
             _ => {
                 out.push(sign);
@@ -50,6 +73,10 @@ fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
         return rest;
     };
     out.truncate(out.len() - usize::from(raw));
+    // Behind another string these would be three quotes.
+    if out.ends_with(quote) {
+        out.push(' ');
+    }
     out.push(quote);
     let mut signs = within.chars().peekable();
     while let Some(sign) = signs.next() {

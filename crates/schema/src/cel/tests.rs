@@ -324,3 +324,20 @@ fn the_deepest_expression_has_room() {
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(evaluate).expect("a thread").join().expect("an end");
     assert!(Expression::compile(&("1+".repeat(5_000) + "1"), ALL).is_err());
 }
+
+#[test]
+fn no_syntax_error_hides_depth_or_fills_the_memory() {
+    let sum = "+1".repeat(49_000);
+    for text in [
+        format!(r"'\q 1{sum} '"),
+        format!("''r'a' ''r'{sum} //'"),
+        format!("&'1{sum}'"),
+        format!("&'a{}'", ".a".repeat(49_000)),
+        "1+&,".repeat(20_000),
+        "(&)".repeat(20_000),
+        "#".repeat(90_000),
+    ] {
+        assert!(Expression::compile(&text, ALL).is_err_and(|error| error.0.len() < 8 << 20), "{text:.20}");
+    }
+    check("!// twice\n!true && {'a-b': 1, 'a__dash__b': 2}.a__dash__b == 2", Ok(true));
+}

@@ -71,6 +71,7 @@ impl Walk {
     }
 
     fn judge(&mut self, subject: Subject<'_>) {
+        self.names.forget_unordered();
         let mut typed = |value| typed::value(value, Some(subject.place), &mut self.names);
         let (now, old) = (typed(subject.value), subject.old.filter(|old| !old.is_null()).map(typed));
         self.names.bind_value("self", now);
