@@ -1,6 +1,7 @@
 //! Field paths and validation errors, worded as upstream's `field.Error` words them, since clients and people
 //! match on the text.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
@@ -243,13 +244,8 @@ impl FromIterator<Error> for ErrorList {
 /// One error stands alone; several are joined in brackets.
 impl fmt::Display for ErrorList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut texts: Vec<String> = Vec::new();
-        for error in &self.0 {
-            let text = error.to_string();
-            if !texts.contains(&text) {
-                texts.push(text);
-            }
-        }
+        let mut seen = BTreeSet::new();
+        let texts: Vec<_> = self.0.iter().filter(|e| seen.insert((&e.path, &e.body))).map(Error::to_string).collect();
         match texts.as_slice() {
             [one] => f.write_str(one),
             many => write!(f, "[{}]", many.join(", ")),

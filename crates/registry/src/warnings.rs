@@ -1,11 +1,9 @@
 //! What a client is warned about while its write goes through: pod specs that mean less than they say.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::Path;
-use k8s_openapi::api::core::v1::{
-    Container, ContainerPort, EnvVar, PersistentVolumeClaimSpec, PodSpec, PodTemplateSpec,
-};
+use k8s_openapi::api::core::v1::{Container, EnvVar, PersistentVolumeClaimSpec, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::validation::{items, names, pod_annotations, text};
@@ -201,21 +199,20 @@ fn addresses(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
 
 /// The same port and protocol twice in one pod: within a container it is dropped by apply, across them it clashes.
 fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
-    let mut seen: Vec<(Path, &ContainerPort)> = Vec::new();
+    let (mut by_number, mut by_name) = (BTreeMap::new(), BTreeMap::new());
     for (i, c) in spec.containers.iter().enumerate() {
         for (at, p) in items(&c.ports, &path.child("containers").index(i).child("ports")) {
-            if let Some((first, q)) =
-                seen.iter().find(|(_, q)| q.container_port == p.container_port && q.protocol == p.protocol)
-            {
+            let (first, q) = by_number.entry((p.container_port, &p.protocol)).or_insert_with(|| (at.clone(), p));
+            if *first != at {
                 let how =
                     if q.host_ip == p.host_ip && q.host_port == p.host_port { "duplicate" } else { "overlapping" };
                 found.push(format!("{at}: {how} port definition with {first}"));
             }
-            if let Some((first, _)) = seen.iter().find(|(_, q)| p.name.is_some() && q.name == p.name) {
+            let first = by_name.entry(&p.name).or_insert_with(|| at.clone());
+            if p.name.is_some() && *first != at {
                 let effect = format!("services and probes that select ports by name will use {first}");
                 found.push(format!("{at}: duplicate port name {:?} with {first}, {effect}", text(&p.name)));
             }
-            seen.push((at, p));
         }
     }
 }

@@ -1,9 +1,13 @@
 //! `matchLabelKeys` and `mismatchLabelKeys` become part of their selector, with the labels that a pod is made with.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 use crate::validation::selector::Labels;
+
+const MAX_LABEL_VALUE: usize = 63;
 
 pub fn merge(spec: &mut PodSpec, labels: &Labels) {
     for term in terms(spec) {
@@ -32,12 +36,15 @@ fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
 
 fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operator: &str, labels: &Labels) {
     let Some(selector) = selector else { return };
-    for (key, value) in keys.iter().flatten().filter_map(|key| labels.get_key_value(key)) {
+    let alike = selector.match_expressions.iter().flatten().filter(|there| there.operator == operator);
+    let mut there: BTreeSet<_> = alike.map(|there| (there.key.clone(), there.values.clone())).collect();
+    // Labels have not been checked yet, and a long one would be copied into every term.
+    let found = keys.iter().flatten().filter_map(|key| labels.get_key_value(key));
+    for (key, value) in found.filter(|(_, value)| value.len() <= MAX_LABEL_VALUE) {
         let values = Some(vec![value.clone()]);
-        let requirement = LabelSelectorRequirement { key: key.clone(), operator: operator.to_owned(), values };
-        let all = selector.match_expressions.get_or_insert_default();
-        if !all.contains(&requirement) {
-            all.push(requirement);
+        if there.insert((key.clone(), values.clone())) {
+            let requirement = LabelSelectorRequirement { key: key.clone(), operator: operator.to_owned(), values };
+            selector.match_expressions.get_or_insert_default().push(requirement);
         }
     }
 }

@@ -8,7 +8,7 @@ use super::keep_other_half;
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
-use crate::validation::{Error, ErrorList, Path, immutable, items, json, spec, status};
+use crate::validation::{Error, ErrorList, Path, immutable, json, spec, status};
 
 const SCOPES: [&str; 7] = [
     "BestEffort",
@@ -68,14 +68,13 @@ impl Strategy for Rules {
 fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     amounts(&s.hard, &spec().child("hard"), errs);
     let path = spec().child("scopes");
-    for (_, scope) in items(&s.scopes, &path) {
-        if !SCOPES.contains(&scope.as_str()) {
-            errs.push(Error::invalid(&path, json(&s.scopes), "unsupported scope"));
-        } else if !covers(scope, s) {
-            errs.push(Error::invalid(&path, json(&s.scopes), NOT_COVERED));
-        }
+    if s.scopes.iter().flatten().any(|scope| !SCOPES.contains(&scope.as_str())) {
+        errs.push(Error::invalid(&path, json(&s.scopes), "unsupported scope"));
     }
     let held = |scope: &str| s.scopes.iter().flatten().any(|s| s == scope);
+    if SCOPES.iter().any(|scope| held(scope) && !covers(scope, s)) {
+        errs.push(Error::invalid(&path, json(&s.scopes), NOT_COVERED));
+    }
     if (held("BestEffort") && held("NotBestEffort")) || (held("Terminating") && held("NotTerminating")) {
         errs.push(Error::invalid(&path, json(&s.scopes), "conflicting scopes"));
     }
@@ -95,15 +94,17 @@ fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
 
 fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     let path = spec().child("scopeSelector.matchExpressions");
-    for e in s.scope_selector.iter().flat_map(|of| of.match_expressions.iter().flatten()) {
+    let expressions = || s.scope_selector.iter().flat_map(|of| of.match_expressions.iter().flatten());
+    // Once: the error shows all of them.
+    if SCOPES.iter().any(|scope| expressions().any(|e| e.scope_name == *scope) && !covers(scope, s)) {
+        errs.push(Error::invalid(&path, json(&s.scope_selector), NOT_COVERED));
+    }
+    for e in expressions() {
         let scope = e.scope_name.as_str();
         if !SCOPES.contains(&scope) {
             errs.push(Error::invalid(&path.child("scopeName"), scope, "unsupported scope"));
         } else if !matches!(scope, "PriorityClass" | "VolumeAttributesClass") && e.operator != "Exists" {
             errs.push(Error::invalid(&path.child("operator"), e.operator.as_str(), ONLY_EXISTS));
-        }
-        if !covers(scope, s) {
-            errs.push(Error::invalid(&path, json(&s.scope_selector), NOT_COVERED));
         }
         let values = e.values.as_ref().map_or(0, Vec::len);
         match e.operator.as_str() {
@@ -126,5 +127,20 @@ fn amounts(list: &Option<ResourceList>, path: &Path, errs: &mut ErrorList) {
         let path = path.key(name);
         resources::resource_name(name, &path, errs);
         resources::quantity(name, quantity, &path, errs);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_shown_once_for_each_kind_of_fault() {
+        let expressions = vec![serde_json::json!({"scopeName": "BestEffort", "operator": "Exists"}); 50];
+        let scopes = ["BestEffort", "x"].repeat(50);
+        let spec = serde_json::json!({"hard": {"cpu": "1"}, "scopes": scopes, "scopeSelector": {"matchExpressions": expressions}});
+        let mut errs = ErrorList::new();
+        validate(&serde_json::from_value(spec).expect("a spec"), &mut errs);
+        assert_eq!(errs.len(), 3);
     }
 }

@@ -16,7 +16,7 @@ pub fn policies(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(policy) = &job.pod_failure_policy {
         let path = path.child("podFailurePolicy.rules");
         at_most(policy.rules.len(), MAX_RULES, &path, errs);
-        for (i, rule) in policy.rules.iter().enumerate() {
+        for (i, rule) in policy.rules.iter().take(MAX_RULES).enumerate() {
             failure_rule(rule, job, &path.index(i), errs);
         }
     }
@@ -99,7 +99,7 @@ fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, pat
     if let Some(i) = values.iter().position(|code| *code == 0 && codes.operator == "In") {
         errs.push(Error::invalid(&path.index(i), 0, "must not be 0 for the In operator"));
     }
-    repeated(values).for_each(|(i, code)| errs.push(Error::duplicate(&path.index(i), *code)));
+    repeated(values).take(MAX_EXIT_CODES).for_each(|(i, code)| errs.push(Error::duplicate(&path.index(i), *code)));
     if !values.is_sorted() {
         errs.push(Error::invalid(&path, json(values), "must be ordered"));
     }
@@ -114,7 +114,7 @@ fn success(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorL
         errs.push(Error::required(&path, "at least one rules must be specified when the successPolicy is specified"));
     }
     at_most(policy.rules.len(), MAX_RULES, &path, errs);
-    for (i, rule) in policy.rules.iter().enumerate() {
+    for (i, rule) in policy.rules.iter().take(MAX_RULES).enumerate() {
         success_rule(rule, job.completions.unwrap_or(i32::MAX), &path.index(i), errs);
     }
 }
