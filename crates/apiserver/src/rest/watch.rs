@@ -89,7 +89,9 @@ impl Options {
 pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
     let options = Options::parse(&request.query)?;
-    let mut selection = Selection::parse(&kind.row, &request.info.namespace, &request.query)?;
+    // The path of a Namespace names it as its own.
+    let namespace = if kind.row.namespaced() { &request.info.namespace } else { "" };
+    let mut selection = Selection::parse(&kind.row, namespace, &request.query)?;
     // That is the name for which it was authorized.
     if !request.info.name.is_empty() {
         selection = selection.named(&request.info.name)?;

@@ -177,5 +177,6 @@ async fn a_watch_shows_no_more_than_it_was_authorized_for() {
         let path = format!("{WATCHED}/configmaps/mine?timeoutSeconds={}&fieldSelector={selector}", i64::MAX);
         assert_eq!(Events::open(&c, &path).await.text().await, "ADDED mine", "{selector}");
     }
+    assert_eq!(Events::open(&c, WATCHED).await.text().await, "ADDED default");
     assert_eq!(c.post(&format!("{WATCHED}/services/kubernetes/proxy/"), &json!({})).await.0, 404);
 }
