@@ -3,6 +3,7 @@
 use api::volumes::claim_of;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::labels::Labels;
 use crate::ports::HostPort;
@@ -267,10 +268,15 @@ fn pod_affinity(spec: &core::PodSpec, namespace: &str, labels: &Labels) -> Optio
     }))
 }
 
+/// The API server puts label keys into their selector, with the values that the pod was made with. Older pods lack that.
+fn is_merged(selector: Option<&LabelSelector>, key: &str) -> bool {
+    selector.iter().flat_map(|selector| selector.match_expressions.iter().flatten()).any(|there| there.key == key)
+}
+
 fn affinity_term(term: &core::PodAffinityTerm, namespace: &str, labels: &Labels) -> AffinityTerm {
     let mut selector = Selector::new(term.label_selector.as_ref());
     for (keys, wanted) in [(&term.match_label_keys, true), (&term.mismatch_label_keys, false)] {
-        for key in keys.iter().flatten() {
+        for key in keys.iter().flatten().filter(|key| !is_merged(term.label_selector.as_ref(), key)) {
             if let Some(value) = labels.get(key) {
                 selector = selector.and(key, value, wanted);
             }
@@ -290,7 +296,9 @@ fn affinity_term(term: &core::PodAffinityTerm, namespace: &str, labels: &Labels)
 
 fn spread(constraint: &core::TopologySpreadConstraint, labels: &Labels) -> SpreadConstraint {
     let mut selector = Selector::new(constraint.label_selector.as_ref());
-    for key in constraint.match_label_keys.iter().flatten() {
+    for key in
+        constraint.match_label_keys.iter().flatten().filter(|key| !is_merged(constraint.label_selector.as_ref(), key))
+    {
         if let Some(value) = labels.get(key) {
             selector = selector.and(key, value, true);
         }
@@ -308,7 +316,15 @@ fn spread(constraint: &core::TopologySpreadConstraint, labels: &Labels) -> Sprea
 
 #[cfg(test)]
 mod tests {
-    use super::normalized_image;
+    use super::*;
+
+    #[test]
+    fn a_label_key_keeps_the_value_that_the_pod_was_made_with() {
+        let merged = serde_json::json!({"matchExpressions": [{"key": "k", "operator": "In", "values": ["then"]}]});
+        let term = serde_json::json!({"labelSelector": merged, "matchLabelKeys": ["k"], "topologyKey": "t"});
+        let term = affinity_term(&serde_json::from_value(term).expect("a term"), "ns", &Labels::from([("k", "now")]));
+        assert!(term.selector.matches(&Labels::from([("k", "then")])));
+    }
 
     #[test]
     fn image_names() {
