@@ -119,7 +119,8 @@ impl View<'_> {
             let known = FAILURES.iter().find(|known| **known == reason).unwrap_or(&FAILURES[0]);
             self.plan.events.push(warning(&about, known, message));
         } else {
-            self.status.completion_time = Some(time(self.now));
+            // The clock that began it may have been ahead of this one.
+            self.status.completion_time = Some(time(self.now)).max(self.status.start_time.clone());
             let met = self.condition("SuccessCriteriaMet").cloned();
             let (reason, message) = met.map(|met| (met.reason, met.message)).unwrap_or_default();
             self.set_condition("Complete", "True", &reason.unwrap_or_default(), &message.unwrap_or_default());

@@ -1,21 +1,24 @@
 //! Completion indexes, written the way a printer's page ranges are: `1,3-5,7`.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::Pod;
 
 use super::COMPLETION_INDEX;
 use crate::meta::Meta;
 
-pub fn parse(text: &str) -> BTreeSet<i32> {
-    let mut indexes = BTreeSet::new();
-    for part in text.split(',').filter(|part| !part.is_empty()) {
+/// None of them is empty, and one may be billions long.
+pub fn ranges(text: &str) -> impl Iterator<Item = RangeInclusive<i32>> {
+    text.split(',').filter_map(|part| {
         let (low, high) = part.split_once('-').unwrap_or((part, part));
-        if let (Ok(low), Ok(high)) = (low.parse::<i32>(), high.parse::<i32>()) {
-            indexes.extend(low..=high);
-        }
-    }
-    indexes
+        Some(low.parse().ok()?..=high.parse().ok()?).filter(|range| !range.is_empty())
+    })
+}
+
+/// Those that a job of so many completions has: it may have shrunk.
+pub fn parse(text: &str, completions: i32) -> BTreeSet<i32> {
+    ranges(text).flat_map(|range| range.take_while(|index| *index < completions)).collect()
 }
 
 pub fn format(indexes: &BTreeSet<i32>) -> String {
@@ -46,7 +49,7 @@ mod tests {
     fn check(indexes: &[i32], text: &str) {
         let set: BTreeSet<i32> = indexes.iter().copied().collect();
         assert_eq!(format(&set), text);
-        assert_eq!(parse(text), set);
+        assert_eq!(parse(text, 8), set);
     }
 
     #[test]
@@ -55,5 +58,6 @@ mod tests {
         check(&[3], "3");
         check(&[1, 2], "1,2");
         check(&[1, 3, 4, 5, 7], "1,3-5,7");
+        assert_eq!(parse("1,3-2147483646", 4), [1, 3].into());
     }
 }

@@ -96,8 +96,8 @@ impl<'a> View<'a> {
     fn new(job: &'a Job, spec: &'a JobSpec, pods: Vec<Arc<Pod>>, now: jiff::Timestamp) -> Self {
         let status = job.status.clone().unwrap_or_default();
         let uncounted = status.uncounted_terminated_pods.clone().unwrap_or_default();
-        let succeeded_indexes = indexes::parse(status.completed_indexes.as_deref().unwrap_or_default());
-        let failed_indexes = indexes::parse(status.failed_indexes.as_deref().unwrap_or_default());
+        let [succeeded_indexes, failed_indexes] = [&status.completed_indexes, &status.failed_indexes]
+            .map(|text| indexes::parse(text.as_deref().unwrap_or_default(), spec.completions.unwrap_or(0)));
         Self {
             job,
             spec,

@@ -73,11 +73,10 @@ pub(super) fn fulfilled(policy: &SuccessPolicy, succeeded: &BTreeSet<i32>) -> Op
 }
 
 fn is_fulfilled(rule: &SuccessPolicyRule, succeeded: &BTreeSet<i32>) -> bool {
-    let named = rule.succeeded_indexes.as_deref().map(indexes::parse);
-    let counting = named.as_ref().map_or(succeeded.len(), |named| named.intersection(succeeded).count());
-    match (rule.succeeded_count, &named) {
-        (Some(count), _) => size(counting) >= count,
-        (None, Some(named)) => counting == named.len(),
+    match (rule.succeeded_count, rule.succeeded_indexes.as_deref().map(indexes::ranges)) {
+        (Some(count), Some(named)) => size(named.flat_map(|range| succeeded.range(range)).count()) >= count,
+        (Some(count), None) => size(succeeded.len()) >= count,
+        (None, Some(named)) => named.flatten().all(|index| succeeded.contains(&index)),
         (None, None) => false,
     }
 }

@@ -94,7 +94,7 @@ fn indexed(seed: u64) {
     world.put(&new(completions, 3, 1000, "Indexed"));
     let found = run(&mut world, 20);
     let status = found.status.expect("a finished job has one");
-    let done = indexes::parse(status.completed_indexes.as_deref().unwrap_or_default());
+    let done = indexes::parse(status.completed_indexes.as_deref().unwrap_or_default(), i32::MAX);
     assert_eq!(done, (0..completions).collect());
     assert_eq!(status.succeeded, Some(completions));
 }

@@ -138,8 +138,7 @@ fn indexes(now: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
         errs.push(Error::invalid(&status().child("failedIndexes"), failed, detail));
     }
     for (list, name) in [(completed, "completedIndexes"), (failed, "failedIndexes")] {
-        // Not bounded by `completions`: the controller keeps the indexes of a job that has shrunk.
-        if let Err(why) = job_policy::count_indexes(list, i32::MAX) {
+        if let Err(why) = job_policy::count_indexes(list, job.completions.unwrap_or(i32::MAX)) {
             errs.push(Error::invalid(&status().child(name), list, &format!("error parsing {name}: {why}")));
         }
     }
