@@ -62,16 +62,21 @@ pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<()
 fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperation> {
     let (path, inserts) = match &mut operation {
         PatchOperation::Add(add) => (&mut add.path, true),
-        PatchOperation::Move(moved) => (&mut moved.path, true),
-        PatchOperation::Copy(copy) => (&mut copy.path, true),
+        PatchOperation::Move(moved) => {
+            count_from_end(object, &mut moved.from, false);
+            let grows = moved.from.parent() != moved.path.parent();
+            (&mut moved.path, grows)
+        }
+        PatchOperation::Copy(copy) => {
+            count_from_end(object, &mut copy.from, false);
+            (&mut copy.path, true)
+        }
         PatchOperation::Remove(remove) => (&mut remove.path, false),
         PatchOperation::Replace(replace) => (&mut replace.path, false),
         PatchOperation::Test(test) => (&mut test.path, false),
     };
+    count_from_end(object, path, inserts);
     let parent = path.parent().and_then(|parent| object.pointer(parent.as_str()));
-    if let Some(Value::Array(items)) = parent {
-        count_from_end(path, items.len() + usize::from(inserts));
-    }
     let absent = parent.is_some_and(Value::is_object) && object.pointer(path.as_str()).is_none();
     match operation {
         PatchOperation::Test(test) if absent && test.value.is_null() => None,
@@ -84,13 +89,17 @@ fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperatio
     }
 }
 
-/// `-1` is the last of so many places.
-fn count_from_end(path: &mut PointerBuf, places: usize) {
-    let back = path.last().and_then(|last| last.encoded().strip_prefix('-')?.parse().ok());
-    if let Some(index) = back.filter(|back| *back > 0).and_then(|back| places.checked_sub(back)) {
-        path.pop_back();
-        path.push_back(index);
+/// `-1` is the last item of a list; at the end of a path that `inserts`, the place behind it.
+fn count_from_end(object: &Value, path: &mut PointerBuf, inserts: bool) {
+    let (mut counted, mut at, steps) = (PointerBuf::new(), Some(object), path.count());
+    for (step, token) in (1..).zip(path.tokens()) {
+        let places = at.and_then(Value::as_array).map(|items| items.len() + usize::from(inserts && step == steps));
+        let back = token.encoded().strip_prefix('-').and_then(|back| back.parse().ok()).filter(|back| *back > 0);
+        let token = back.and_then(|back| places?.checked_sub(back)).map_or(token.into_owned(), Into::into);
+        at = at.and_then(|value| value.pointer(&["/", token.encoded()].concat()));
+        counted.push_back(token);
     }
+    *path = counted;
 }
 
 #[cfg(test)]
@@ -139,6 +148,12 @@ mod tests {
         check("replace", "/list/-2", json!(3), "list", Some(json!([3, 2])));
         check("remove", "/list/-1", Value::Null, "list", Some(json!([1])));
         check("remove", "/list/-3", Value::Null, "list", None);
+        let moves = [
+            json!({"op": "copy", "from": "/data", "path": "/list/0"}),
+            json!({"op": "move", "from": "/list/-3", "path": "/list/-1"}),
+            json!({"op": "remove", "path": "/list/-1/a"}),
+        ];
+        assert_eq!(patched(moves).expect("taken")["list"], json!([1, 2, {}]));
         assert_eq!(patched([json!({"op": "add", "path": "/data"})]).expect("taken")["data"], Value::Null);
     }
 }
