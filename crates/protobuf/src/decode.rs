@@ -7,11 +7,13 @@ use schema::{Node, Object, Scalar, Shape};
 use serde_json::{Map, Value};
 
 use crate::form::{Form, Part};
+use crate::union::{self, Union};
 use crate::wire::{Error, Fields, Wire, varint};
 
 pub(crate) const PREFIX: &[u8] = b"k8s\0";
-/// Deeper than any built-in kind.
-pub(crate) const MAX_DEPTH: usize = 48;
+/// As deep as JSON is read.
+pub(crate) const MAX_DEPTH: usize = 128;
+
 /// What the envelope carries.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Unknown<'a> {
@@ -57,7 +59,11 @@ fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Err
     }
     match &node.resolve().shape {
         Shape::Scalar(kind) => scalar(*kind, wire),
-        Shape::Any => raw_json(wire.bytes()?),
+        Shape::Any if union::is_empty_struct(node) => Ok(Some(Value::Object(Map::new()))),
+        Shape::Any => match Union::of(node) {
+            Some(union) => alternative(&union, wire.bytes()?, depth),
+            None => raw_json(wire.bytes()?),
+        },
         Shape::Object(object) => {
             let mut out = Map::new();
             fields(wire.bytes()?, Form::of(node), object, &mut out, depth)?;
@@ -186,6 +192,21 @@ fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
     let time = Timestamp::new(seconds, if micro { nanos } else { 0 }).map_err(|_| Error::Overflow)?;
     let format = if micro { "%Y-%m-%dT%H:%M:%S.%6fZ" } else { "%Y-%m-%dT%H:%M:%SZ" };
     Ok(Some(time.strftime(format).to_string().into()))
+}
+
+/// The schema if there is one, else the other.
+fn alternative(union: &Union, bytes: &[u8], depth: usize) -> Result<Option<Value>, Error> {
+    let (item, mut others) = (union.other.1.element(), Vec::new());
+    for field in Fields(bytes) {
+        let (number, wire) = field?;
+        if number == union.schema.0 {
+            return value(&union.schema.1, wire, depth + 1);
+        }
+        if number == union.other.0 {
+            others.push(element(item.unwrap_or(&union.other.1), wire, depth)?);
+        }
+    }
+    Ok(if item.is_some() && !others.is_empty() { Some(others.into()) } else { others.pop() })
 }
 
 /// RawExtension and its like: JSON in field 1.

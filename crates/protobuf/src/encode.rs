@@ -1,5 +1,6 @@
 //! From the text of a JSON object to the message of its kind, with no tree of values in between.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine as _;
@@ -12,6 +13,7 @@ use serde_json::Number;
 use serde_json::value::RawValue;
 
 use crate::form::{Form, Place};
+use crate::union::{self, Union};
 use crate::wire::Writer;
 
 /// Whether there is a message for what the node models.
@@ -21,7 +23,7 @@ pub fn has_form(node: &Node) -> bool {
 
 /// The object as the message of its kind, without `apiVersion` and `kind`. What does not fit its type is left out.
 pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, serde_json::Error> {
-    let mut out = Writer::default();
+    let mut out = Writer(Vec::with_capacity(json.len()));
     if let Some(object) = node.object() {
         let members = Members { form: Form::of(node), object, out: &mut out };
         serde_json::Deserializer::from_slice(json).deserialize_map(members)?;
@@ -112,11 +114,35 @@ impl<'de> DeserializeSeed<'de> for Field<'_> {
             return json.deserialize_any(self);
         }
         let raw = <&RawValue>::deserialize(json)?.get();
-        if self.is_item || raw != "null" {
-            self.out.message(self.number, |out| out.bytes(1, raw.as_bytes()));
+        match Union::of(self.node) {
+            _ if raw == "null" && !self.is_item => {}
+            Some(union) => self.out.message(self.number, |out| alternative(&union, raw, out)).map_err(Error::custom)?,
+            None if union::is_empty_struct(self.node) => self.out.length(self.number, 0),
+            None => self.out.message(self.number, |out| out.bytes(1, escaped(raw).as_bytes())),
         }
         Ok(())
     }
+}
+
+fn alternative(union: &Union, json: &str, out: &mut Writer) -> Result<(), serde_json::Error> {
+    let is_schema = json.starts_with('{');
+    // Additional properties that have a schema are allowed.
+    if is_schema && matches!(union.other.1.shape, Shape::Scalar(Scalar::Boolean)) {
+        out.varint_field(union.other.0, 1);
+    }
+    let (number, node) = if is_schema { &union.schema } else { &union.other };
+    Field { number: *number, node, out, is_item: false }.deserialize(&mut serde_json::Deserializer::from_str(json))
+}
+
+/// As Go writes JSON. Upstream's controllers find their ControllerRevisions again by comparing these bytes.
+fn escaped(json: &str) -> Cow<'_, str> {
+    let mut json = Cow::from(json);
+    for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        if json.contains(special) {
+            json = json.replace(special, &format!("\\u{:04x}", u32::from(special))).into();
+        }
+    }
+    json
 }
 
 impl<'de> Visitor<'de> for Field<'_> {
@@ -340,6 +366,24 @@ mod tests {
             &json!({"spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "true"}]}}),
         );
         check(("apps", "v1", "ControllerRevision"), &json!({"data": {"spec": {"a": [1, null, "x"]}}, "revision": 7}));
+    }
+
+    #[test]
+    fn a_definition() {
+        let text = json!({"type": "string", "enum": ["a", null], "default": "a", "minLength": 0});
+        let schema = json!({"$ref": "r", "x-kubernetes-validations": [{"rule": "true"}], "properties": {
+            "list": {"items": {"items": text}, "additionalItems": false}, "pair": {"items": [text, {}]},
+            "map": {"additionalProperties": text}, "free": {"additionalProperties": true}, "number": {"maximum": 1.5},
+        }, "dependencies": {"a": ["b"], "c": text}});
+        let version = json!({"schema": {"openAPIV3Schema": schema}, "subresources": {"status": {}}});
+        check(("apiextensions.k8s.io", "v1", "CustomResourceDefinition"), &json!({"spec": {"versions": [version]}}));
+    }
+
+    #[test]
+    fn raw_json_is_escaped_as_in_go() {
+        let node = Schemas::builtin().kind("apps", "v1", "ControllerRevision").expect("a kind");
+        let message = encode(br#"{"data":["a && b >c"]}"#, node).expect("JSON");
+        assert!(message.ends_with(br#"["a \u0026\u0026 b \u003ec"]"#));
     }
 
     #[test]

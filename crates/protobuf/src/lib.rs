@@ -9,6 +9,7 @@ mod encode;
 mod form;
 mod frame;
 mod tags;
+mod union;
 mod wire;
 
 pub use decode::{Unknown, decode, envelope};

@@ -1,11 +1,11 @@
-//! Which tag is which field: `data/tags-1.35.txt`, a message a line, names in lower case without the case that the
+//! Which tag is which field: `data/tags.txt`, a message a line, names in lower case without the case that the
 //! schema model restores: `api.core.v1.pod 1:metadata 2:spec>api.core.v1.podspec`. What stands behind `>` is the
 //! message of a field, needed where Go embeds a struct: its fields are the outer object's own in JSON.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-const TAGS: &str = include_str!("../data/tags-1.35.txt");
+const TAGS: &str = include_str!("../data/tags.txt");
 
 pub struct Tag {
     pub name: &'static str,
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(found, embedded);
     }
 
-    /// Fields without a tag would be lost. These are behind gates that are off in 1.36, or of kinds that are not encoded.
+    /// Fields without a tag would be lost.
     #[test]
     fn every_field_of_every_kind_has_a_tag() {
         let schemas = Schemas::builtin();
@@ -106,29 +106,7 @@ mod tests {
                 }
             }
         }
-        missing.retain(|field| !field.starts_with("apiextensions-apiserver."));
-        let gated = [
-            "api.core.v1.imagevolumestatus.imageRef",
-            "api.core.v1.nodeallocatableresourceclaimstatus.containers",
-            "api.core.v1.nodeallocatableresourceclaimstatus.resourceClaimName",
-            "api.core.v1.nodeallocatableresourceclaimstatus.resources",
-            "api.core.v1.podschedulinggroup.podGroupName",
-            "api.core.v1.podspec.schedulingGroup",
-            "api.core.v1.podstatus.nodeAllocatableResourceClaimStatuses",
-            "api.core.v1.resourcehealth.message",
-            "api.core.v1.volumemountstatus.volumeStatus",
-            "api.core.v1.volumestatus.image",
-            "api.resource.v1.device.nodeAllocatableResourceMappings",
-            "api.resource.v1.deviceattribute.bools",
-            "api.resource.v1.deviceattribute.ints",
-            "api.resource.v1.deviceattribute.strings",
-            "api.resource.v1.deviceattribute.versions",
-            "api.resource.v1.nodeallocatableresourcemapping.allocationMultiplier",
-            "api.resource.v1.nodeallocatableresourcemapping.capacityKey",
-            "apimachinery.pkg.apis.meta.v1.listmeta.shardInfo",
-            "apimachinery.pkg.apis.meta.v1.shardinfo.selector",
-        ];
-        assert_eq!(missing, gated);
+        assert_eq!(missing, [""; 0]);
     }
 
     /// The names of a message's fields, those of the structs it embeds among them.

@@ -22,7 +22,7 @@ impl Message {
         if let Some(kept) = self.kept.get() {
             return kept.clone();
         }
-        let made = Bytes::from(make());
+        let made = Bytes::from(make().into_boxed_slice());
         self.length.store(u32::try_from(made.len()).unwrap_or_default(), Ordering::Relaxed);
         let room = KEPT.fetch_add(made.len(), Ordering::Relaxed) + made.len() <= KEPT_AT_MOST;
         if !room || self.kept.set(made.clone()).is_err() {

@@ -14,8 +14,6 @@ use crate::watches::Events;
 const PATIENCE: Duration = Duration::from_secs(20);
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
-/// Their objects are JSON alone, upstream's too.
-const WITHOUT_MESSAGES: [&str; 1] = ["apiextensions.k8s.io"];
 
 struct Walk<'a> {
     c: &'a Client,
@@ -113,9 +111,23 @@ impl<'a> Walk<'a> {
         );
         assert_eq!(table["rows"][0]["object"]["metadata"]["name"], self.name, "{table}");
         let (code, kind, bytes) = raw(self.c, &path, &format!("{PROTOBUF},application/json")).await;
-        let expected = if WITHOUT_MESSAGES.contains(&&*self.row.group) { "application/json" } else { PROTOBUF };
-        assert_eq!((code, kind.as_str()), (200, expected), "{}", self.row.kind);
-        assert!(expected != PROTOBUF || bytes.starts_with(b"k8s\0"));
+        assert_eq!((code, kind.as_str()), (200, PROTOBUF), "{}", self.row.kind);
+        assert_eq!(protobuf::envelope(&bytes).expect("an envelope").kind, self.row.list_kind());
+    }
+
+    /// An object that is read and written back as protobuf stays as it is.
+    async fn round_trip(&self) {
+        let before = self.expect("get", self.c.get(&self.one), 200).await;
+        let (_, _, bytes) = raw(self.c, &self.one, PROTOBUF).await;
+        let (code, after) = self.c.send(http::Method::PUT, &self.one, PROTOBUF, bytes).await;
+        // The server writes the status of some kinds by itself.
+        if code == 409 {
+            return Box::pin(self.round_trip()).await;
+        }
+        assert_eq!(code, 200, "{after}");
+        for (name, member) in before.as_object().expect("an object") {
+            assert!(matches!(name.as_str(), "metadata" | "status") || after[name] == *member, "{before}\n{after}");
+        }
     }
 
     async fn watch(&self) {
@@ -155,6 +167,7 @@ impl<'a> Walk<'a> {
         self.update().await;
         self.patch().await;
         self.list().await;
+        self.round_trip().await;
         self.watch().await;
         self.expect("dry delete", self.c.delete(&self.one, &json!({"dryRun": ["All"]})), 200).await;
         self.expect("get", self.c.get(&self.one), 200).await;

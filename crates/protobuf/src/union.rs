@@ -1,0 +1,32 @@
+//! The parts of a definition's schema that are a schema or something else: `items`, `additionalProperties`, `dependencies`.
+//! JSON has the one or the other in the same place; the message has a field for each.
+
+use schema::{Node, Scalar, Schemas, Shape};
+
+const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
+
+/// The number and the type of each alternative.
+pub struct Union {
+    pub schema: (u32, Node),
+    pub other: (u32, Node),
+}
+
+impl Union {
+    pub fn of(node: &Node) -> Option<Self> {
+        let or = node.definition()?.name.strip_prefix(SCHEMA)?;
+        let node = |shape| Node { shape, description: None };
+        let schema = node(Shape::Ref(Schemas::builtin().definition(SCHEMA)?.clone()));
+        let (number, other_number, other) = match or {
+            "OrBool" => (2, 1, Shape::Scalar(Scalar::Boolean)),
+            "OrArray" => (1, 2, Shape::List(Box::new(schema.clone()))),
+            "OrStringArray" => (1, 2, Shape::List(Box::new(node(Shape::Scalar(Scalar::String))))),
+            _ => return None,
+        };
+        Some(Self { schema: (number, schema), other: (other_number, node(other)) })
+    }
+}
+
+/// The one struct without fields, which the model cannot tell from a type that holds anything.
+pub fn is_empty_struct(node: &Node) -> bool {
+    node.definition().is_some_and(|definition| definition.name.ends_with(".CustomResourceSubresourceStatus"))
+}
