@@ -8,6 +8,7 @@ pub mod caches;
 mod customs;
 mod entry;
 mod feed;
+mod loan;
 mod message;
 mod outline;
 mod pages;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 
 pub use caches::Caches;
 pub use entry::{Entry, Event, message_frame};
+pub use loan::{Loan, Terms};
 pub use pages::Listed;
 pub use selection::Selection;
 pub use watcher::{Start, WatchLost, Watcher};
@@ -151,7 +153,8 @@ impl Cache {
             if let Some(event) = state.apply(&self.kind, change).map(Arc::new) {
                 state.revision = event.revision;
                 events.push((state.ring.end(), event.clone()));
-                state.ring.push(event);
+                let objects = state.objects.len();
+                state.ring.push(event, objects);
             }
         }
         // Those who wake can read at once. The feed does not call a revision reached before this has returned.

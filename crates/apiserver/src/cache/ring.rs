@@ -10,6 +10,8 @@ use super::Event;
 
 const MAX_EVENTS: usize = 8192;
 const MAX_BYTES: usize = 8 << 20;
+/// The two bounds are for every so many objects: more take longer to list, and their reader has more to catch up with.
+const OBJECTS: usize = 16_384;
 /// Kept whatever they weigh, so that a few large objects do not make every resume impossible.
 const MIN_EVENTS: usize = 100;
 /// Of the events that are read at once, but for the last: a watcher that stalls keeps them alive.
@@ -30,10 +32,12 @@ impl Ring {
         Self { floor: revision, ..Self::default() }
     }
 
-    pub fn push(&mut self, event: Arc<Event>) {
+    /// `objects`: how many the resource has.
+    pub fn push(&mut self, event: Arc<Event>, objects: usize) {
+        let [max_events, max_bytes] = [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS).max(1));
         self.bytes += event.weight();
         self.events.push_back(event);
-        while self.events.len() > MAX_EVENTS || (self.bytes > MAX_BYTES && self.events.len() > MIN_EVENTS) {
+        while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > MIN_EVENTS) {
             let Some(oldest) = self.events.pop_front() else { return };
             self.bytes -= oldest.weight();
             self.floor = oldest.revision;
@@ -96,7 +100,7 @@ mod tests {
     #[test]
     fn a_cursor_resumes_after_a_revision_or_is_lost() {
         let mut ring = Ring::starting_at(10);
-        [12, 15, 15, 20].into_iter().for_each(|r| ring.push(event(r, 1)));
+        [12, 15, 15, 20].into_iter().for_each(|r| ring.push(event(r, 1), 1));
         let check = |revision, expected: Option<&[u64]>| {
             let read = ring.cursor_after(revision).and_then(|c| ring.read(c, 10));
             assert_eq!(read.map(|e| e.iter().map(|e| e.revision).collect::<Vec<_>>()), expected.map(<[u64]>::to_vec));
@@ -111,12 +115,14 @@ mod tests {
     #[test]
     fn it_is_bounded_by_bytes_and_by_count() {
         let mut ring = Ring::default();
-        (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10)));
+        (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10), 1));
         assert_eq!((ring.events.len(), ring.floor()), (MIN_EVENTS, 100));
         assert_eq!(ring.read(100, 50).map(|events| events.len()), Some(1));
         let mut ring = Ring::default();
-        (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0)));
+        (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0), 1));
         assert_eq!((ring.events.len(), ring.floor(), ring.end()), (MAX_EVENTS, 5, MAX_EVENTS as u64 + 5));
         assert!(ring.read(4, 1).is_none());
+        ring.push(event(u64::MAX, 0), 2 * OBJECTS);
+        assert_eq!(ring.floor(), 5);
     }
 }

@@ -106,3 +106,19 @@ fn a_watcher_that_is_ahead_of_the_cache_is_told_once_that_has_caught_up() {
     (0..601).for_each(|_| write(&cache, "a/p", Some("x")));
     assert_eq!(news(&mut watcher), Ok(vec![601]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_keeps_a_list_only_while_the_cache_has_all_of_it() {
+    let (cache, period) = (pods(), std::time::Duration::from_secs(60));
+    write(&cache, "a/p", Some("x"));
+    let pod = Arc::downgrade(&cache.all()[0]);
+    let loan = Terms { cache: cache.clone(), revision: 1, period }.lend(cache.all());
+    write(&cache, "a/p", None);
+    tokio::time::sleep(period * 10).await;
+    assert_eq!(loan.with(|list| list.len()), Ok(1));
+    while cache.list_at(&Selection::default(), None, 1, 1).is_some() {
+        (0..1000).for_each(|_| write(&cache, "b/p", Some("x")));
+    }
+    tokio::time::sleep(period * 2).await;
+    assert!(pod.upgrade().is_none() && loan.with(|_| ()).is_err());
+}

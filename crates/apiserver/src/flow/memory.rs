@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use api::ApiError;
 
 use crate::http::info::RequestInfo;
+use crate::http::query::Query;
 
 const RETRY_SECONDS: i32 = 5;
 const PAGE_BYTES: u64 = 4096;
@@ -22,8 +23,9 @@ impl Ceiling {
         Self(given.map(|mib| mib << 20).or_else(|| allowed().map(|bytes: u64| bytes / 10 * 9)))
     }
 
-    pub fn check(&self, info: &RequestInfo) -> Result<(), ApiError> {
-        let Some(ceiling) = self.0.filter(|_| info.verb == "list") else { return Ok(()) };
+    pub fn check(&self, info: &RequestInfo, query: &Query) -> Result<(), ApiError> {
+        let lists = info.verb == "list" || info.verb == "watch" && query.truthy("sendInitialEvents");
+        let Some(ceiling) = self.0.filter(|_| lists) else { return Ok(()) };
         let used = fs::read_to_string("/proc/self/statm").ok().and_then(|text| resident(&text));
         if used.is_none_or(|used| used <= ceiling) {
             return Ok(());
@@ -59,11 +61,13 @@ mod tests {
 
     #[test]
     fn lists_wait_above_the_ceiling() {
-        let check = |ceiling: Option<u64>, verb: &str| {
+        let check = |ceiling: Option<u64>, asked: &str| {
+            let (verb, query) = asked.split_once('?').unwrap_or((asked, ""));
             let info = RequestInfo { verb: verb.to_owned(), ..RequestInfo::default() };
-            Ceiling(ceiling).check(&info).err().map(|error| error.code())
+            Ceiling(ceiling).check(&info, &Query::parse(query)).err().map(|error| error.code())
         };
         assert_eq!(check(Some(1), "list"), Some(429));
+        assert_eq!((check(Some(1), "watch?sendInitialEvents=true"), check(Some(1), "watch")), (Some(429), None));
         assert_eq!((check(Some(1), "update"), check(Some(u64::MAX), "list"), check(None, "list")), (None, None, None));
     }
 

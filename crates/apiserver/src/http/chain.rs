@@ -96,7 +96,7 @@ impl Chain {
         websocket::authorize(&mut request.headers)?;
         let user = authn::authenticate(certificate, &request.headers, &api.tokens).await?;
         request.user = impersonation::apply(user, &request.headers, &api.authorizer)?;
-        api.memory.check(&request.info)?;
+        api.memory.check(&request.info, &request.query)?;
         let objects = self.listed(&request.info);
         let patience = api.config.request_timeout;
         let (classified, seat) = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics).await;

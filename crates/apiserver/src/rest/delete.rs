@@ -1,22 +1,26 @@
 //! DELETE of one object and of a collection: preconditions, grace periods, finalizers, propagation.
 
+use std::sync::OnceLock;
+
 use api::status::GroupResource;
 use api::{ApiError, meta};
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use http::StatusCode;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use super::options::{Deletion, Propagation};
 use super::write::{self, Current, Swapped, Writer};
-use super::{Call, decode, list_options, present, versions};
+use super::{Call, decode, present, read, versions};
 use crate::admission;
-use crate::cache::Selection;
 use crate::catalog::Kind;
 use crate::extensions;
 use crate::http::reply::Reply;
 use crate::state::Api;
 
+/// Of a collection so many objects are deleted at once, and share the syncs of the store.
+const WORKERS: usize = 16;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
@@ -44,16 +48,20 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
 
 /// Kinds whose deletion answers with the object and not with a Status.
 fn returns_object(kind: &Kind) -> bool {
-    const KINDS: &[&str] = &[
-        "pods",
-        "podtemplates",
-        "persistentvolumes",
-        "persistentvolumeclaims",
-        "serviceaccounts",
-        "resourcequotas",
-        "services",
-    ];
-    kind.row.group.is_empty() && KINDS.contains(&&*kind.row.plural)
+    match &*kind.row.group {
+        "" => matches!(
+            &*kind.row.plural,
+            "pods"
+                | "podtemplates"
+                | "persistentvolumes"
+                | "persistentvolumeclaims"
+                | "serviceaccounts"
+                | "resourcequotas"
+                | "services"
+        ),
+        "storage.k8s.io" => kind.row.plural != "csistoragecapacities",
+        group => group == "resource.k8s.io",
+    }
 }
 
 fn success(kind: &Kind, name: &str, uid: &str) -> Value {
@@ -64,33 +72,23 @@ fn success(kind: &Kind, name: &str, uid: &str) -> Value {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details})
 }
 
+/// Deletes what a list with the same query shows, and answers with that list.
 pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
-    let info = &request.info;
-    list_options::check(&request.query, false)?;
     let options = Deletion::parse(&decode::delete_options(request).await?, &request.query)?;
     let writer = Writer::of(request, options.dry_run);
-    let selection = Selection::parse(&kind.row, &info.namespace, &request.query)?;
-    let revision = api.caches.fresh().await?;
-    let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
-    // One page of it, where a client asks for pages.
-    let limit = usize::try_from(request.query.integer("limit")?.unwrap_or(0)).unwrap_or(0);
-    let listed = versions::selected(api, kind, &cache, &selection, limit).await?;
-    let mut items: Vec<Value> = Vec::new();
-    for entry in listed {
-        match one(api, kind.kept_as(), &writer, entry.namespace(), entry.name(), &options).await {
-            Ok(deleted) => items.push(serde_json::from_slice(&deleted.bytes).map_err(ApiError::internal)?),
-            Err(error) if error.code() == 404 => {}
-            Err(error) => return Err(error),
+    let (page, failure) = (read::page(call).await?, OnceLock::new());
+    let delete = async |at: usize| {
+        let entry = &page.items[at];
+        let deleted = one(api, kind.kept_as(), &writer, entry.namespace(), entry.name(), &options).await;
+        if let Some(error) = deleted.err().filter(|error| error.code() != 404) {
+            failure.get_or_init(|| error);
         }
-    }
-    let items = versions::all_served(api, kind, items).await?;
-    Ok(Reply::ok(&json!({
-        "kind": kind.row.list_kind(),
-        "apiVersion": kind.row.api_version(),
-        "metadata": {"resourceVersion": revision.to_string()},
-        "items": items,
-    })))
+    };
+    // After a failure no more are begun; those under way are finished, since they may have addresses to give back.
+    let places = (0..page.items.len()).map_while(|at| failure.get().is_none().then_some(at));
+    stream::iter(places).for_each_concurrent(WORKERS, &delete).await;
+    failure.into_inner().map_or_else(|| read::write(call, page), Err)
 }
 
 /// Deletes one object, or marks it for deletion.

@@ -7,7 +7,7 @@ use api::{ApiError, meta};
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::cache::{Cache, Entry, Event, Selection};
+use crate::cache::{Entry, Event};
 use crate::catalog::Kind;
 use crate::object;
 use crate::state::Api;
@@ -72,24 +72,6 @@ pub async fn entries(api: &Api, kind: &Kind, mut entries: Vec<Arc<Entry>>) -> Re
         *entry = Arc::new(entry.turned(&kind.row, &value, encoded(&value)));
     }
     Ok(entries)
-}
-
-/// The newest of what is cached that the selection takes, as it is in the version of `kind`. Its converter, if it has one, is
-/// asked for no more than it takes to know that.
-pub async fn selected(
-    api: &Api,
-    kind: &Kind,
-    cache: &Cache,
-    selection: &Selection,
-    limit: usize,
-) -> Result<Vec<Arc<Entry>>, ApiError> {
-    if kind.converter.is_none() || !selection.selects_content() {
-        return Ok(cache.list(selection, None, limit).items);
-    }
-    let mut found = entries(api, kind, cache.list(&selection.of_any_version(), None, 0).items).await?;
-    found.retain(|entry| selection.matches(entry));
-    found.truncate(if limit == 0 { found.len() } else { limit });
-    Ok(found)
 }
 
 /// What watchers are told, where a webhook has to be asked before; other events are turned as they are sent.

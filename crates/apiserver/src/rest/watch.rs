@@ -16,7 +16,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::present::{self, Include};
 use super::{Call, list_options, versions};
-use crate::cache::{Entry, Event, Selection, Start, WatchLost, Watcher, message_frame};
+use crate::cache::{Entry, Event, Loan, Selection, Start, Terms, WatchLost, Watcher, message_frame};
 use crate::catalog::Kind;
 use crate::http::accept::{Encoding, Shape};
 use crate::http::query::Query;
@@ -123,8 +123,8 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
                 }
                 None => initial,
             };
-            let revision = revision.max(reached);
-            let session = Session::new(api, watcher, selection, encoder, &options, initial, revision);
+            let terms = Terms { cache, revision: revision.max(reached), period: api.config.request_timeout };
+            let session = Session::new(api, watcher, selection, encoder, &options, initial, terms);
             Ok(Reply::stream(content_type, session.stream()))
         }
         Err(lost) => {
@@ -147,7 +147,7 @@ struct Session {
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Frames ready to be sent.
     ready: std::collections::VecDeque<Bytes>,
-    initial: std::vec::IntoIter<Arc<Entry>>,
+    initial: Option<Loan<std::vec::IntoIter<Arc<Entry>>>>,
     initial_end: Option<u64>,
     done: bool,
     _count: crate::metrics::Counted,
@@ -161,7 +161,7 @@ impl Session {
         encoder: Encoder,
         options: &Options,
         initial: Vec<Arc<Entry>>,
-        revision: u64,
+        terms: Terms,
     ) -> Self {
         let now = Instant::now();
         Self {
@@ -174,8 +174,8 @@ impl Session {
             // One of its own: to look at a token takes its lock.
             stopped: Box::pin(api.stop.child_token().cancelled_owned()),
             ready: std::collections::VecDeque::new(),
-            initial: initial.into_iter(),
-            initial_end: options.initial_end.then_some(revision),
+            initial_end: options.initial_end.then_some(terms.revision),
+            initial: (!initial.is_empty()).then(|| terms.lend(initial.into_iter())),
             done: false,
             _count: api.metrics.watcher(&encoder.kind.row),
             encoder,
@@ -194,8 +194,13 @@ impl Session {
             if let Some(frame) = self.ready.pop_front() {
                 return Some(frame);
             }
-            if let Some(entry) = self.initial.next() {
-                return Some(self.encoder.entry(EventType::Added, &entry));
+            match self.initial.as_ref().map(|initial| initial.with(Iterator::next)) {
+                Some(Ok(Some(entry))) => return Some(self.encoder.entry(EventType::Added, &entry)),
+                Some(Err(recalled)) => {
+                    (self.initial, self.initial_end, self.done) = (None, None, true);
+                    return Some(self.encoder.error(&ApiError::expired(recalled.to_string())));
+                }
+                Some(Ok(None)) | None => self.initial = None,
             }
             if let Some(revision) = self.initial_end.take() {
                 return Some(self.encoder.bookmark(revision, true));
