@@ -6,6 +6,7 @@
 
 use api::table::Resource;
 use bytes::{BufMut, Bytes, BytesMut};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 const METADATA: &[u8] = b"\"metadata\":{";
@@ -74,9 +75,11 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
     (before.iter().filter(|b| **b == b':').count() == 2).then_some(at + METADATA.len())
 }
 
-/// Served bytes from the brace of their metadata on.
-pub fn from_metadata(served: &[u8]) -> &[u8] {
-    &served[splice_point(served).expect("what is served is in the canonical order") - 1..]
+/// That part of a served object.
+pub fn metadata(served: &[u8]) -> &RawValue {
+    let brace = splice_point(served).expect("what is served is in the canonical order") - 1;
+    let mut rest = serde_json::Deserializer::from_slice(&served[brace..]);
+    serde::Deserialize::deserialize(&mut rest).expect("what is served is JSON")
 }
 
 /// The served bytes of a stored object.

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use schema::{Gvk, Node, Schemas, Shape};
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::busy;
 use crate::cache::Entry;
 use crate::catalog::Kind;
+use crate::http::accept::META_V1_BETA1;
 use crate::http::parts::Parts;
 use crate::http::reply::Payload;
 
@@ -28,16 +30,6 @@ pub fn object(value: &Value) -> Option<Vec<u8>> {
 }
 
 fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
-    let items = value.get("items").and_then(Value::as_array);
-    if let (Some(of), Some(items)) = (kind.strip_suffix("List"), items) {
-        // Though there be no item.
-        message(&json!({"metadata": {}}), version, of)?;
-        let mut raw = list_head(&value["metadata"])?;
-        for item in items {
-            raw.extend(protobuf::field(ITEMS, &message(item, version, of)?));
-        }
-        return Some(raw);
-    }
     if kind == "PartialObjectMetadata" {
         return Some(protobuf::field(METADATA, &encoded(&value["metadata"], &named(OBJECT_META)?)?));
     }
@@ -48,10 +40,6 @@ fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
 
 fn encoded(value: &Value, node: &Node) -> Option<Vec<u8>> {
     protobuf::encode(value.to_string().as_bytes(), node).ok()
-}
-
-fn list_head(metadata: &Value) -> Option<Vec<u8>> {
-    Some(protobuf::field(METADATA, &encoded(metadata, &named(LIST_META)?)?))
 }
 
 /// A type that is no kind, by its name.
@@ -69,26 +57,28 @@ pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &[Arc<Entry>]) -> Option<
 }
 
 /// A `PartialObjectMetadataList`. Each message is made twice, so that none is held until all are measured.
-pub fn metadata_list(metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
-    let node = named(OBJECT_META)?;
-    let message = move |entry: &Entry| {
-        let encoded = protobuf::encode(entry.metadata().get().as_bytes(), &node).expect("it was just read as JSON");
-        Bytes::from(protobuf::field(METADATA, &encoded))
-    };
+pub fn metadata_list(version: &str, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
+    let message = |entry: &Entry| Bytes::from(partial(entry.metadata()));
     let length = items_length(items, |entry| message(entry).len());
     let messages = Vec::from(items).into_iter().map(move |entry| message(&entry));
-    enveloped("meta.k8s.io/v1", "PartialObjectMetadataList", metadata, length, messages)
+    enveloped(version, "PartialObjectMetadataList", metadata, length, messages)
+}
+
+/// The message of a `PartialObjectMetadata`.
+pub fn partial(metadata: &RawValue) -> Vec<u8> {
+    let node = named(OBJECT_META).expect("it is built in");
+    protobuf::field(METADATA, &protobuf::encode(metadata.get().as_bytes(), &node).expect("it is a JSON object"))
 }
 
 /// What stands before an item of this length.
-fn before(length: usize) -> Vec<u8> {
+fn before(number: u32, length: usize) -> Vec<u8> {
     let mut head = Vec::with_capacity(6);
-    protobuf::field_head(ITEMS, length, &mut head);
+    protobuf::field_head(number, length, &mut head);
     head
 }
 
 fn items_length(items: &[Arc<Entry>], length: impl Fn(&Entry) -> usize) -> usize {
-    let sum = || items.iter().map(|entry| length(entry)).map(|length| before(length).len() + length).sum();
+    let sum = || items.iter().map(|entry| length(entry)).map(|length| before(ITEMS, length).len() + length).sum();
     if items.len() > MANY_ITEMS { busy::apart(sum) } else { sum() }
 }
 
@@ -99,17 +89,22 @@ fn enveloped(
     items_length: usize,
     messages: impl Iterator<Item = Bytes> + Send + 'static,
 ) -> Option<Payload> {
-    let metadata = list_head(metadata)?;
+    // That one list had its items before it had metadata.
+    let (of_metadata, of_items) = if version == META_V1_BETA1 { (ITEMS, METADATA) } else { (METADATA, ITEMS) };
+    let metadata = protobuf::field(of_metadata, &encoded(metadata, &named(LIST_META)?)?);
     let mut head = protobuf::envelope_head(version, kind, metadata.len() + items_length);
     head.extend(metadata);
-    let pieces = messages.flat_map(|message| [before(message.len()).into(), message]);
+    let pieces = messages.flat_map(move |message| [before(of_items, message.len()).into(), message]);
     Some(Payload::Parts(Parts::sized(head.len() + items_length, std::iter::once(head.into()).chain(pieces))))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::catalog::Catalog;
+    use crate::http::accept::META_V1;
     use crate::object::{self as json_object, EventType};
 
     fn raw(bytes: &[u8], kind: &str) -> Vec<u8> {
@@ -119,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_from_its_objects_is_the_list_from_its_text() {
+    fn a_list_is_made_of_the_messages_of_its_objects() {
         let catalog = Catalog::builtin();
         let kind = catalog.find("", "v1", "configmaps").expect("built in");
         let entry = |name: &str| {
@@ -132,15 +127,14 @@ mod tests {
         let metadata = json!({"resourceVersion": "9", "remainingItemCount": 3});
         let Some(Payload::Parts(pieces)) = list(kind, &metadata, &entries) else { panic!("a list in parts") };
         let pieces: Vec<Bytes> = pieces.collect();
-        let items: Vec<Value> = entries.iter().map(|e| e.value()).collect();
-        let text = json!({"kind": "ConfigMapList", "apiVersion": "v1", "metadata": metadata, "items": items});
-        // The members of an object as they are kept are in another order than those of its value.
-        assert_eq!(pieces.concat().len(), object(&text).expect("a list").len());
+        assert!(raw(&pieces.concat(), "ConfigMapList").ends_with(&pieces[4]));
         let node = kind.message.as_ref().expect("a message");
         assert_eq!(protobuf::decode(&pieces[4], node).expect("a message")["metadata"], entries[1].value()["metadata"]);
         assert_eq!(entries[0].message(node).as_ptr(), pieces[2].as_ptr(), "no object is copied");
 
-        let Some(Payload::Parts(pieces)) = metadata_list(&metadata, &entries) else { panic!("a list in parts") };
+        let Some(Payload::Parts(pieces)) = metadata_list(META_V1, &metadata, &entries) else {
+            panic!("a list in parts")
+        };
         let pieces: Vec<Bytes> = pieces.collect();
         assert!(raw(&pieces.concat(), "PartialObjectMetadataList").ends_with(&pieces[4]));
         let last = Value::Object(protobuf::decode(&pieces[4], node).expect("a message"));
@@ -152,10 +146,6 @@ mod tests {
         let partial =
             json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": {"name": "a"}});
         assert_eq!(raw(&object(&partial).expect("bytes"), "PartialObjectMetadata"), b"\x0a\x03\x0a\x01a");
-        let list = json!({"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": {},
-            "items": [partial]});
-        let got = raw(&object(&list).expect("bytes"), "PartialObjectMetadataList");
-        assert_eq!(got, b"\x0a\x00\x12\x05\x0a\x03\x0a\x01a");
         let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "code": 404});
         assert!(object(&status).is_some());
         assert_eq!(object(&json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": []})), None);

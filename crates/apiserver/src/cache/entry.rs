@@ -108,8 +108,7 @@ impl Entry {
 
     /// That part of the body.
     pub fn metadata(&self) -> &RawValue {
-        let mut rest = serde_json::Deserializer::from_slice(object::from_metadata(&self.body));
-        serde::Deserialize::deserialize(&mut rest).expect(PARSED)
+        object::metadata(&self.body)
     }
 
     /// The object, decoded anew.

@@ -5,8 +5,12 @@ use http::{HeaderMap, header};
 
 use super::query::Query;
 
+pub const META_V1: &str = "meta.k8s.io/v1";
+pub const META_V1_BETA1: &str = "meta.k8s.io/v1beta1";
+
 /// What this server can write.
 const MEDIA_TYPES: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA_TYPE];
+const STREAM_TYPES: &[&str] = &["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Encoding {
@@ -16,13 +20,33 @@ pub enum Encoding {
     Protobuf,
 }
 
+/// All but objects as they are come with their `apiVersion`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shape {
     #[default]
     Object,
-    Table,
-    /// `PartialObjectMetadata`, and its list for lists.
-    Metadata,
+    Table(&'static str),
+    /// `PartialObjectMetadata`
+    Metadata(&'static str),
+    MetadataList(&'static str),
+}
+
+/// What is asked for, as far as it narrows the choice.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Offer {
+    pub is_custom: bool,
+    pub is_watch: bool,
+}
+
+impl Offer {
+    fn has(self, shape: Shape, encoding: Encoding) -> bool {
+        match (shape, encoding) {
+            // The cells of a table are of any type, which protobuf has not.
+            (Shape::Table(_), Encoding::Protobuf) => false,
+            (Shape::Object, Encoding::Protobuf) => !self.is_custom,
+            _ => true,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,9 +58,12 @@ pub struct Accept {
 }
 
 impl Accept {
-    pub fn parse(headers: &HeaderMap, query: &Query) -> Result<Self, ApiError> {
+    pub fn parse(headers: &HeaderMap, query: &Query, offer: Offer) -> Result<Self, ApiError> {
         let accept = headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let (shape, encoding) = choose(accept).ok_or_else(|| refusal(accept))?;
+        let (shape, encoding) = choose(accept, offer).ok_or_else(|| refusal(accept))?;
+        if offer.is_watch && encoding == Encoding::Yaml {
+            return Err(ApiError::no_such_form(STREAM_TYPES));
+        }
         let agent = headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
         let pretty = if query.get("pretty").is_some() { query.truthy("pretty") } else { by_hand };
@@ -53,49 +80,39 @@ fn refusal(accept: &str) -> ApiError {
 }
 
 /// The first acceptable clause wins among those of the highest quality.
-fn choose(accept: &str) -> Option<(Shape, Encoding)> {
+fn choose(accept: &str, offer: Offer) -> Option<(Shape, Encoding)> {
     if accept.trim().is_empty() {
         return Some((Shape::Object, Encoding::Json));
     }
-    let mut best: Option<(f32, (Shape, Encoding))> = None;
-    for clause in accept.split(',') {
-        let mut parts = clause.split(';').map(str::trim);
-        let media = parts.next().unwrap_or_default();
-        let encoding = match media {
-            "application/json" | "application/*" | "*/*" => Encoding::Json,
-            "application/yaml" => Encoding::Yaml,
-            protobuf::MEDIA_TYPE => Encoding::Protobuf,
-            _ => continue,
-        };
-        let (mut shape, mut quality, mut version) = (Some(Shape::Object), 1.0, "v1");
-        for (key, value) in parts.filter_map(|p| p.split_once('=')) {
-            match key.trim() {
-                "as" => shape = named(value.trim()),
-                "v" => version = value.trim(),
-                "q" => quality = value.trim().parse().unwrap_or(0.0),
-                _ => {}
-            }
-        }
-        let Some(shape) = shape.filter(|s| *s == Shape::Object || version == "v1") else { continue };
-        // The cells of a table are of any type, which protobuf has not.
-        if (shape, encoding) == (Shape::Table, Encoding::Protobuf) {
-            continue;
-        }
-        if best.is_none_or(|(q, _)| quality > q) {
-            best = Some((quality, (shape, encoding)));
-        }
-    }
-    best.map(|(_, chosen)| chosen)
+    let acceptable = accept.split(',').filter_map(clause).filter(|(_, shape, encoding)| offer.has(*shape, *encoding));
+    acceptable.min_by(|one, other| other.0.total_cmp(&one.0)).map(|(_, shape, encoding)| (shape, encoding))
 }
 
-fn named(shape: &str) -> Option<Shape> {
-    match shape {
-        "Table" => Some(Shape::Table),
-        "PartialObjectMetadata" | "PartialObjectMetadataList" => Some(Shape::Metadata),
-        // Discovery has its own shapes and looks at the header itself.
-        "APIGroupDiscoveryList" => Some(Shape::Object),
+/// With its quality.
+fn clause(text: &str) -> Option<(f32, Shape, Encoding)> {
+    let mut parts = text.split(';').map(str::trim);
+    let encoding = match parts.next()? {
+        "application/json" | "application/*" | "*/*" => Encoding::Json,
+        "application/yaml" => Encoding::Yaml,
+        protobuf::MEDIA_TYPE => Encoding::Protobuf,
+        _ => return None,
+    };
+    let pairs = parts.filter_map(|part| part.split_once('='));
+    let parameter = |name| pairs.clone().find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim());
+    let version = match (parameter("g"), parameter("v")) {
+        (Some("meta.k8s.io"), Some("v1")) => Some(META_V1),
+        (Some("meta.k8s.io"), Some("v1beta1")) => Some(META_V1_BETA1),
         _ => None,
-    }
+    };
+    let shape = match parameter("as") {
+        Some("Table") => Shape::Table(version?),
+        Some("PartialObjectMetadata") => Shape::Metadata(version?),
+        Some("PartialObjectMetadataList") => Shape::MetadataList(version?),
+        // Discovery has its own shapes and looks at the header itself.
+        Some("APIGroupDiscoveryList") | None => Shape::Object,
+        Some(_) => return None,
+    };
+    Some((parameter("q").map_or(1.0, |quality| quality.parse().unwrap_or(0.0)), shape, encoding))
 }
 
 #[cfg(test)]
@@ -103,23 +120,29 @@ mod tests {
     use super::*;
 
     fn check(accept: &str, expected: Option<(Shape, Encoding)>) {
-        assert_eq!(choose(accept), expected, "{accept}");
+        assert_eq!(choose(accept, Offer::default()), expected, "{accept}");
     }
 
     #[test]
     fn clauses() {
         check("", Some((Shape::Object, Encoding::Json)));
         check("application/vnd.kubernetes.protobuf,application/json", Some((Shape::Object, Encoding::Protobuf)));
-        check("application/json;as=Table;v=v1;g=meta.k8s.io,application/json", Some((Shape::Table, Encoding::Json)));
+        check(
+            "application/json;as=Table;v=v1;g=meta.k8s.io,application/json",
+            Some((Shape::Table(META_V1), Encoding::Json)),
+        );
         check(
             "application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json",
-            Some((Shape::Object, Encoding::Json)),
+            Some((Shape::Table(META_V1_BETA1), Encoding::Json)),
         );
         let table = "application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io,application/json";
         check(table, Some((Shape::Object, Encoding::Json)));
         let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-        check(metadata, Some((Shape::Metadata, Encoding::Protobuf)));
+        check(metadata, Some((Shape::MetadataList(META_V1), Encoding::Protobuf)));
         check("text/html, application/yaml;q=0.9, */*;q=0.8", Some((Shape::Object, Encoding::Yaml)));
         check("text/html", None);
+        check("application/json;as=Table;v=v1", None);
+        let custom = Offer { is_custom: true, is_watch: false };
+        assert!(choose(protobuf::MEDIA_TYPE, custom).is_none() && choose(metadata, custom).is_some());
     }
 }

@@ -9,7 +9,7 @@ use daemon::trust::ClientTrust;
 use http::{HeaderValue, Response};
 use hyper::body::Incoming;
 
-use super::accept::Accept;
+use super::accept::{Accept, Offer};
 use super::body;
 use super::info::RequestInfo;
 use super::query::Query;
@@ -90,7 +90,7 @@ impl Chain {
 
     async fn handle(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
         let api = &self.api;
-        let accept = Accept::parse(&request.headers, &request.query);
+        let accept = Accept::parse(&request.headers, &request.query, self.offer(&request.info));
         // Refusals, too, are written as the client likes to read them.
         request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
         websocket::authorize(&mut request.headers)?;
@@ -118,9 +118,15 @@ impl Chain {
         };
         Box::pin(rest::handle(api, request)).await
     }
-}
 
-impl Chain {
+    fn offer(&self, info: &RequestInfo) -> Offer {
+        let catalog = self.api.catalog();
+        let kind = catalog.find(&info.group, &info.version, &info.resource);
+        // A Scale is built in, whatever it is the scale of.
+        let is_custom = kind.is_some_and(|kind| kind.custom.is_some()) && info.subresource != "scale";
+        Offer { is_custom, is_watch: info.verb == "watch" }
+    }
+
     /// How many objects a list may have to go through.
     fn listed(&self, info: &RequestInfo) -> usize {
         if info.verb != "list" {

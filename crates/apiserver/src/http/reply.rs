@@ -118,12 +118,13 @@ pub fn respond(
     match accept.encoding {
         _ if reply.content_type != JSON => {}
         Encoding::Json if accept.pretty => reply.payload = indented(reply.payload),
-        Encoding::Yaml => recode(&mut reply, YAML, |value| Some(yaml::write(value))),
-        // A list that is still JSON is of a kind without a message.
-        Encoding::Protobuf if matches!(reply.payload, Payload::Bytes(_)) => {
-            recode(&mut reply, protobuf::MEDIA_TYPE, wire::object)
+        // A long table is not gathered to be written again: JSON is YAML.
+        Encoding::Yaml if matches!(&reply.payload, Payload::Parts(parts) if parts.is_longer_than(GZIP_FROM)) => {
+            reply.content_type = HeaderValue::from_static(YAML);
         }
-        Encoding::Json | Encoding::Protobuf => {}
+        Encoding::Yaml => recode(&mut reply, YAML, |value| Some(yaml::write(value))),
+        Encoding::Protobuf => recode(&mut reply, protobuf::MEDIA_TYPE, wire::object),
+        Encoding::Json => {}
     }
     let (body, gzipped) = body(reply.payload, accept.gzip);
     let mut response = Response::new(match reply.terms {

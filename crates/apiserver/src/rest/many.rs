@@ -100,22 +100,24 @@ fn written(
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Partial<'a> {
+pub struct Partial<'a> {
     kind: &'static str,
     api_version: &'static str,
     metadata: &'a RawValue,
 }
 
 impl<'a> Partial<'a> {
-    fn new(metadata: &'a RawValue) -> Self {
-        Self { kind: "PartialObjectMetadata", api_version: "meta.k8s.io/v1", metadata }
+    pub fn new(metadata: &'a RawValue, api_version: &'static str) -> Self {
+        Self { kind: "PartialObjectMetadata", api_version, metadata }
     }
 }
 
 /// A `PartialObjectMetadataList`.
-pub fn metadata(list: &Value, items: Vec<Arc<Entry>>) -> Payload {
-    let list = List::new("PartialObjectMetadataList", "meta.k8s.io/v1", list);
-    written(&list, items, |entry, out| serde_json::to_writer(out, &Partial::new(entry.metadata())).expect(ENCODES))
+pub fn metadata(api_version: &'static str, list: &Value, items: Vec<Arc<Entry>>) -> Payload {
+    let list = List::new("PartialObjectMetadataList", api_version, list);
+    written(&list, items, move |entry, out| {
+        serde_json::to_writer(out, &Partial::new(entry.metadata(), api_version)).expect(ENCODES)
+    })
 }
 
 #[derive(Serialize)]
@@ -133,16 +135,25 @@ enum Shown<'a> {
 }
 
 /// The members of an object, none of them decoded.
-type Members<'a> = BTreeMap<&'a str, &'a RawValue>;
+type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-pub fn table(kind: &Arc<Kind>, list: Value, items: Vec<Arc<Entry>>, now: Timestamp, include: Include) -> Payload {
-    let empty = Table::new(&kind.row, list, Vec::<()>::new());
+pub fn table(
+    kind: &Arc<Kind>,
+    api_version: &'static str,
+    list: Value,
+    items: Vec<Arc<Entry>>,
+    now: Timestamp,
+    include: Include,
+) -> Payload {
+    let empty = Table::new(&kind.row, api_version, list, Vec::<()>::new());
     let kind = kind.clone();
     written(&empty, items, move |entry, out| {
         let members: Members = serde_json::from_slice(&entry.body).expect(KEPT);
         let object = match include {
             Include::None => None,
-            Include::Metadata => members.get("metadata").map(|metadata| Shown::Metadata(Partial::new(metadata))),
+            Include::Metadata => {
+                members.get("metadata").map(|metadata| Shown::Metadata(Partial::new(metadata, api_version)))
+            }
             Include::Object => Some(Shown::Object(serde_json::from_slice(&entry.body).expect(KEPT))),
         };
         let row = Row { cells: kind.row.cells(&printed(&kind.row, members), now), object };
@@ -158,11 +169,11 @@ fn printed(row: &Resource, members: Members) -> Value {
     let metadata = |raw: &RawValue| {
         let fields: Members = serde_json::from_str(raw.get()).expect(KEPT);
         let fields = fields.into_iter().filter(|(name, _)| *name != "managedFields");
-        fields.map(|(name, raw)| (name.to_owned(), decode(raw))).collect()
+        fields.map(|(name, raw)| (name, decode(raw))).collect()
     };
-    let member = |(name, raw): (&str, &RawValue)| {
+    let member = |(name, raw): (String, &RawValue)| {
         let value = if name == "metadata" && !anything { metadata(raw) } else { decode(raw) };
-        (name.to_owned(), value)
+        (name, value)
     };
     members.into_iter().map(member).collect()
 }

@@ -4,6 +4,7 @@ mod components;
 pub mod create;
 pub mod decode;
 pub mod delete;
+mod frames;
 mod list_options;
 mod many;
 pub mod operations;

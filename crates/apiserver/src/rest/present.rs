@@ -9,15 +9,20 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Call;
-use crate::http::accept::Shape;
-use crate::http::reply::{JSON, Reply};
+use crate::http::accept::{Encoding, Shape};
+use crate::http::reply::{JSON, Payload, Reply};
 use crate::http::request::Request;
 
 /// Answers with one object from its served bytes.
 pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, ApiError> {
     let request = call.request;
     if request.accept.shape == Shape::Object {
-        return Ok(Reply::bytes(code, bytes));
+        let Some(node) = call.kind.message.as_ref().filter(|_| request.accept.encoding == Encoding::Protobuf) else {
+            return Ok(Reply::bytes(code, bytes));
+        };
+        let (row, message) = (&call.kind.row, protobuf::encode(&bytes, node).map_err(ApiError::internal)?);
+        let wrapped = protobuf::wrap(&row.api_version(), &row.kind, &message);
+        return Ok(Reply::new(code, protobuf::MEDIA_TYPE, Payload::Bytes(wrapped.into())));
     }
     let value: Value = serde_json::from_slice(&bytes).map_err(ApiError::internal)?;
     Ok(Reply::json(code, &shaped(&call.kind.row, request, value)?))
@@ -27,15 +32,31 @@ pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, 
 pub fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, ApiError> {
     Ok(match request.accept.shape {
         Shape::Object => value,
-        Shape::Metadata => partial(&value),
+        Shape::Metadata(api_version) => partial(&value, api_version),
+        Shape::MetadataList(_) => return Err(no_list(row)),
         // Who asks about access, or for a token, gets an answer and no list.
-        Shape::Table if row.verbs == Verbs::Create => return Err(ApiError::no_such_form(&[JSON])),
-        Shape::Table => {
+        Shape::Table(_) if row.verbs == Verbs::Create => return Err(ApiError::no_such_form(&[JSON])),
+        Shape::Table(api_version) => {
             let version = meta::resource_version(&value).to_owned();
             let include = Include::parse(request)?;
-            table(row, json!({"resourceVersion": version}), vec![self::row(row, &value, request.now, include)])
+            let rows = [self::row(row, &value, request.now, include, api_version)];
+            json!(Table::new(row, api_version, json!({"resourceVersion": version}), rows))
         }
     })
+}
+
+fn no_list(row: &Resource) -> ApiError {
+    other_shape("PartialObjectMetadataList", "not a list", row, &row.kind)
+}
+
+pub fn no_object(row: &Resource) -> ApiError {
+    other_shape("PartialObjectMetadata", "a list", row, &row.list_kind())
+}
+
+fn other_shape(asked: &str, found: &str, row: &Resource, kind: &str) -> ApiError {
+    let package = row.group.split('.').next().filter(|group| !group.is_empty()).unwrap_or("core");
+    let message = format!("you requested {asked}, but the requested object is {found} (*{package}.{kind})");
+    ApiError::new(406, "NotAcceptable", message)
 }
 
 /// What a table's rows carry of their objects.
@@ -57,22 +78,18 @@ impl Include {
     }
 }
 
-pub fn partial(object: &Value) -> Value {
-    json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"]})
+pub fn partial(object: &Value, api_version: &str) -> Value {
+    json!({"kind": "PartialObjectMetadata", "apiVersion": api_version, "metadata": object["metadata"]})
 }
 
-pub fn row(row: &Resource, object: &Value, now: Timestamp, include: Include) -> Value {
+pub fn row(row: &Resource, object: &Value, now: Timestamp, include: Include, api_version: &str) -> Value {
     let mut out = json!({"cells": row.cells(object, now)});
     match include {
         Include::None => {}
-        Include::Metadata => out["object"] = partial(object),
+        Include::Metadata => out["object"] = partial(object, api_version),
         Include::Object => out["object"] = object.clone(),
     }
     out
-}
-
-pub fn table(row: &Resource, metadata: Value, rows: Vec<Value>) -> Value {
-    json!(Table::new(row, metadata, rows))
 }
 
 #[derive(Serialize)]
@@ -86,14 +103,8 @@ pub struct Table<R> {
 }
 
 impl<R: Serialize> Table<R> {
-    pub fn new(row: &Resource, metadata: Value, rows: R) -> Self {
-        Self {
-            kind: "Table",
-            api_version: "meta.k8s.io/v1",
-            metadata,
-            column_definitions: columns(&row.columns()),
-            rows,
-        }
+    pub fn new(row: &Resource, api_version: &'static str, metadata: Value, rows: R) -> Self {
+        Self { kind: "Table", api_version, metadata, column_definitions: columns(&row.columns()), rows }
     }
 }
 

@@ -268,7 +268,7 @@ fn encoded(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
             return Ok(Reply::new(StatusCode::OK, YAML, many::objects_as_yaml(kind, &metadata, page.items)));
         }
         (Shape::Object, Encoding::Protobuf) => wire::list(kind, &metadata, &page.items),
-        (Shape::Metadata, Encoding::Protobuf) => wire::metadata_list(&metadata, &page.items),
+        (Shape::MetadataList(version), Encoding::Protobuf) => wire::metadata_list(version, &metadata, &page.items),
         _ => None,
     };
     if let Some(list) = list {
@@ -276,8 +276,11 @@ fn encoded(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
     }
     let payload = match request.accept.shape {
         Shape::Object => many::objects(kind, &metadata, page.items),
-        Shape::Metadata => many::metadata(&metadata, page.items),
-        Shape::Table => many::table(kind, metadata, page.items, request.now, Include::parse(request)?),
+        Shape::Metadata(_) => return Err(present::no_object(&kind.row)),
+        Shape::MetadataList(version) => many::metadata(version, &metadata, page.items),
+        Shape::Table(version) => {
+            many::table(kind, version, metadata, page.items, request.now, Include::parse(request)?)
+        }
     };
     Ok(Reply::new(StatusCode::OK, JSON, payload))
 }

@@ -8,33 +8,22 @@ use std::time::Duration;
 use api::ApiError;
 use bytes::Bytes;
 use futures::Stream;
-use jiff::Timestamp;
-use schema::Node;
-use serde_json::{Value, json};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::present::{self, Include};
+use super::frames::Encoder;
 use super::{Call, list_options, versions};
-use crate::cache::{Entry, Event, Loan, Selection, Start, Terms, WatchLost, Watcher, message_frame};
-use crate::catalog::Kind;
-use crate::http::accept::{Encoding, Shape};
+use crate::cache::{Entry, Event, Loan, Selection, Start, Terms, Watcher};
 use crate::http::query::Query;
 use crate::http::reply::{BoxError, Reply};
-use crate::http::request::Request;
-use crate::object::{self, EventType};
+use crate::object::EventType;
 use crate::state::Api;
-use crate::wire;
 
-const CONTENT_TYPE: &str = "application/json;stream=watch";
-const CONTENT_TYPE_PLAIN: &str = "application/json";
-const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Without timeoutSeconds a watch ends after a random time between this and its double.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Clocks cannot count to every time that a client can name.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
-const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// What the query asks of a watch.
 struct Options {
@@ -253,135 +242,5 @@ impl Session {
             }
         }
         self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
-    }
-}
-
-/// Objects in the shape and the encoding that one watcher asked for.
-struct Encoder {
-    kind: Arc<Kind>,
-    shape: Shape,
-    /// The client reads protobuf, and the kind has a message.
-    protobuf: bool,
-    include: Include,
-    first: bool,
-}
-
-impl Encoder {
-    fn new(kind: &Arc<Kind>, request: &Request) -> Result<Self, ApiError> {
-        let shape = request.accept.shape;
-        let protobuf =
-            request.accept.encoding == Encoding::Protobuf && (kind.message.is_some() || shape == Shape::Metadata);
-        Ok(Self { kind: kind.clone(), shape, protobuf, include: Include::parse(request)?, first: true })
-    }
-
-    fn content_type(&self) -> &'static str {
-        match self.shape {
-            _ if self.protobuf => CONTENT_TYPE_PROTOBUF,
-            Shape::Object => CONTENT_TYPE_PLAIN,
-            _ => CONTENT_TYPE,
-        }
-    }
-
-    /// The model of the message, for whole objects as protobuf.
-    fn node(&self) -> Option<&Node> {
-        let whole = self.protobuf && self.shape == Shape::Object && !self.kind.turns();
-        self.kind.message.as_ref().filter(|_| whole)
-    }
-
-    /// What an event is to this watcher; nothing when its selector sees the object neither before nor after.
-    fn event(&mut self, event: &Event, selection: &Selection) -> Option<Bytes> {
-        let now = selection.matches(&event.entry);
-        let before = event.previous.as_ref().is_some_and(|p| selection.matches(p));
-        let kind = match (event.event_type, before, now) {
-            (EventType::Deleted, true, _) => EventType::Deleted,
-            (EventType::Deleted, false, _) | (_, false, false) => return None,
-            (_, false, true) => EventType::Added,
-            (_, true, true) => EventType::Modified,
-            (_, true, false) => {
-                let previous = event.previous.as_ref()?;
-                let body = object::at_revision(&previous.body, event.revision);
-                return Some(self.body(EventType::Deleted, &body));
-            }
-        };
-        if kind != event.event_type {
-            return Some(self.entry(kind, &event.entry));
-        }
-        match self.node() {
-            Some(node) => Some(event.message_frame(&self.kind, node).clone()),
-            None if self.is_plain() => Some(event.frame.clone()),
-            None => Some(self.body(kind, &event.entry.body)),
-        }
-    }
-
-    fn entry(&mut self, kind: EventType, entry: &Entry) -> Bytes {
-        match self.node() {
-            Some(node) => message_frame(kind, entry, &self.kind, node),
-            None => self.body(kind, &entry.body),
-        }
-    }
-
-    fn body(&mut self, kind: EventType, body: &Bytes) -> Bytes {
-        if self.is_plain() {
-            return object::reframe(kind, body);
-        }
-        let value = self.kind.served(serde_json::from_slice(body).unwrap_or_default());
-        let shaped = match self.shape {
-            Shape::Object => value,
-            Shape::Metadata => present::partial(&value),
-            Shape::Table => self.table(&value),
-        };
-        self.frame(kind.name(), &shaped)
-    }
-
-    /// Whether objects are sent as they are kept.
-    fn is_plain(&self) -> bool {
-        self.shape == Shape::Object && !self.protobuf && !self.kind.turns()
-    }
-
-    fn frame(&self, event_type: &str, object: &Value) -> Bytes {
-        match self.protobuf.then(|| wire::object(object)).flatten() {
-            Some(object) => protobuf::watch_frame(event_type, &object).into(),
-            None => Bytes::from(format!("{}\n", json!({"type": event_type, "object": object}))),
-        }
-    }
-
-    /// Column definitions come once; later tables go without.
-    fn table(&mut self, value: &Value) -> Value {
-        let version = value["metadata"]["resourceVersion"].clone();
-        let rows = vec![present::row(&self.kind.row, value, Timestamp::now(), self.include)];
-        let mut table = present::table(&self.kind.row, json!({"resourceVersion": version}), rows);
-        if !std::mem::take(&mut self.first) {
-            table["columnDefinitions"] = json!([]);
-        }
-        table
-    }
-
-    fn lost(&self, lost: &WatchLost) -> Bytes {
-        self.error(&ApiError::expired(lost.to_string()))
-    }
-
-    fn error(&self, error: &ApiError) -> Bytes {
-        let mut status = serde_json::to_value(error.status()).expect("a Status always encodes");
-        status["metadata"] = json!({});
-        self.frame("ERROR", &status)
-    }
-
-    fn bookmark(&self, revision: u64, initial_end: bool) -> Bytes {
-        let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
-        if initial_end {
-            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
-        }
-        let row = &self.kind.row;
-        let partial =
-            json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata.clone()});
-        let object = match self.shape {
-            Shape::Object => json!({"kind": row.kind, "apiVersion": row.api_version(), "metadata": metadata}),
-            Shape::Metadata => partial,
-            Shape::Table => json!({
-                "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {"resourceVersion": revision.to_string()},
-                "columnDefinitions": [], "rows": [{"cells": [], "object": partial}],
-            }),
-        };
-        self.frame("BOOKMARK", &object)
     }
 }

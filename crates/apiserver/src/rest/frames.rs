@@ -1,0 +1,161 @@
+//! The frames of a watch.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use bytes::Bytes;
+use jiff::Timestamp;
+use schema::Node;
+use serde_json::{Value, json};
+
+use super::many::Partial;
+use super::present::{self, Include, Table};
+use crate::cache::{Entry, Event, Selection, WatchLost, message_frame};
+use crate::catalog::Kind;
+use crate::http::accept::{Encoding, Shape};
+use crate::http::request::Request;
+use crate::object::{self, EventType};
+use crate::wire;
+
+const CONTENT_TYPE: &str = "application/json;stream=watch";
+const CONTENT_TYPE_PLAIN: &str = "application/json";
+const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
+const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+
+/// Objects in the shape and the encoding that one watcher asked for.
+pub struct Encoder {
+    pub kind: Arc<Kind>,
+    shape: Shape,
+    protobuf: bool,
+    include: Include,
+    first: bool,
+}
+
+impl Encoder {
+    pub fn new(kind: &Arc<Kind>, request: &Request) -> Result<Self, ApiError> {
+        let shape = request.accept.shape;
+        let protobuf = request.accept.encoding == Encoding::Protobuf;
+        Ok(Self { kind: kind.clone(), shape, protobuf, include: Include::parse(request)?, first: true })
+    }
+
+    pub fn content_type(&self) -> &'static str {
+        match self.shape {
+            _ if self.protobuf => CONTENT_TYPE_PROTOBUF,
+            Shape::Object => CONTENT_TYPE_PLAIN,
+            _ => CONTENT_TYPE,
+        }
+    }
+
+    /// The model of the message, for whole objects as protobuf.
+    fn node(&self) -> Option<&Node> {
+        let whole = self.protobuf && self.shape == Shape::Object && !self.kind.turns();
+        self.kind.message.as_ref().filter(|_| whole)
+    }
+
+    /// What an event is to this watcher; nothing when its selector sees the object neither before nor after.
+    pub fn event(&mut self, event: &Event, selection: &Selection) -> Option<Bytes> {
+        let now = selection.matches(&event.entry);
+        let before = event.previous.as_ref().is_some_and(|p| selection.matches(p));
+        let kind = match (event.event_type, before, now) {
+            (EventType::Deleted, true, _) => EventType::Deleted,
+            (EventType::Deleted, false, _) | (_, false, false) => return None,
+            (_, false, true) => EventType::Added,
+            (_, true, true) => EventType::Modified,
+            (_, true, false) => {
+                let previous = event.previous.as_ref()?;
+                let body = object::at_revision(&previous.body, event.revision);
+                return Some(self.body(EventType::Deleted, &body));
+            }
+        };
+        if kind != event.event_type {
+            return Some(self.entry(kind, &event.entry));
+        }
+        match self.node() {
+            Some(node) => Some(event.message_frame(&self.kind, node).clone()),
+            None if self.is_plain() => Some(event.frame.clone()),
+            None => Some(self.body(kind, &event.entry.body)),
+        }
+    }
+
+    pub fn entry(&mut self, kind: EventType, entry: &Entry) -> Bytes {
+        match self.node() {
+            Some(node) => message_frame(kind, entry, &self.kind, node),
+            None => self.body(kind, &entry.body),
+        }
+    }
+
+    fn body(&mut self, kind: EventType, body: &Bytes) -> Bytes {
+        if self.is_plain() {
+            return object::reframe(kind, body);
+        }
+        let value = || self.kind.served(serde_json::from_slice(body).unwrap_or_default());
+        let shaped = match self.shape {
+            Shape::Object => value(),
+            Shape::Metadata(version) | Shape::MetadataList(version) => return self.metadata(kind, body, version),
+            Shape::Table(version) => self.table(&value(), version),
+        };
+        self.frame(kind.name(), &shaped)
+    }
+
+    /// Nothing is decoded for it: the garbage collector watches everything this way.
+    fn metadata(&self, kind: EventType, body: &Bytes, api_version: &'static str) -> Bytes {
+        let body = self.kind.served_bytes(body);
+        let metadata = object::metadata(&body);
+        if self.protobuf {
+            let object = protobuf::wrap(api_version, "PartialObjectMetadata", &wire::partial(metadata));
+            return protobuf::watch_frame(kind.name(), &object).into();
+        }
+        object::reframe(kind, &serde_json::to_vec(&Partial::new(metadata, api_version)).expect("it is JSON already"))
+    }
+
+    /// Whether objects are sent as they are kept.
+    fn is_plain(&self) -> bool {
+        self.shape == Shape::Object && !self.protobuf && !self.kind.turns()
+    }
+
+    fn frame(&self, event_type: &str, object: &Value) -> Bytes {
+        match self.protobuf.then(|| wire::object(object)).flatten() {
+            Some(object) => protobuf::watch_frame(event_type, &object).into(),
+            None => Bytes::from(format!("{}\n", json!({"type": event_type, "object": object}))),
+        }
+    }
+
+    /// Column definitions come once; later tables go without.
+    fn table(&mut self, value: &Value, api_version: &'static str) -> Value {
+        let version = value["metadata"]["resourceVersion"].clone();
+        let rows = vec![present::row(&self.kind.row, value, Timestamp::now(), self.include, api_version)];
+        let mut table = json!(Table::new(&self.kind.row, api_version, json!({"resourceVersion": version}), rows));
+        if !std::mem::take(&mut self.first) {
+            table["columnDefinitions"] = json!([]);
+        }
+        table
+    }
+
+    pub fn lost(&self, lost: &WatchLost) -> Bytes {
+        self.error(&ApiError::expired(lost.to_string()))
+    }
+
+    pub fn error(&self, error: &ApiError) -> Bytes {
+        let mut status = serde_json::to_value(error.status()).expect("a Status always encodes");
+        status["metadata"] = json!({});
+        self.frame("ERROR", &status)
+    }
+
+    pub fn bookmark(&self, revision: u64, initial_end: bool) -> Bytes {
+        let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
+        if initial_end {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        let row = &self.kind.row;
+        let object = json!({"kind": row.kind, "apiVersion": row.api_version(), "metadata": metadata});
+        let object = match self.shape {
+            Shape::Object => object,
+            Shape::Metadata(version) | Shape::MetadataList(version) => present::partial(&object, version),
+            Shape::Table(version) => json!({
+                "kind": "Table", "apiVersion": version, "metadata": {"resourceVersion": revision.to_string()},
+                "columnDefinitions": [], "rows": [{"cells": [], "object": present::partial(&object, version)}],
+            }),
+        };
+        self.frame("BOOKMARK", &object)
+    }
+}
