@@ -1,5 +1,6 @@
 //! A request's body as an object of the kind that its path names.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 
 use api::ApiError;
@@ -57,12 +58,30 @@ pub async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
     }
 }
 
-/// As Go reads it: what is no UTF-8, such as a message that was cut in a character, is replaced.
+/// JSON as Go reads it: what is no UTF-8, such as a message that was cut in a character, is replaced.
 pub fn as_text(bytes: Bytes) -> Bytes {
-    match std::str::from_utf8(&bytes) {
-        Ok(_) => bytes,
-        Err(_) => String::from_utf8_lossy(&bytes).into_owned().into(),
+    let text = std::str::from_utf8(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::from);
+    match without_lone_surrogates(text) {
+        Cow::Borrowed(_) => bytes,
+        Cow::Owned(text) => text.into(),
     }
+}
+
+/// JavaScript and Python write half a pair as an escape, when a text was cut there.
+fn without_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
+    const ESCAPE: usize = "\\u0000".len();
+    let unit = |json: &str, at: usize| u16::from_str_radix(json.get(at..at + ESCAPE)?.strip_prefix("\\u")?, 16).ok();
+    let mut at = 0;
+    while let Some(found) = json.get(at..).and_then(|rest| rest.find('\\')) {
+        at += found;
+        match (unit(&json, at), unit(&json, at + ESCAPE)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => at += ESCAPE,
+            (Some(0xd800..0xe000), _) => json.to_mut().replace_range(at..at + ESCAPE, "\\ufffd"),
+            _ => {}
+        }
+        at += 2;
+    }
+    json
 }
 
 /// With what is to be said of a repeated key.

@@ -265,7 +265,9 @@ async fn make(call: &Call<'_>, config: &Value, options: &WriteOptions, writer: &
 
 pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
     let media_type = body::media_type(&call.request.headers);
-    let patch = Patch::parse(media_type, &decode::as_text(call.request.read_body().await?))?;
+    let bytes = call.request.read_body().await?;
+    let is_yaml = media_type == APPLY && !bytes.starts_with(b"{\"");
+    let patch = Patch::parse(media_type, &if is_yaml { bytes } else { decode::as_text(bytes) })?;
     if patch.config().is_some() && !patch.repeats.is_empty() {
         let words = format!("error strict decoding YAML: {}", patch.repeats.join(", "));
         match WriteOptions::of_apply(&call.request.query)?.field_validation {

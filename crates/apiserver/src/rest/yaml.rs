@@ -7,7 +7,7 @@ use crate::http::body::MAX_BODY;
 
 /// What a text says, and what is to be said of a key that it has twice; of those the last one counts.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+    let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
     let words = |error: Error| daemon::config::yaml_fault(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
         Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => {
@@ -17,6 +17,21 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     };
     api::meta::whole_numbers(&mut value);
     Ok((value, repeated))
+}
+
+/// Upstream reads no further. YAML allows a line that begins with the marker nowhere else.
+fn first_document(text: &str) -> &str {
+    let (mut length, mut begun) = (0, false);
+    for line in text.split_inclusive('\n') {
+        if begun
+            && line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(|c| c.is_ascii_whitespace()))
+        {
+            break;
+        }
+        begun |= !matches!(line.trim_start_matches('\u{feff}').trim_start().chars().next(), None | Some('#' | '%'));
+        length += line.len();
+    }
+    &text[..length]
 }
 
 /// Aliases are bounded by what they come to, not by how many there are of one anchor.

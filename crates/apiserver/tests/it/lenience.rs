@@ -40,7 +40,10 @@ async fn bodies() {
     let h = Harness::start().await;
     let c = h.admin();
     let twice = b"metadata: {name: a}\ndata: {k: u, k: v}";
-    let bodies: [(&str, &str, &[u8], Option<&str>); 4] = [
+    let halves = br#"{"metadata":{"name":"a"},"data":{"k":"\ud83d\ud83d\ude00\\ud83d\ude00"}}"#;
+    let bodies: [(&str, &str, &[u8], Option<&str>); 6] = [
+        ("application/json", "", halves, Some("\u{fffd}\u{1f600}\\ud83d\u{fffd}")),
+        ("application/yaml", "", b"# a\n---\nmetadata: {name: a}\ndata:\n  k: |\n    ---\n---\nb: c", Some("---\n")),
         ("APPLICATION/JSON", "", b"{\"metadata\":{\"name\":\"a\"},\"data\":{\"k\":\"\xff\"}}", Some("\u{fffd}")),
         (protobuf::MEDIA_TYPE, "", b"k8s\0\x12\r\n\x03\n\x01a\x12\x06\n\x01k\x12\x01\xff", Some("\u{fffd}")),
         ("application/yaml", "", twice, Some("v")),
