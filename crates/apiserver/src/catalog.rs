@@ -54,12 +54,9 @@ impl Deref for Strategy {
 }
 
 impl Kind {
-    /// An object of this version in another, unless somebody else has to be asked for that.
-    pub fn elsewhere(&self, api_version: &str, object: &Value) -> Option<(Value, Arc<Kind>)> {
-        let mut others = self.siblings.get()?.iter().filter_map(Weak::upgrade);
-        let other = others.find(|kind| kind.row.api_version() == api_version)?;
-        let alone = self.converter.is_none() && other.converter.is_none();
-        alone.then(|| (other.served(self.to_kept(object.clone())), other))
+    /// One of its versions, when it has several.
+    pub fn sibling(&self, api_version: &str) -> Option<Arc<Kind>> {
+        self.siblings.get()?.iter().filter_map(Weak::upgrade).find(|kind| kind.row.api_version() == api_version)
     }
 }
 

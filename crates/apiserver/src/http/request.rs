@@ -14,6 +14,7 @@ use super::info::RequestInfo;
 use super::query::Query;
 use crate::authn::User;
 use crate::flow::Classified;
+use crate::rest::conversions::Conversions;
 
 /// More warnings than this are not sent: header space is bounded at the other end.
 const MAX_WARNINGS: usize = 64;
@@ -33,6 +34,7 @@ pub struct Request {
     pub audit_id: HeaderValue,
     /// What flow control takes it for.
     pub classified: Option<Classified>,
+    pub conversions: Conversions,
     body: Mutex<Option<Incoming>>,
     upgrade: Mutex<Option<OnUpgrade>>,
     warnings: Mutex<Vec<String>>,
@@ -53,6 +55,7 @@ impl Request {
             now: Timestamp::now(),
             audit_id,
             classified: None,
+            conversions: Conversions::default(),
             body: Mutex::new(Some(body)),
             upgrade: Mutex::new(upgrade),
             warnings: Mutex::default(),

@@ -1,6 +1,7 @@
 //! The verbs, over any kind of the resource table.
 
 mod components;
+pub mod conversions;
 pub mod create;
 pub mod decode;
 pub mod delete;

@@ -8,10 +8,12 @@ use schema::apply::{self, FieldSet, Managed};
 use schema::{Gvk, Node};
 use serde_json::{Map, Value, json};
 
+use super::conversions;
 use super::options::MAX_MANAGER;
 use super::write::Writer;
 use crate::catalog::Kind;
 use crate::http::request::Request;
+use crate::state::Api;
 
 /// For who does not say who it is.
 const UNKNOWN: &str = "unknown";
@@ -79,6 +81,18 @@ fn agent(header: &str) -> String {
 /// An object as another version of its API has it, and that version's schema.
 type InVersion<'a> = dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync + 'a;
 
+/// Nothing is defaulted or pruned on the way: that would look like somebody's change.
+fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object: &Value) -> Option<(Value, Node)> {
+    let to = kind.sibling(api_version)?;
+    let mut object = match object["apiVersion"].as_str().filter(|own| *own != api_version) {
+        Some(_) if to.converter.is_some() => request?.conversions.get(object, &to)?,
+        Some(own) if to.custom.is_none() => to.served(kind.sibling(own)?.to_kept(object.clone())),
+        _ => object.clone(),
+    };
+    meta::set_type(&mut object, &to.row);
+    Some((object, to.form().node()?.clone()))
+}
+
 /// One write in the eyes of ownership.
 struct Writing<'a> {
     manager: Cow<'a, str>,
@@ -93,7 +107,7 @@ struct Writing<'a> {
 impl<'a> Writing<'a> {
     /// `None`: a kind without a schema has no owners.
     fn new(kind: &'a Kind, writer: &Writer<'a>, subresource: &'a str) -> Option<Self> {
-        let row = &kind.row;
+        let (row, request) = (&kind.row, writer.request);
         Some(Self {
             manager: writer.request.map_or(SERVER.into(), manager),
             api_version: row.api_version(),
@@ -101,10 +115,7 @@ impl<'a> Writing<'a> {
             subresource,
             reset: kind.resets.at(subresource),
             node: kind.form().node()?,
-            elsewhere: Box::new(|version, object| {
-                let (object, other) = kind.elsewhere(version, object)?;
-                Some((object, other.form().node()?.clone()))
-            }),
+            elsewhere: Box::new(move |version, object| in_version(kind, request, version, object)),
         })
     }
 
@@ -123,11 +134,22 @@ impl<'a> Writing<'a> {
 
 /// A new object is its creator's.
 pub fn created(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
-    updated(kind, writer, "", &json!({}), object);
+    changed(kind, writer, "", &json!({}), object);
 }
 
 /// What a write changes is its writer's.
-pub fn updated(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
+pub async fn updated(api: &Api, kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
+    if kind.converter.is_some() {
+        let trial = || changed(kind, writer, subresource, old, &mut new.clone());
+        // An update is not refused for the sake of its bookkeeping.
+        if let Err(error) = conversions::with_all(api, writer, trial).await {
+            tracing::warn!(%error, "managers of other versions may keep fields that have changed");
+        }
+    }
+    changed(kind, writer, subresource, old, new);
+}
+
+fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
     let managed = given(old, new, subresource);
     let metadata = meta::metadata_mut(new);
     metadata.remove("managedFields");
@@ -294,6 +316,11 @@ mod tests {
         assert!(apply(50).is_ok(), "what is the same is no conflict");
         let refused = apply(70).expect_err("a conflict").to_string();
         assert!(refused.contains("other") && refused.contains(".spec.metrics"), "{refused}");
+
+        let first = config("v1", json!({"targetCPUUtilizationPercentage": 70}));
+        let live = of("v1").to_kept(applied(of("v1"), &writer, "", None, &first, false).expect("new"));
+        let moved = applied(of("v2"), &writer, "", Some(&live), &config("v2", json!({})), false).expect("its own");
+        assert_eq!(moved["spec"], config("v2", json!({}))["spec"], "what was applied in another version is taken back");
     }
 
     #[test]
@@ -304,7 +331,7 @@ mod tests {
         let writer = Writer { user: &user, now, dry_run: false, request: None };
         let object = |data: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "uid": "u"}, "data": {"a": data}});
         let (live, mut changed) = (object("1"), object("2"));
-        updated(kind, &writer, "", &live, &mut changed);
+        super::changed(kind, &writer, "", &live, &mut changed);
         assert_eq!(changed["metadata"]["managedFields"], Value::Null, "an update owns nothing there");
         let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"a": "3"}});
         let refused = applied(kind, &writer, "", Some(&live), &config, false).expect_err("a conflict");

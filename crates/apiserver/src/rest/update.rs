@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::options::WriteOptions;
 use super::write::{self, Current, Swapped, Writer};
-use super::{Call, create, decode, ownership, present, versions};
+use super::{Call, conversions, create, decode, ownership, present, versions};
 use crate::admission::dynamic::typing;
 use crate::admission::{self, Operation};
 use crate::authz::Attributes;
@@ -142,12 +142,12 @@ struct Change<'a> {
 impl Change<'_> {
     /// The new object in the version that is kept.
     async fn of(&self, api: &Api, writer: &Writer<'_>, kept: &Kind, old: &Value) -> Result<Value, ApiError> {
-        let Some(target) = self.spoken else { return (self.mutate)(old) };
+        let Some(target) = self.spoken else { return conversions::with_all(api, writer, || (self.mutate)(old)).await? };
         let kind = target.kind;
         let old = versions::served(api, kind, old.clone()).await?;
-        let mut new = (self.mutate)(&old)?;
+        let mut new = conversions::with_all(api, writer, || (self.mutate)(&old)).await??;
         if target.owns == Owns::Changes {
-            ownership::updated(kind, writer, target.subresource, &old, &mut new);
+            ownership::updated(api, kind, writer, target.subresource, &old, &mut new).await;
         }
         let ctx = write::context(&old, writer, target.rules, target.subresource);
         // What only the server sets need not have been sent; which version was is asked later.
@@ -199,7 +199,7 @@ async fn attempt(
     let mut new = change.of(api, writer, kind, &old.value).await?;
     check_preconditions(kind, &new, old)?;
     if target.owns == Owns::Changes {
-        ownership::updated(kind, writer, target.subresource, &old.value, &mut new);
+        ownership::updated(api, kind, writer, target.subresource, &old.value, &mut new).await;
     }
     let status = target.rules == Rules::Status;
     let ctx = write::context(&old.value, writer, target.rules, target.subresource);

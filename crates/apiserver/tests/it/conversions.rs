@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::customs::{DEFINITIONS, conditions, until_that};
 use crate::harness::{Client, Harness};
 use crate::hooks::Hooks;
+use crate::lenience::apply;
 
 const V1: &str = "/apis/net.example.com/v1/namespaces/default/gates";
 const V2: &str = "/apis/net.example.com/v2/namespaces/default/gates";
@@ -181,4 +182,19 @@ async fn without_the_webhook_only_what_is_stored_is_served() {
     }
     assert_eq!(c.post(V2, &gate("v2", "b", json!({"host": "b", "port": "2"}))).await.0, 500);
     assert_eq!(c.get(&format!("{V1}/b")).await.0, 404, "nothing is half-written");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fields_have_their_owners_in_every_version() {
+    let (_h, c, _hooks) = defined().await;
+    let (v1, v2) = (format!("{V1}/a"), format!("{V2}/a"));
+    assert_eq!(c.post(V1, &gate("v1", "a", json!({"address": "a:1"}))).await.0, 201);
+    let with_port = |port: &str| gate("v2", "a", json!({"host": "a", "port": port}));
+    let (code, refused) = apply(&c, &v2, &with_port("2")).await;
+    assert_eq!((code, &refused["details"]["causes"][0]["field"]), (409, &json!(".spec.address")), "{refused}");
+    assert_eq!(apply(&c, &v2, &with_port("1")).await.0, 200);
+    let (_, patched) = c.patch(&v1, "merge", &json!({"spec": {"address": "a:3"}})).await;
+    assert_eq!(patched["metadata"]["managedFields"][0]["fieldsV1"], json!({"f:spec": {"f:host": {}}}), "{patched}");
+    let (code, moved) = apply(&c, &v1, &gate("v1", "a", json!({"address": "a:3"}))).await;
+    assert_eq!((code, &moved["spec"]), (200, &json!({"address": "a:3"})), "{moved}");
 }

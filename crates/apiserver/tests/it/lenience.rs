@@ -8,7 +8,7 @@ use crate::harness::{Client, Harness, config_map, deployment};
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
 
-async fn apply(c: &Client, path: &str, config: &Value) -> (u16, Value) {
+pub async fn apply(c: &Client, path: &str, config: &Value) -> (u16, Value) {
     let path = format!("{path}?fieldManager=m");
     c.send(Method::PATCH, &path, "application/apply-patch+yaml", config.to_string().into_bytes()).await
 }

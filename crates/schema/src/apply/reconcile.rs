@@ -1,5 +1,7 @@
 //! The two ways of writing: an update owns what it changes, an apply owns what it says.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
@@ -33,7 +35,7 @@ static NEVER_OWNED: LazyLock<FieldSet> = LazyLock::new(|| {
     set
 });
 
-/// An object in another version of its kind, and the model of that version; `None` where nobody can tell.
+/// An object of any version of its kind in the one that is named, and the model of that version; `None` where nobody can tell.
 pub type Elsewhere<'a> = &'a (dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync);
 
 /// Who writes, in what way.
@@ -75,6 +77,15 @@ impl Request<'_> {
             Some(Comparison::of(&old, &new, &node).without(self.reset))
         };
         managed.0.iter().map(|entry| in_version(entry).unwrap_or_else(|| compared.clone()).into()).collect()
+    }
+
+    /// An object in a version, and its model; both as they are where nobody can tell.
+    fn seen<'v>(&self, api_version: &str, object: &'v Value) -> (Cow<'v, Value>, Cow<'_, Node>) {
+        let is_here = api_version == self.api_version && object["apiVersion"] == api_version;
+        match (!is_here).then(|| (self.elsewhere)(api_version, object)).flatten() {
+            Some((object, node)) => (Cow::Owned(object), Cow::Owned(node)),
+            None => (Cow::Borrowed(object), Cow::Borrowed(self.node)),
+        }
     }
 
     fn entry(&self, operation: Operation, fields: FieldSet) -> Entry {
@@ -146,12 +157,12 @@ pub fn apply(
     let mut fields = walk.set;
     fields.remove_below(request.reset);
     let mut own = request.entry(Operation::Apply, fields);
-    let last = managed.find(&own).map(|entry| (entry.fields.clone(), entry.time.clone()));
+    let last = managed.find(&own).cloned();
     managed.0.retain(|entry| !entry.is_same_manager(&own));
 
     let merged = merge::merge(live, config, request.node);
     let object = match &last {
-        Some((fields, _)) => take_back(merged, fields, &own.fields, &managed, request.node),
+        Some(last) => take_back(merged, last, &own, &managed, request),
         None => merged,
     };
     let compared = request.compare(live, &object);
@@ -162,7 +173,7 @@ pub fn apply(
     managed.give_up(&changes);
     own.fields.remove(&NEVER_OWNED);
     own.time = match last {
-        Some((fields, time)) if compared.is_same() && fields == own.fields => time,
+        Some(last) if compared.is_same() && last.fields == own.fields => last.time,
         _ => Some(request.now.to_owned()),
     };
     managed.0.push(own);
@@ -200,22 +211,30 @@ pub fn unchanged(said: &Value, live: &Value, node: &Node) -> Option<FieldSet> {
 }
 
 /// Takes away what the manager applied last and no longer does, unless somebody else owns it.
-fn take_back(merged: Value, last: &FieldSet, now: &FieldSet, others: &Managed, node: &Node) -> Value {
-    if last.is_empty() {
+fn take_back(merged: Value, last: &Entry, now: &Entry, others: &Managed, request: Request<'_>) -> Value {
+    if last.api_version == now.api_version && last.fields.clone().difference(&now.fields).is_empty() {
         return merged;
     }
-    let named = |set: &FieldSet| prune::with_named_fields(set, node);
-    let said_by = |object: &Value| named(&Walk::over(object, node).set);
-    let mut owned = now.clone();
-    others.0.iter().for_each(|entry| owned.add(&entry.fields));
-    let (last, owned, whole) = (named(last), named(&owned), said_by(&merged));
+    let said_by = |object: &Value, node: &Node| prune::with_named_fields(&Walk::over(object, node).set, node);
+    let mut owned: BTreeMap<&str, FieldSet> = BTreeMap::new();
+    others.0.iter().chain([now]).for_each(|entry| owned.entry(&entry.api_version).or_default().add(&entry.fields));
 
-    let bare = said_by(&prune::remove(&merged, &last, node));
-    let unowned = whole.clone().difference(&bare.union(&owned));
-    let left = said_by(&prune::remove(&merged, &unowned, node));
+    let (whole, node) = request.seen(&last.api_version, &merged);
+    let applied = prune::with_named_fields(&last.fields, &node);
+    let mut left = prune::remove(&whole, &applied, &node);
+    // Owners get theirs back, each in the version that its paths are of.
+    for (version, owned) in owned {
+        let ((whole, node), (bare, _)) = (request.seen(version, &merged), request.seen(version, &left));
+        let stays = said_by(&bare, &node).union(&prune::with_named_fields(&owned, &node));
+        left = prune::remove(&whole, &said_by(&whole, &node).difference(&stays), &node);
+    }
     // Only what was applied goes; what hung on it and nobody applied stays.
-    let goes = whole.difference(&left).intersection(&last);
-    prune::remove(&merged, &goes, node)
+    let left = said_by(&request.seen(&last.api_version, &left).0, &node);
+    let goes = said_by(&whole, &node).difference(&left).intersection(&applied);
+    if goes.is_empty() {
+        return merged;
+    }
+    request.seen(request.api_version, &prune::remove(&whole, &goes, &node)).0.into_owned()
 }
 
 impl ApplyError {
