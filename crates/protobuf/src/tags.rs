@@ -106,6 +106,8 @@ mod tests {
                 }
             }
         }
+        // `/version` has no message.
+        missing.retain(|field| !field.starts_with("apimachinery.pkg.version."));
         assert_eq!(missing, [""; 0]);
     }
 

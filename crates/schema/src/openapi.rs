@@ -2,6 +2,7 @@
 
 mod custom;
 mod definitions;
+mod discovery;
 mod paths;
 mod protobuf;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::table::{Resource, Table};
 use serde_json::{Map, Value, json};
 
-use super::{Dialect, custom};
+use super::{Dialect, custom, discovery};
 use crate::builtin::Schemas;
 use crate::node::{Definition, Field, ListType, Merge, Node, Scalar, Shape};
 
@@ -33,7 +33,7 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
             out.insert(name, list);
         }
     }
-    for name in [DELETE_OPTIONS, LIST_META, OBJECT_META, STATUS] {
+    for name in [DELETE_OPTIONS, LIST_META, OBJECT_META, STATUS].iter().chain(discovery::definitions(dialect)) {
         schemas.definition(name).into_iter().for_each(|definition| collect(definition, &mut found));
     }
     for (name, definition) in found {

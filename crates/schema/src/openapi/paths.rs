@@ -5,8 +5,8 @@ use std::sync::Arc;
 use api::table::{Resource, Sub, Verbs};
 use serde_json::{Map, Value, json};
 
-use super::Dialect;
 use super::definitions::{self, gvk, list_name};
+use super::{Dialect, discovery};
 use crate::builtin::Schemas;
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
@@ -14,6 +14,7 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", STRATEGIC, "application/apply-patch+yaml"];
 
+/// The first and the last are for watches only.
 const LISTING: &[&str] = &[
     "allowWatchBookmarks",
     "continue",
@@ -34,7 +35,7 @@ const STREAM_METHODS: &[&str] = &["get", "post"];
 const PROXY_METHODS: &[&str] = &["delete", "get", "head", "options", "patch", "post", "put"];
 
 pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>]) -> Value {
-    let mut paths = Map::new();
+    let mut paths = discovery::paths(dialect, rows);
     for row in rows {
         let at = Place { dialect, schemas, row };
         let root = if row.group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{}", row.api_version()) };
@@ -85,7 +86,7 @@ impl Place<'_> {
             operations.insert("get".to_owned(), self.read("list", ""));
         }
         if self.row.verbs == Verbs::Stored && self.row.delete_collection {
-            let query = [DELETING, &["fieldSelector", "labelSelector", "limit"]].concat();
+            let query = [DELETING, &LISTING[1..LISTING.len() - 1]].concat();
             operations.insert("delete".to_owned(), self.delete("deletecollection", "delete collection", &query));
         }
         if self.row.verbs != Verbs::Read {
@@ -204,24 +205,18 @@ impl Place<'_> {
 
     /// Generated clients name their methods after its id, in which group and version follow the first word of `verb`.
     fn operation(&self, action: &str, verb: &str, target: &Target, suffix: &str, query: &[&str]) -> Value {
-        let group = match &self.row.custom {
-            Some(_) => self.row.group.split('.').map(capitalized).collect(),
-            None if self.row.group.is_empty() => "core".to_owned(),
-            None => {
-                let mut words = self.row.group.trim_end_matches(".k8s.io").split('.');
-                words.next().map(str::to_owned).into_iter().chain(words.map(capitalized)).collect::<String>()
-            }
-        };
+        let group = group_word(self.row);
         let tag = format!("{group}_{}", self.row.version);
         let space = if self.row.namespaced() && !suffix.ends_with("ForAllNamespaces") { "Namespaced" } else { "" };
         let (verb, second) = verb.split_once(' ').unwrap_or((verb, ""));
         let middle = [&*group, &self.row.version, second].map(capitalized).concat();
         let id = format!("{verb}{middle}{space}{}{suffix}", self.row.kind);
-        let parameters: Vec<Value> = query.iter().map(|name| self.parameter("query", name)).collect();
+        let pretty = (action != "connect").then_some(&"pretty");
+        let parameters: Vec<Value> = query.iter().chain(pretty).map(|name| self.parameter("query", name)).collect();
         let mut operation = json!({
             "tags": [tag],
             "operationId": id,
-            "responses": self.responses(target.definition.as_deref(), action),
+            "responses": responses(self.dialect, target.definition.as_deref(), action),
             "x-kubernetes-action": action,
             "x-kubernetes-group-version-kind": target.gvk,
         });
@@ -231,34 +226,14 @@ impl Place<'_> {
         operation
     }
 
-    fn responses(&self, definition: Option<&str>, action: &str) -> Value {
-        let successes: &[(&str, &str)] = match action {
-            "post" => &[("200", "OK"), ("201", "Created"), ("202", "Accepted")],
-            "put" | "patch" => &[("200", "OK"), ("201", "Created")],
-            "delete" => &[("200", "OK"), ("202", "Accepted")],
-            _ => &[("200", "OK")],
-        };
-        let mut responses = json!({"401": {"description": "Unauthorized"}});
-        for (code, description) in successes {
-            let answer = &mut responses[code];
-            *answer = json!({"description": description});
-            let Some(name) = definition else { continue };
-            let schema = json!({"$ref": self.dialect.reference(name)});
-            match self.dialect {
-                Dialect::V2 => answer["schema"] = schema,
-                Dialect::V3 => answer["content"] = json!({"application/json": {"schema": schema}}),
-            }
-        }
-        responses
-    }
-
     fn add_body(&self, operation: &mut Value, definition: Option<&str>, types: &[&str]) {
         let Some(name) = definition else { return };
+        let required = !name.ends_with(".DeleteOptions");
         let schema = json!({"$ref": self.dialect.reference(name)});
         match self.dialect {
             Dialect::V2 => {
                 operation["consumes"] = types.into();
-                let body = json!({"name": "body", "in": "body", "required": true, "schema": schema});
+                let body = json!({"name": "body", "in": "body", "required": required, "schema": schema});
                 if let Some(parameters) = operation["parameters"].as_array_mut() {
                     parameters.push(body);
                 }
@@ -323,7 +298,40 @@ impl Target {
     }
 }
 
-fn capitalized(text: &str) -> String {
+pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str) -> Value {
+    let successes: &[(&str, &str)] = match action {
+        "post" => &[("200", "OK"), ("201", "Created"), ("202", "Accepted")],
+        "put" | "patch" => &[("200", "OK"), ("201", "Created")],
+        "delete" => &[("200", "OK"), ("202", "Accepted")],
+        _ => &[("200", "OK")],
+    };
+    let mut responses = json!({"401": {"description": "Unauthorized"}});
+    for (code, description) in successes {
+        let answer = &mut responses[code];
+        *answer = json!({"description": description});
+        let Some(name) = definition else { continue };
+        let schema = json!({"$ref": dialect.reference(name)});
+        match dialect {
+            Dialect::V2 => answer["schema"] = schema,
+            Dialect::V3 => answer["content"] = json!({"application/json": {"schema": schema}}),
+        }
+    }
+    responses
+}
+
+/// The group as tags and ids have it: `rbacAuthorization`.
+pub(super) fn group_word(row: &Resource) -> String {
+    match &row.custom {
+        Some(_) => row.group.split('.').map(capitalized).collect(),
+        None if row.group.is_empty() => "core".to_owned(),
+        None => {
+            let mut words = row.group.trim_end_matches(".k8s.io").split('.');
+            words.next().map(str::to_owned).into_iter().chain(words.map(capitalized)).collect::<String>()
+        }
+    }
+}
+
+pub(super) fn capitalized(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
 }

@@ -101,6 +101,7 @@ fn what_generated_clients_go_by() {
     };
     check("", "/api/v1/namespaces/{namespace}/pods", "delete", "deleteCoreV1CollectionNamespacedPod");
     check("", "/api/v1/nodes/{name}/proxy/{path}", "head", "connectCoreV1HeadNodeProxyWithPath");
+    check("apps", "/apis/apps/v1/", "get", "getAppsV1APIResources");
     let rbac = "rbac.authorization.k8s.io";
     check(rbac, &format!("/apis/{rbac}/v1/clusterroles"), "get", "listRbacAuthorizationV1ClusterRole");
     let schemas = &document("", "v1")["components"]["schemas"];

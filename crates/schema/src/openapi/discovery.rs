@@ -1,0 +1,45 @@
+//! The paths that tell what is served. Generated clients have a method for each.
+
+use std::sync::Arc;
+
+use api::table::Resource;
+use serde_json::{Map, Value, json};
+
+use super::paths::{capitalized, group_word, responses};
+use super::{Dialect, document_path};
+
+const RESOURCES: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList";
+const GROUP: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroup";
+const GROUPS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroupList";
+const VERSIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIVersions";
+const BUILD: &str = "io.k8s.apimachinery.pkg.version.Info";
+
+/// What they answer with. A document of v3 is of one group version, and has nothing above that.
+pub(super) fn definitions(dialect: Dialect) -> &'static [&'static str] {
+    match dialect {
+        Dialect::V2 => &[RESOURCES, GROUP, GROUPS, VERSIONS, BUILD],
+        Dialect::V3 => &[RESOURCES],
+    }
+}
+
+pub(super) fn paths(dialect: Dialect, rows: &[&Arc<Resource>]) -> Map<String, Value> {
+    let mut paths = Map::new();
+    let mut add = |path: &str, tag: &str, id: &str, answer: &str| {
+        if definitions(dialect).contains(&answer) {
+            let get = json!({"tags": [tag], "operationId": id, "responses": responses(dialect, Some(answer), "get")});
+            paths.insert(format!("/{path}/"), json!({"get": get}));
+        }
+    };
+    add("api", "core", "getCoreAPIVersions", VERSIONS);
+    add("apis", "apis", "getAPIVersions", GROUPS);
+    add("version", "version", "getCodeVersion", BUILD);
+    for row in rows.iter().filter(|row| row.custom.is_none()) {
+        let (word, version) = (group_word(row), &row.version);
+        let id = format!("get{}{}APIResources", capitalized(&word), capitalized(version));
+        add(&document_path(&row.group, version), &format!("{word}_{version}"), &id, RESOURCES);
+        if !row.group.is_empty() {
+            add(&format!("apis/{}", row.group), &word, &format!("get{}APIGroup", capitalized(&word)), GROUP);
+        }
+    }
+    paths
+}
