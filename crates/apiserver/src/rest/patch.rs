@@ -105,7 +105,13 @@ impl Patch {
         old: &Value,
         validation: FieldValidation,
     ) -> Result<Value, ApiError> {
-        let new = self.apply(form, old)?;
+        let mut new = self.apply(form, old)?;
+        // Owners that are left out stay as they are, and need not be decoded again.
+        if let Some(Value::Object(metadata)) = new.get_mut("metadata")
+            && metadata.get("managedFields") == old["metadata"].get("managedFields")
+        {
+            metadata.remove("managedFields");
+        }
         let of_kind =
             |error: &DecodeError| matches!(error, DecodeError::Unfit { found, .. } if *found == form.row.kind);
         match form.decode_value(&new, validation) {

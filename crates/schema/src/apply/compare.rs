@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::path::Element;
-use super::set::FieldSet;
+use super::set::{Branch, FieldSet};
 use super::typed::{Form, Type};
 use crate::node::Node;
 
@@ -18,9 +18,8 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub fn of(old: &Value, new: &Value, node: &Node) -> Self {
-        let mut walk = Walk { found: Self::default(), path: Vec::new() };
-        walk.visit(Some(old), Some(new), [true; 2], Type::of(node));
-        walk.found
+        let [added, modified, removed] = visit(Some(old), Some(new), [true; 2], Type::of(node)).map(|root| root.below);
+        Self { added, modified, removed }
     }
 
     /// Leaves out what nobody may own.
@@ -36,83 +35,81 @@ impl Comparison {
     }
 }
 
-struct Walk {
-    found: Comparison,
-    path: Vec<Element>,
+/// What was added, modified and removed, at a place and below it.
+type Found = [Branch; 3];
+
+/// `there`: whether each of them is, though it may have no value.
+fn visit(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_>) -> Found {
+    let zero = |value: Option<&Value>| is_empty(value) || value.is_some_and(|v| *v == "" || *v == 0 || *v == false);
+    if there == [true; 2] && zero(old) && zero(new) {
+        return Found::default();
+    }
+    let form = of.form([old, new]);
+    // Both empty, but not the same: the difference between none and empty is one, too.
+    if matches!(form, Form::Leaf) || is_empty(old) && is_empty(new) {
+        return whole(old, new, Found::default());
+    }
+    let below = match form {
+        Form::Keyed(..) | Form::Set => items(old, new, &form),
+        _ => members(old, new, there, &form),
+    };
+    // What came or went whole is one more path.
+    if there == [true; 2] { below } else { whole(old, new, below) }
 }
 
-impl Walk {
-    /// `there`: whether each of them is, though it may have no value.
-    fn visit(&mut self, old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_>) {
-        if old == new {
-            return;
-        }
-        let form = of.form([old, new]);
-        let nothing = |value: Option<&Value>| match value {
-            None | Some(Value::Null) => true,
-            Some(Value::Array(items)) => items.is_empty(),
-            Some(Value::Object(members)) => members.is_empty(),
-            Some(_) => false,
+fn is_empty(value: Option<&Value>) -> bool {
+    match value {
+        None | Some(Value::Null) => true,
+        Some(Value::Array(items)) => items.is_empty(),
+        Some(Value::Object(members)) => members.is_empty(),
+        Some(_) => false,
+    }
+}
+
+/// With the place itself.
+fn whole(old: Option<&Value>, new: Option<&Value>, mut found: Found) -> Found {
+    let [added, modified, removed] = &mut found;
+    match (old, new) {
+        (None, _) => added.member = true,
+        (_, None) => removed.member = true,
+        _ => modified.member = true,
+    }
+    found
+}
+
+fn attach(found: &mut Found, step: impl Fn() -> Element, below: Found) {
+    for (parent, branch) in found.iter_mut().zip(below).filter(|(_, branch)| !branch.is_empty()) {
+        parent.below.0.insert(step(), branch);
+    }
+}
+
+fn members(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], form: &Form<'_>) -> Found {
+    let (none, mut found) = (Map::new(), Found::default());
+    let [old, new] = [old, new].map(|value| value.and_then(Value::as_object).unwrap_or(&none));
+    let kept = old.iter().map(|(name, before)| (name, Some(before), new.get(name)));
+    let added = new.iter().filter(|(name, _)| !old.contains_key(*name)).map(|(name, after)| (name, None, Some(after)));
+    for (name, before, after) in kept.chain(added).filter(|(_, before, after)| before != after) {
+        let always = there.contains(&true) && form.always_has(name);
+        let there = [before.is_some() || there[0] && always, after.is_some() || there[1] && always];
+        attach(&mut found, || Element::field(name), visit(before, after, there, form.member_or_any(name)));
+    }
+    found
+}
+
+fn items(old: Option<&Value>, new: Option<&Value>, form: &Form<'_>) -> Found {
+    let (old, new, mut found) = (by_element(old, form), by_element(new, form), Found::default());
+    for element in old.keys().chain(new.keys().filter(|e| !old.contains_key(*e))) {
+        let all = [&old, &new].map(|items| items.get(element).map_or(&[][..], Vec::as_slice));
+        let [before, after] = all.map(|items| items.first().copied());
+        let below = match all {
+            [one, other] if one == other => continue,
+            [[] | [_], [] | [_]] => visit(before, after, [before.is_some(), after.is_some()], form.items()),
+            // Items that are there twice are compared as one.
+            _ => whole(before, after, Found::default()),
         };
-        let zero = |value: Option<&Value>| nothing(value) || value.is_some_and(|v| *v == "" || *v == 0 || *v == false);
-        if there == [true; 2] && zero(old) && zero(new) {
-            return;
-        }
-        let both_empty = nothing(old) && nothing(new);
-        // Both empty, but not the same: the difference between none and empty is one, too.
-        if matches!(form, Form::Leaf) || both_empty {
-            return self.leaf(old, new);
-        }
-        match form {
-            Form::Keyed(..) | Form::Set => self.items(old, new, &form),
-            _ => self.members(old, new, there, &form),
-        }
-        // What came or went whole is one more path.
-        if there != [true; 2] {
-            self.leaf(old, new);
-        }
+        attach(&mut found, || element.clone(), below);
     }
-
-    fn leaf(&mut self, old: Option<&Value>, new: Option<&Value>) {
-        let set = match (old, new) {
-            (None, _) => &mut self.found.added,
-            (_, None) => &mut self.found.removed,
-            _ => &mut self.found.modified,
-        };
-        set.insert(&self.path);
-    }
-
-    fn members(&mut self, old: Option<&Value>, new: Option<&Value>, there: [bool; 2], form: &Form<'_>) {
-        let none = Map::new();
-        let old = old.and_then(Value::as_object).unwrap_or(&none);
-        let new = new.and_then(Value::as_object).unwrap_or(&none);
-        let names = old.keys().chain(new.keys().filter(|name| !old.contains_key(*name)));
-        for name in names {
-            self.path.push(Element::field(name));
-            let (before, after, always) = (old.get(name), new.get(name), form.always_has(name));
-            let there = [before.is_some() || there[0] && always, after.is_some() || there[1] && always];
-            self.visit(before, after, there, form.member_or_any(name));
-            self.path.pop();
-        }
-    }
-
-    fn items(&mut self, old: Option<&Value>, new: Option<&Value>, form: &Form<'_>) {
-        let (old, new) = (by_element(old, form), by_element(new, form));
-        let elements = old.keys().chain(new.keys().filter(|e| !old.contains_key(*e)));
-        for element in elements {
-            let before = old.get(element).map_or(&[][..], Vec::as_slice);
-            let after = new.get(element).map_or(&[][..], Vec::as_slice);
-            self.path.push(element.clone());
-            if before.len() <= 1 && after.len() <= 1 {
-                let (before, after) = (before.first().copied(), after.first().copied());
-                self.visit(before, after, [before.is_some(), after.is_some()], form.items());
-            } else if before != after {
-                // Items that are there twice are compared as one.
-                self.leaf(before.first().copied(), after.first().copied());
-            }
-            self.path.pop();
-        }
-    }
+    found
 }
 
 type Items<'a> = BTreeMap<Element, Vec<&'a Value>>;

@@ -17,7 +17,7 @@ pub(super) struct Branch {
 }
 
 impl Branch {
-    fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.member && self.below.is_empty()
     }
 }
