@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use ipnet::IpNet;
 
+use crate::admission::Switches;
 use crate::authn::request_header;
 use crate::authz::Modes;
 use crate::store;
@@ -84,6 +85,8 @@ pub struct Flags {
     /// Node and RBAC, or RBAC alone
     #[arg(long, default_value = "Node,RBAC", value_delimiter = ',')]
     pub authorization_mode: Vec<String>,
+    #[command(flatten)]
+    pub admission: Switches,
     /// Allow privileged containers
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub allow_privileged: bool,
@@ -128,6 +131,7 @@ pub struct Config {
     pub service_range: IpNet,
     pub node_ports: (u16, u16),
     pub modes: Modes,
+    pub admission: Switches,
     pub allow_privileged: bool,
     pub event_ttl: Duration,
     pub max_reads: usize,
@@ -180,6 +184,7 @@ impl Flags {
             service_range: self.service_cluster_ip_range.trunc(),
             node_ports: self.service_node_port_range,
             modes,
+            admission: self.admission.checked()?,
             allow_privileged: self.allow_privileged,
             event_ttl: self.event_ttl,
             max_reads: self.max_requests_inflight,

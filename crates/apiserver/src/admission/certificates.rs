@@ -8,7 +8,7 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer as _;
 
-use super::{Attributes, Operation};
+use super::{Attributes, Operation, Plugin};
 use crate::authn::MASTERS;
 use crate::authz;
 
@@ -39,9 +39,17 @@ pub fn check(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let signer = request.pointer("/spec/signerName").and_then(Value::as_str).unwrap_or_default();
     let old = a.old.unwrap_or(&Value::Null);
     match a.operation {
-        Operation::Create if is_request(a, "") && signer == CLIENT_SIGNER => subject(a, request),
-        Operation::Update if is_request(a, "approval") => permitted(a, request, signer, "approve"),
-        Operation::Update if is_request(a, "status") && is_signed(old, request) => {
+        Operation::Create
+            if is_request(a, "") && signer == CLIENT_SIGNER && a.is_on(Plugin::CertificateSubjectRestriction) =>
+        {
+            subject(a, request)
+        }
+        Operation::Update if is_request(a, "approval") && a.is_on(Plugin::CertificateApproval) => {
+            permitted(a, request, signer, "approve")
+        }
+        Operation::Update
+            if is_request(a, "status") && is_signed(old, request) && a.is_on(Plugin::CertificateSigning) =>
+        {
             permitted(a, request, signer, "sign")
         }
         _ => Ok(()),

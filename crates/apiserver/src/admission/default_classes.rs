@@ -6,10 +6,11 @@ use std::cmp::Reverse;
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::{Attributes, Operation};
+use super::{Attributes, Operation, Plugin};
 
 /// Of one plugin.
 struct Rule {
+    plugin: Plugin,
     group: &'static str,
     plural: &'static str,
     /// Which classes there are.
@@ -24,6 +25,7 @@ struct Rule {
 
 const RULES: [Rule; 2] = [
     Rule {
+        plugin: Plugin::DefaultStorageClass,
         group: "",
         plural: "persistentvolumeclaims",
         classes: "storageclasses",
@@ -32,6 +34,7 @@ const RULES: [Rule; 2] = [
         annotation: "volume.beta.kubernetes.io/storage-class",
     },
     Rule {
+        plugin: Plugin::DefaultIngressClass,
         group: "networking.k8s.io",
         plural: "ingresses",
         classes: "ingressclasses",
@@ -42,7 +45,7 @@ const RULES: [Rule; 2] = [
 ];
 
 pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    let here = |rule: &&Rule| a.kind.is(rule.group, rule.plural);
+    let here = |rule: &&Rule| a.kind.is(rule.group, rule.plural) && a.is_on(rule.plugin);
     let Some(rule) = RULES.iter().find(here).filter(|_| a.operation == Operation::Create && a.subresource.is_empty())
     else {
         return Ok(());

@@ -19,6 +19,7 @@ mod resource_quota;
 mod runtime_class;
 mod service_account;
 mod storage_protection;
+mod switches;
 mod taint_nodes;
 
 use api::ApiError;
@@ -31,6 +32,8 @@ use crate::rest::write::Writer;
 use crate::state::Api;
 use dynamic::Asking;
 use ledger::Charge;
+use switches::Plugin;
+pub use switches::Switches;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -71,6 +74,10 @@ impl Attributes<'_> {
         self.operation == operation && self.subresource.is_empty() && self.kind.is("", plural)
     }
 
+    fn is_on(&self, plugin: Plugin) -> bool {
+        self.api.config.admission.is_on(plugin)
+    }
+
     fn refuse(&self, name: &str, why: &str) -> ApiError {
         ApiError::forbidden(self.kind.row.group_resource(), name, why)
     }
@@ -101,14 +108,30 @@ pub async fn mutate(
 }
 
 async fn plugins(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    namespace_lifecycle::admit(attributes, object).await?;
-    limit_ranger::admit(attributes, object).await?;
-    service_account::admit(attributes, object).await?;
-    taint_nodes::admit(attributes, object);
-    priority::admit(attributes, object).await?;
-    default_tolerations::admit(attributes, object);
-    storage_protection::admit(attributes, object);
-    runtime_class::admit(attributes, object).await?;
+    if attributes.is_on(Plugin::NamespaceLifecycle) {
+        namespace_lifecycle::admit(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::LimitRanger) {
+        limit_ranger::admit(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::ServiceAccount) {
+        service_account::admit(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::TaintNodesByCondition) {
+        taint_nodes::admit(attributes, object);
+    }
+    if attributes.is_on(Plugin::Priority) {
+        priority::admit(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::DefaultTolerationSeconds) {
+        default_tolerations::admit(attributes, object);
+    }
+    if attributes.is_on(Plugin::StorageObjectInUseProtection) {
+        storage_protection::admit(attributes, object);
+    }
+    if attributes.is_on(Plugin::RuntimeClass) {
+        runtime_class::admit(attributes, object).await?;
+    }
     certificates::admit(attributes, object);
     default_classes::admit(attributes, object).await
 }
@@ -150,14 +173,26 @@ pub async fn delete(
 }
 
 async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    namespace_lifecycle::check(attributes, object)?;
-    limit_ranger::check(attributes, object).await?;
-    node_restriction::check(attributes, object)?;
-    priority::check(attributes, object)?;
+    if attributes.is_on(Plugin::NamespaceLifecycle) {
+        namespace_lifecycle::check(attributes, object)?;
+    }
+    if attributes.is_on(Plugin::LimitRanger) {
+        limit_ranger::check(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::NodeRestriction) {
+        node_restriction::check(attributes, object)?;
+    }
+    if attributes.is_on(Plugin::Priority) {
+        priority::check(attributes, object)?;
+    }
     privileged::check(attributes, object)?;
-    pod_security::check(attributes, object)?;
+    if attributes.is_on(Plugin::PodSecurity) {
+        pod_security::check(attributes, object)?;
+    }
     certificates::check(attributes, object)?;
-    claim_resize::check(attributes, object).await?;
+    if attributes.is_on(Plugin::PersistentVolumeClaimResize) {
+        claim_resize::check(attributes, object).await?;
+    }
     admin_access::check(attributes, object).await?;
     policy_parameters::check(attributes, object)
 }
@@ -166,6 +201,9 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
 pub fn token(api: &Api, kind: &Kind, writer: &Writer<'_>, account: &str, token: &Value) -> Result<(), ApiError> {
     let (operation, subresource) = (Operation::Create, "token");
     let attributes = Attributes { api, kind, writer, operation, subresource, old: None, options: None };
+    if !attributes.is_on(Plugin::NodeRestriction) {
+        return Ok(());
+    }
     node_restriction::check_token(&attributes, account, token)
 }
 
@@ -180,5 +218,8 @@ pub async fn charge(
     object: &Value,
 ) -> Result<Charge, ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
+    if !attributes.is_on(Plugin::ResourceQuota) {
+        return Ok(Charge::default());
+    }
     resource_quota::charge(&attributes, object).await
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Harness};
+use crate::harness::{Client, Harness, pod};
 
 const STORAGE: &str = "/apis/storage.k8s.io/v1/storageclasses";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
@@ -112,4 +112,14 @@ async fn a_pod_that_is_replaced_keeps_its_priority() {
     (pod["spec"]["priority"], pod["spec"]["preemptionPolicy"]) = (Value::Null, Value::Null);
     let (code, put) = c.put(&format!("{ROOT}/pods/p"), &pod).await;
     assert_eq!((code, &put["spec"]["priority"]), (200, &json!(0)), "{put}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plugins_can_be_turned_off() {
+    let h = Harness::with_flags(&["--disable-admission-plugins=ServiceAccount,DefaultStorageClass"]).await;
+    let c = h.admin();
+    make(&c, STORAGE, storage_class("fast", true)).await;
+    assert_eq!(make(&c, CLAIMS, claim("a", Value::Null)).await["spec"].get("storageClassName"), None);
+    let spec = &make(&c, "/api/v1/namespaces/default/pods", pod("a")).await["spec"];
+    assert_eq!((spec.get("serviceAccountName"), &spec["priority"]), (None, &json!(0)));
 }

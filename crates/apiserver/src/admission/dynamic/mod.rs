@@ -22,7 +22,7 @@ use api::{ApiError, meta};
 use futures::future;
 use serde_json::Value;
 
-use super::{Attributes, Operation};
+use super::{Attributes, Operation, Plugin};
 use crate::rest::options::Deletion;
 use crate::rest::{Call, decode, versions, write};
 use crate::state::Api;
@@ -169,8 +169,10 @@ async fn mutate(
     objects: &mut Objects,
     rounds: &mut Rounds,
 ) -> Result<bool, ApiError> {
-    let mut any = policies::mutate(&prepared.mutating_policies, subject, objects, rounds).await?;
-    for hook in &prepared.mutating {
+    let is_on = |plugin| subject.api.config.admission.is_on(plugin);
+    let mut any = is_on(Plugin::MutatingAdmissionPolicy)
+        && policies::mutate(&prepared.mutating_policies, subject, objects, rounds).await?;
+    for hook in prepared.mutating.iter().filter(|_| is_on(Plugin::MutatingAdmissionWebhook)) {
         let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
         let changed = hook.mutate(subject, objects, version).await?;
         rounds.note(&hook.id, hook.again, changed);
@@ -181,9 +183,12 @@ async fn mutate(
 
 /// Policies, then all webhooks at once; the first refusal counts.
 async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
-    policies::validate(&prepared.validating_policies, subject, objects).await?;
+    let is_on = |plugin| subject.api.config.admission.is_on(plugin);
+    if is_on(Plugin::ValidatingAdmissionPolicy) {
+        policies::validate(&prepared.validating_policies, subject, objects).await?;
+    }
     let mut asked = Vec::new();
-    for hook in &prepared.validating {
+    for hook in prepared.validating.iter().filter(|_| is_on(Plugin::ValidatingAdmissionWebhook)) {
         if let Some(version) = hook.wants(subject, objects).await? {
             asked.push(hook.validate(subject, objects, version));
         }
