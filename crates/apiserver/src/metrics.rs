@@ -1,16 +1,19 @@
 //! What the server counts, under upstream's names.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use api::table::Resource;
-use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
+use crate::cache::Caches;
 use crate::http::info::RequestInfo;
 
 const BUCKETS: [f64; 12] = [0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 3.0, 10.0, 60.0];
@@ -62,12 +65,20 @@ struct WatcherLabels {
     kind: String,
 }
 
-type Seconds = Family<RequestLabels, Histogram, fn() -> Histogram>;
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct StoreLabels {
+    operation: &'static str,
+    group: String,
+    resource: String,
+}
+
+type Seconds<Labels> = Family<Labels, Histogram, fn() -> Histogram>;
 type Level = Gauge<i64, AtomicI64>;
 
 pub struct Metrics {
     requests: Family<CodeLabels, Counter>,
-    duration: Seconds,
+    duration: Seconds<RequestLabels>,
+    store: Seconds<StoreLabels>,
     inflight: Family<KindLabels, Level>,
     dispatched: Family<FlowLabels, Counter>,
     rejected: Family<RejectedLabels, Counter>,
@@ -79,6 +90,7 @@ impl Metrics {
         let this = Self {
             requests: Family::default(),
             duration: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
+            store: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
             inflight: Family::default(),
             dispatched: Family::default(),
             rejected: Family::default(),
@@ -92,6 +104,7 @@ impl Metrics {
             r.register("apiserver_flowcontrol_dispatched_requests", "Number of requests executed by API Priority and Fairness subsystem", this.dispatched.clone());
             r.register("apiserver_flowcontrol_rejected_requests", "Number of requests rejected by API Priority and Fairness subsystem", this.rejected.clone());
             r.register("apiserver_registered_watchers", "Number of currently registered watchers for a given resources", this.watchers.clone());
+            r.register("etcd_request_duration_seconds", "How long writes wait for the store", this.store.clone());
         });
         this
     }
@@ -123,6 +136,11 @@ impl Metrics {
         self.requests.get_or_create(&CodeLabels { verb, group, version, resource, subresource, scope, code }).inc();
     }
 
+    pub fn stored(&self, operation: &'static str, row: &Resource, begun: Instant) {
+        let labels = StoreLabels { operation, group: row.group.to_string(), resource: row.plural.to_string() };
+        self.store.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
+    }
+
     /// Counts a request for as long as the guard lives; those that run long are counted elsewhere.
     pub fn inflight(&self, info: &RequestInfo) -> Option<Counted> {
         if info.is_long_running() {
@@ -150,6 +168,22 @@ impl Metrics {
             kind: row.kind.to_string(),
         };
         Counted::new(self.watchers.get_or_create(&labels).clone())
+    }
+}
+
+/// How many there are of each resource, counted when somebody asks.
+#[derive(Debug)]
+pub struct Objects(pub Weak<Caches>);
+
+impl Collector for Objects {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let Some(caches) = self.0.upgrade() else { return Ok(()) };
+        let mut gauges =
+            encoder.encode_descriptor("apiserver_resource_objects", "Stored objects.", None, MetricType::Gauge)?;
+        caches.all().try_for_each(|cache| {
+            let labels = [("group", &*cache.kind.row.group), ("resource", &*cache.kind.row.plural)];
+            gauges.encode_family(&labels)?.encode_gauge(&i64::try_from(cache.len()).unwrap_or(i64::MAX))
+        })
     }
 }
 

@@ -28,7 +28,7 @@ use crate::extensions;
 use crate::flow::{self, Ceiling, Flow};
 use crate::http::chain::Chain;
 use crate::http::serve;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Objects};
 use crate::network::{Services, kubernetes};
 use crate::proxy::{AnyCertificate, Backend};
 use crate::rest::turns::Turns;
@@ -86,6 +86,7 @@ impl Server {
         let services = Services::new(config.service_range, config.node_ports).map_err(anyhow::Error::msg)?;
         let health = Health::new();
         let metrics = Metrics::register(health.metrics());
+        health.metrics().register(|all| all.register_collector(Box::new(Objects(Arc::downgrade(&caches)))));
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
         tasks.spawn(caches.clone().feed(store.clone(), stop.clone()));

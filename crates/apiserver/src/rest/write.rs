@@ -1,6 +1,6 @@
 //! What all writes share: the object as it is in the store, metadata the server owns, validation, the final swap.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::field::Path;
 use api::table::Sub;
@@ -152,12 +152,13 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
         return Ok(Swapped::Done(if at == 0 { encoded.into() } else { object::with_revision(&encoded, at) }));
     }
     let key = store_key(api, kind, meta::namespace(object), meta::name(object));
-    let ttl = ttl(api, kind);
-    let written = match at {
-        0 => api.store.create(&key, &encoded, ttl).await?,
-        at => api.store.update(&key, at, &encoded, ttl).await?,
+    let (ttl, begun) = (ttl(api, kind), Instant::now());
+    let (operation, written) = match at {
+        0 => ("create", api.store.create(&key, &encoded, ttl).await),
+        at => ("update", api.store.update(&key, at, &encoded, ttl).await),
     };
-    match written {
+    api.metrics.stored(operation, &kind.row, begun);
+    match written? {
         Written::At(revision) => {
             api.caches.note_written(kind, revision);
             Ok(Swapped::Done(object::with_revision(&encoded, revision)))
@@ -200,7 +201,10 @@ pub async fn swap_away(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run:
         return Ok(Swapped::Done(served(at)));
     }
     let key = store_key(api, kind, meta::namespace(object), meta::name(object));
-    match api.store.delete(&key, at).await? {
+    let begun = Instant::now();
+    let written = api.store.delete(&key, at).await;
+    api.metrics.stored("delete", &kind.row, begun);
+    match written? {
         Written::At(revision) => {
             api.caches.note_written(kind, revision);
             Ok(Swapped::Done(served(revision)))

@@ -6,6 +6,7 @@ use kube::client::Body;
 use schema::Schemas;
 use serde_json::{Value, json};
 
+use crate::customs::{DEFINITIONS, TABS, definition, until_that};
 use crate::harness::{Client, Harness, config_map, pod};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -133,4 +134,27 @@ async fn watches_in_protobuf() {
     assert_eq!((word.as_str(), &object["data"]["k"]), ("MODIFIED", &json!("w")));
     c.delete(&format!("{MAPS}/a"), &json!({})).await;
     assert_eq!(next(&mut stream).await.0, "DELETED");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shapes_of_custom_resources() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let mut open = definition();
+    open["spec"]["versions"][1]["schema"]["openAPIV3Schema"]["x-kubernetes-preserve-unknown-fields"] = true.into();
+    assert_eq!(c.post(DEFINITIONS, &open).await.0, 201);
+    until_that(&c, TABS, |code, _| code == 200).await;
+    let tab = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "a"}, "a\"b": 1});
+    assert_eq!(c.post(TABS, &tab).await.0, 201);
+    let shape = |name: &str| format!("application/json;as={name};g=meta.k8s.io;v=v1beta1");
+    let table: Value = serde_json::from_slice(&raw(&c, TABS, &shape("Table")).await.2).expect("JSON");
+    assert_eq!(table["rows"][0]["object"]["apiVersion"], "meta.k8s.io/v1beta1");
+    for (below, accept) in [
+        ("", PROTOBUF),
+        ("", &shape("PartialObjectMetadata")),
+        ("/a", &shape("PartialObjectMetadataList")),
+        ("?watch=1", "application/yaml"),
+    ] {
+        assert_eq!(raw(&c, &format!("{TABS}{below}"), accept).await.0, 406, "{below} {accept}");
+    }
 }

@@ -364,3 +364,24 @@ async fn one_priority_class_is_the_default() {
     let (code, refused) = c.post(CLASSES, &class("second")).await;
     assert!(code == 403 && refused["message"].as_str().is_some_and(|m| m.contains("first is already")), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_collection_is_deleted_page_by_page() {
+    let h = Harness::start().await;
+    let (c, secrets) = (h.admin(), "/api/v1/namespaces/default/secrets");
+    for n in 0..45 {
+        c.post(secrets, &json!({"metadata": {"name": format!("s{n:02}")}})).await;
+    }
+    let (_, first) = c.delete(&format!("{secrets}?limit=20"), &json!({})).await;
+    let token = first["metadata"]["continue"].as_str().expect("a token");
+    let (_, second) = c.delete(&format!("{secrets}?limit=20&continue={token}"), &json!({})).await;
+    assert_eq!(second["items"][0]["metadata"]["name"], "s20");
+    assert_eq!(c.get(secrets).await.1["items"][0]["metadata"]["name"], "s40");
+    let metrics = String::from_utf8(crate::encodings::raw(&c, "/metrics", "*/*").await.2).expect("text");
+    for line in [
+        r#"apiserver_resource_objects{group="",resource="secrets"} 5"#,
+        r#"etcd_request_duration_seconds_count{operation="delete",group="",resource="secrets"} 40"#,
+    ] {
+        assert!(metrics.lines().any(|found| found == line), "{line}");
+    }
+}
