@@ -9,8 +9,10 @@ mod calls;
 pub(crate) mod duration;
 mod evaluate;
 mod infer;
+mod lazy;
 pub(crate) mod macros;
 mod operators;
+pub(crate) mod shapes;
 mod size;
 pub(crate) mod source;
 pub(crate) mod standard;
@@ -19,8 +21,8 @@ mod types;
 pub(crate) mod url;
 pub(crate) mod values;
 
+use std::cell::Cell;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kube_cel::KubeCelExt as _;
@@ -33,7 +35,8 @@ pub use authorizer::{Check, Decide, Decision};
 use authorizer::{Question, Stage};
 use budget::Budget;
 pub use infer::{Misfit, Models, Wanted};
-use operators::Failed;
+use lazy::{Lazy, Visible};
+use shapes::Shapes;
 
 /// The longest message that an expression may make.
 const MAX_MESSAGE: usize = 5 << 10;
@@ -78,17 +81,20 @@ impl EvaluationError {
 }
 
 /// An expression that can be evaluated.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Expression {
-    text: String,
-    tree: Tree,
+    text: Arc<str>,
+    tree: Arc<Tree>,
+    /// It has so many lists and maps written out that it could nest a value deeper than the stack allows.
+    may_nest_deeply: bool,
 }
 
 impl Expression {
     pub fn compile(text: &str, scope: Scope) -> Result<Self, CompileError> {
         let mut tree = source::parse(text).map_err(CompileError)?;
         tree::check(&mut tree, scope).map_err(|error| CompileError(format!("ERROR: {error}")))?;
-        Ok(Self { text: text.to_owned(), tree })
+        let may_nest_deeply = text.matches(['[', '{']).count() > size::MAX_DEPTH;
+        Ok(Self { text: text.into(), tree: Arc::new(tree), may_nest_deeply })
     }
 
     pub fn text(&self) -> &str {
@@ -122,16 +128,20 @@ impl Expression {
     }
 
     fn evaluate(&self, with: &Variables) -> Result<Value, EvaluationError> {
-        let mut budget = Budget::after(with.spent.load(Ordering::Relaxed));
-        let run = || evaluate::evaluate(&self.tree, with, &mut budget);
+        self.evaluate_seeing(Visible(usize::MAX), with)
+    }
+
+    fn evaluate_seeing(&self, visible: Visible, with: &Variables) -> Result<Value, EvaluationError> {
+        let mut budget = Budget::after(with.spent.get());
+        let run = || evaluate::evaluate(self, visible, with, &mut budget);
         // The library panics on some arguments; that is no reason to lose the user's connection.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
-        with.spent.fetch_add(budget.spent(), Ordering::Relaxed);
+        with.spent.set(with.spent.get() + budget.spent());
         outcome.map_err(|_| self.failed("it could not be evaluated"))?.map_err(|error| self.failed(&words(&error)))
     }
 
     fn failed(&self, cause: &str) -> EvaluationError {
-        EvaluationError { expression: self.text.clone(), cause: cause.to_owned() }
+        EvaluationError { expression: self.text.to_string(), cause: cause.to_owned() }
     }
 }
 
@@ -161,18 +171,12 @@ fn functions() -> &'static Context<'static> {
 }
 
 /// What the names in an expression stand for. All that is evaluated with them shares one budget.
+#[derive(Default)]
 pub struct Variables {
     names: HashMap<String, Value>,
-    /// Lists that are sets or maps, by address, as a value has no room to say so. Holding them keeps the address theirs.
-    unordered: HashMap<usize, Arc<Vec<Value>>>,
-    spent: AtomicUsize,
-}
-
-impl Default for Variables {
-    fn default() -> Self {
-        let names = HashMap::from([(VARIABLES.to_owned(), map(HashMap::new()))]);
-        Self { names, unordered: HashMap::new(), spent: AtomicUsize::new(0) }
-    }
+    pub(crate) shapes: Shapes,
+    lazy: Lazy,
+    spent: Cell<usize>,
 }
 
 impl Variables {
@@ -184,22 +188,6 @@ impl Variables {
         self.names.insert(name.to_owned(), value);
     }
 
-    /// A list that equals any other with the same items.
-    pub(crate) fn unordered(&mut self, items: Vec<Value>) -> Value {
-        let items = Arc::new(items);
-        self.unordered.insert(Arc::as_ptr(&items).addr(), items.clone());
-        Value::List(items)
-    }
-
-    /// Once no name stands for such a list any more.
-    pub(crate) fn forget_unordered(&mut self) {
-        self.unordered.clear();
-    }
-
-    fn is_unordered(&self, items: &Arc<Vec<Value>>) -> bool {
-        self.unordered.contains_key(&Arc::as_ptr(items).addr())
-    }
-
     /// Who answers questions of rights; `written` is the one about the request itself, but for its verb.
     pub fn authorize(&mut self, decide: Decide, written: Check) {
         let question = |stage, check| Value::Opaque(Arc::new(Question { decide: decide.clone(), stage, check }));
@@ -209,14 +197,7 @@ impl Variables {
 
     /// `variables.name` from here on.
     pub fn define(&mut self, name: &str, expression: &Expression) {
-        let value = expression.evaluate(self).unwrap_or_else(|error| {
-            // Every variable that names this one repeats it.
-            let cause: String = error.cause.chars().take(MAX_MESSAGE).collect();
-            Value::Opaque(Arc::new(Failed(format!("composited variable {name:?} fails to evaluate: {cause}"))))
-        });
-        if let Some(Value::Map(variables)) = self.names.get_mut(VARIABLES) {
-            Arc::make_mut(&mut variables.map).insert(name.into(), value);
-        }
+        self.lazy.push(name, expression.clone());
     }
 }
 

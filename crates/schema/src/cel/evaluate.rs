@@ -11,19 +11,22 @@ use kube_cel::cel::objects::Key;
 use kube_cel::cel::{ResolveResult, Value};
 
 use super::budget::{Budget, STEP};
+use super::lazy::Visible;
 use super::macros::RESULT;
 use super::operators::{self, Operators};
 use super::values::present;
-use super::{Variables, calls, standard};
+use super::{Expression, VARIABLES, Variables, calls, standard};
 
-pub(super) fn evaluate(tree: &IdedExpr, with: &Variables, budget: &mut Budget) -> ResolveResult {
-    let outcome = Walk { with, budget, bound: Vec::new() }.value(tree);
+pub(super) fn evaluate(of: &Expression, visible: Visible, with: &Variables, budget: &mut Budget) -> ResolveResult {
+    let outcome = Walk { of, visible, with, budget, bound: Vec::new() }.value(&of.tree);
     // Whoever asked may keep the answer, or write it out.
     budget.weigh(outcome.as_ref().unwrap_or(&Value::Null))?;
     outcome
 }
 
 struct Walk<'a> {
+    of: &'a Expression,
+    visible: Visible,
     with: &'a Variables,
     budget: &'a mut Budget,
     /// By the loops around, the innermost last.
@@ -41,14 +44,23 @@ impl<'a> Walk<'a> {
             Expr::Ident(name) => self.named(name),
             Expr::Select(select) => {
                 self.budget.spend(select.field.len(), 1)?;
-                operators::select(&self.value(&select.operand)?, &select.field, select.test)
+                let of = self.value(&select.operand)?;
+                Operators { with: self.with, budget: self.budget }.select(&of, &select.field, select.test)
             }
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
-            Expr::List(list) => self.list(list).and_then(|list| self.budget.weigh(&list).map(|()| list)),
-            Expr::Map(map) => self.map(map).and_then(|map| self.budget.weigh(&map).map(|()| map)),
+            Expr::List(list) => self.list(list).and_then(|made| self.written_out(made, 2)),
+            Expr::Map(map) => self.map(map).and_then(|made| self.written_out(made, 6)),
             Expr::Struct(_) | Expr::Unspecified => Err(NoSuchOverload),
         }
+    }
+
+    /// `[object]` shares the object, and pays for its own allocation only.
+    fn written_out(&mut self, value: Value, steps: usize) -> ResolveResult {
+        if self.of.may_nest_deeply {
+            self.budget.weigh(&value)?;
+        }
+        self.budget.spend(steps, STEP).map(|()| value)
     }
 
     fn truth(&mut self, node: &'a IdedExpr) -> Result<bool, ExecutionError> {
@@ -60,6 +72,9 @@ impl<'a> Walk<'a> {
 
     fn named(&mut self, name: &str) -> ResolveResult {
         let Some((_, bound)) = self.bound.iter().rfind(|(bound, _)| *bound == name) else {
+            if name == VARIABLES {
+                return Ok(Value::Opaque(Arc::new(self.visible)));
+            }
             let outside = self.with.names.get(name).cloned();
             let outside = outside.or_else(|| standard::is_type(name).then(|| standard::type_named(name)));
             return outside.ok_or_else(|| ExecutionError::undeclared_reference(name));
@@ -160,7 +175,9 @@ impl<'a> Walk<'a> {
         let mut members = HashMap::new();
         for entry in &map.entries {
             let EntryExpr::MapEntry(entry) = &entry.expr else { return Err(NoSuchOverload) };
-            let key: Key = self.value(&entry.key)?.try_into().map_err(|_| NoSuchOverload)?;
+            let key = self.value(&entry.key)?;
+            self.budget.spend(1, 2 * STEP + operators::bytes(&key))?;
+            let key: Key = key.try_into().map_err(|_| NoSuchOverload)?;
             members.extend(self.item(&entry.value, entry.optional)?.map(|value| (key, value)));
         }
         Ok(super::map(members))

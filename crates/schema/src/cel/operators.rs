@@ -7,26 +7,18 @@ use std::sync::Arc;
 
 use kube_cel::cel::ExecutionError::{self, NoSuchOverload};
 use kube_cel::cel::common::ast::operators as op;
-use kube_cel::cel::objects::{KeyRef, Map, Opaque};
+use kube_cel::cel::objects::KeyRef;
 use kube_cel::cel::{ResolveResult, Value};
 
 use super::budget::{BYTE, Budget, STEP};
+use super::lazy::Visible;
 use super::values::{as_optional, fault, optional};
 use super::{Variables, unescaped};
 
 type Found = Result<Option<Value>, ExecutionError>;
+/// Values with their positions in a list, by digest.
+type Index = HashMap<u64, Vec<(Value, usize)>>;
 type Answer = Result<bool, ExecutionError>;
-
-/// In the place of a policy's variable that could not be made. Any way of asking for it fails, `has()` too: were it
-/// merely absent, a policy would let through what it could not judge.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Failed(pub String);
-
-impl Opaque for Failed {
-    fn runtime_type_name(&self) -> &str {
-        "error"
-    }
-}
 
 pub(super) fn is_one(name: &str) -> bool {
     name.starts_with(['_', '!', '-']) || name == op::IN
@@ -48,9 +40,14 @@ impl Operators<'_> {
             (op::IN, [a, Value::List(items)]) => self.is_among(a, items.iter()).map(Value::Bool),
             (op::ADD, [Value::List(a), Value::List(b)]) => {
                 self.budget.spend(a.len() + b.len(), STEP)?;
-                Ok(Value::List(Arc::new([&a[..], &b[..]].concat())))
+                match self.with.shapes.keys_of(a) {
+                    Some(keys) => Ok(self.with.shapes.unordered(self.union(a, b, &keys)?, keys)),
+                    None => Ok(Value::List(Arc::new([&a[..], &b[..]].concat()))),
+                }
             }
-            (_, [a, b]) => self.budget.spend(bytes(a) + bytes(b), BYTE).and_then(|()| binary(name, a, b)),
+            (_, [a, b]) => {
+                self.budget.spend(bytes(a) + bytes(b), BYTE).and_then(|()| self.look_up_or_compute(name, a, b))
+            }
             _ => Err(NoSuchOverload),
         }
     }
@@ -63,9 +60,7 @@ impl Operators<'_> {
         self.budget.spend(1, STEP / 4 + bytes(a).min(bytes(b)))?;
         match (a, b) {
             (Value::List(a), Value::List(b)) if a.len() != b.len() => Ok(false),
-            (Value::List(a), Value::List(b)) if self.with.is_unordered(a) => {
-                Ok(self.is_subset(a, b)? && self.is_subset(b, a)?)
-            }
+            (Value::List(a), Value::List(b)) if self.with.shapes.keys_of(a).is_some() => self.has_all(a, b),
             (Value::List(a), Value::List(b)) => all(a.iter().zip(b.iter()), |(a, b)| self.equal(a, b)),
             (Value::Map(a), Value::Map(b)) if a.map.len() != b.map.len() => Ok(false),
             (Value::Map(a), Value::Map(b)) => all(a.map.iter(), |(key, a)| {
@@ -79,11 +74,77 @@ impl Operators<'_> {
         }
     }
 
-    fn is_subset(&mut self, a: &[Value], b: &[Value]) -> Answer {
+    /// The items of `a` stay on the left of `==`, as only that side may be unordered.
+    fn has_all(&mut self, a: &[Value], b: &[Value]) -> Answer {
         b.iter().chain(a).try_for_each(|item| self.budget.weigh(item))?;
-        let mut alike: HashMap<u64, Vec<&Value>> = HashMap::new();
-        b.iter().for_each(|item| alike.entry(digest(item)).or_default().push(item));
-        all(a.iter(), |item| self.is_among(item, alike.get(&digest(item)).into_iter().flatten().copied()))
+        let mut index = Index::new();
+        a.iter().enumerate().for_each(|(at, item)| index.entry(digest(item)).or_default().push((item.clone(), at)));
+        all(b.iter(), |item| Ok(self.position(&index, item)?.is_some()))
+    }
+
+    /// An item of `b` takes the place of the one that has its keys; the others are appended.
+    fn union(&mut self, a: &[Value], b: &[Value], keys: &[String]) -> Result<Vec<Value>, ExecutionError> {
+        self.budget.spend(8, STEP)?;
+        let (mut items, mut index) = (Vec::new(), Index::new());
+        for item in a.iter().chain(b) {
+            let key = |name: &String| self.find(item, KeyRef::String(name)).ok().flatten().unwrap_or(Value::Null);
+            let identity = if keys.is_empty() { item.clone() } else { keys.iter().map(key).collect::<Vec<_>>().into() };
+            self.budget.weigh(&identity)?;
+            if let Some(at) = self.position(&index, &identity)? {
+                items[at] = item.clone();
+            } else {
+                index.entry(digest(&identity)).or_default().push((identity, items.len()));
+                items.push(item.clone());
+            }
+        }
+        Ok(items)
+    }
+
+    fn position(&mut self, index: &Index, wanted: &Value) -> Result<Option<usize>, ExecutionError> {
+        for (known, at) in index.get(&digest(wanted)).into_iter().flatten() {
+            if self.equal(known, wanted)? {
+                return Ok(Some(*at));
+            }
+        }
+        Ok(None)
+    }
+
+    fn look_up_or_compute(&self, name: &str, a: &Value, b: &Value) -> ResolveResult {
+        match (name, b) {
+            (op::IN, Value::Map(_) | Value::Opaque(_)) if as_optional(b).is_none() => {
+                Ok(Value::Bool(self.find(b, key(a)?)?.is_some()))
+            }
+            (op::INDEX, _) if as_optional(a).is_none() => self.find(a, key(b)?)?.ok_or_else(|| missing(a, b)),
+            (op::INDEX | op::OPT_INDEX | op::OPT_SELECT, _) => self.find(a, key(b)?).map(optional),
+            _ => binary(name, a, b),
+        }
+    }
+
+    /// `of.name`, or with `test`, `has(of.name)`. The field of an optional is optional.
+    pub fn select(&self, of: &Value, name: &str, test: bool) -> ResolveResult {
+        match self.find(of, KeyRef::String(name))? {
+            found if test => Ok(Value::Bool(found.is_some())),
+            found if as_optional(of).is_some() => Ok(optional(found)),
+            found => found.ok_or_else(|| ExecutionError::no_such_key(name)),
+        }
+    }
+
+    /// In null, as in any scalar, nothing is found.
+    fn find(&self, of: &Value, key: KeyRef<'_>) -> Found {
+        let item = |items: &[Value], at: Option<usize>| Ok(at.and_then(|at| items.get(at)).cloned());
+        match (of, key) {
+            (Value::Map(fields), KeyRef::String(name)) if name.contains("__") && self.with.shapes.is_object(fields) => {
+                Ok(fields.get(&KeyRef::String(&unescaped(name))).cloned())
+            }
+            (Value::Map(members), _) => Ok(members.get(&key).cloned()),
+            (Value::List(items), KeyRef::Int(at)) => item(items, at.try_into().ok()),
+            (Value::List(items), KeyRef::Uint(at)) => item(items, at.try_into().ok()),
+            (Value::List(_), _) => Err(NoSuchOverload),
+            (Value::Opaque(opaque), KeyRef::String(name)) if as_optional(of).is_none() => {
+                opaque.downcast_ref::<Visible>().map_or(Ok(None), |seen| self.with.lazy.get(name, *seen, self.with))
+            }
+            _ => as_optional(of).and_then(|of| of.value()).map_or(Ok(None), |of| self.find(of, key)),
+        }
     }
 }
 
@@ -126,10 +187,6 @@ fn binary(name: &str, a: &Value, b: &Value) -> ResolveResult {
         (op::MULTIPLY, ..) => a.clone() * b.clone(),
         (op::DIVIDE, ..) => a.clone() / b.clone(),
         (op::MODULO, ..) => a.clone() % b.clone(),
-        (op::IN, _, Value::Map(_)) => Ok(Value::Bool(find(b, key(a)?)?.is_some())),
-        (op::INDEX, ..) if as_optional(a).is_none() => find(a, key(b)?)?.ok_or_else(|| missing(a, b)),
-        (op::INDEX | op::OPT_INDEX, ..) => find(a, key(b)?).map(optional),
-        (op::OPT_SELECT, _, Value::String(name)) => field(a, name).map(optional),
         _ => Err(NoSuchOverload),
     }
 }
@@ -143,47 +200,8 @@ fn ordered(a: &Value, b: &Value, is: fn(Ordering) -> bool) -> ResolveResult {
     order.map(|order| Value::Bool(is(order))).ok_or(NoSuchOverload)
 }
 
-/// `of.name`, or with `test`, `has(of.name)`. The field of an optional is optional.
-pub(super) fn select(of: &Value, name: &str, test: bool) -> ResolveResult {
-    match field(of, name)? {
-        found if test => Ok(Value::Bool(found.is_some())),
-        found if as_optional(of).is_some() => Ok(optional(found)),
-        found => found.ok_or_else(|| ExecutionError::no_such_key(name)),
-    }
-}
-
-/// An object's fields are escaped and a map's keys are not, but both are maps here.
-fn field(of: &Value, name: &str) -> Found {
-    match find(of, KeyRef::String(name))? {
-        None if name.contains("__") => find(of, KeyRef::String(&unescaped(name))),
-        found => Ok(found),
-    }
-}
-
 fn key(value: &Value) -> Result<KeyRef<'_>, ExecutionError> {
     KeyRef::try_from(value).map_err(|_| NoSuchOverload)
-}
-
-/// In null, as in any scalar, nothing is found.
-fn find(of: &Value, key: KeyRef<'_>) -> Found {
-    let item = |items: &[Value], at: Option<usize>| Ok(at.and_then(|at| items.get(at)).cloned());
-    match (of, key) {
-        (Value::Map(members), _) => member(members, key),
-        (Value::List(items), KeyRef::Int(at)) => item(items, at.try_into().ok()),
-        (Value::List(items), KeyRef::Uint(at)) => item(items, at.try_into().ok()),
-        (Value::List(_), _) => Err(NoSuchOverload),
-        _ => as_optional(of).and_then(|of| of.value()).map_or(Ok(None), |of| find(of, key)),
-    }
-}
-
-fn member(members: &Map, key: KeyRef<'_>) -> Found {
-    let found = members.get(&key);
-    if let Some(Value::Opaque(opaque)) = found
-        && let Some(Failed(why)) = opaque.downcast_ref()
-    {
-        return Err(fault(why));
-    }
-    Ok(found.cloned())
 }
 
 fn missing(of: &Value, key: &Value) -> ExecutionError {

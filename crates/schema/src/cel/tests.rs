@@ -2,6 +2,8 @@ use serde_json::json;
 
 use super::*;
 
+mod sharing;
+
 const ALL: Scope = Scope { params: true, variables: true, makes_objects: true, device: false, rule: false };
 
 fn variables() -> Variables {
@@ -74,7 +76,7 @@ fn macros_of_lists_and_optionals() {
 #[test]
 fn variables_and_fields_of_any_name() {
     check("['::1'].all(ip, ip.isCanonical(ip) && ip.size() == 3) && type(ip('::1')) == net.IP", Ok(true));
-    check("object.metadata.labels.?x__dash__y__slash__z.hasValue()", Ok(true));
+    check("object.metadata.labels.?x__dash__y__slash__z.hasValue()", Ok(false));
     assert_eq!(unescaped("x__dash__dot__dash__y___dot__z"), "x-dot-y_.z");
     Expression::compile("self.all(request, request != '')", Scope { rule: true, ..Scope::default() }).expect("bound");
 }
@@ -121,7 +123,7 @@ fn an_evaluation_costs_no_more_than_it_may() {
         let doubled = |times: usize| (0..times).fold(text.clone(), |text, _| format!("[{text}].map(a, a + a)[0]"));
         check(&format!("{} != ''", doubled(8)), true);
         check(&format!("{} != ''", doubled(50)), false);
-        check(&format!("['{}']{} != []", "a".repeat(20_000), ".map(v, {1: v, 2: v})".repeat(12)), false);
+        check(&format!("['{}']{}.reverse() != []", "a".repeat(20_000), ".map(v, {1: v, 2: v})".repeat(12)), false);
     };
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(all).expect("a thread").join().expect("an end");
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::BadSchema;
 use super::rules::Rule;
+use crate::cel::shapes::ListKeys;
 use crate::re2::Pattern;
 
 /// What stands at one place of an object.
@@ -46,7 +47,7 @@ pub(super) enum List {
     #[default]
     Atomic,
     Set,
-    Map(Vec<String>),
+    Map(ListKeys),
 }
 
 #[derive(Debug, Default)]
@@ -109,7 +110,7 @@ impl Place {
             items,
             list: match schema.x_kubernetes_list_type.as_deref() {
                 Some("set") => List::Set,
-                Some("map") => List::Map(schema.x_kubernetes_list_map_keys.clone().unwrap_or_default()),
+                Some("map") => List::Map(schema.x_kubernetes_list_map_keys.clone().unwrap_or_default().into()),
                 _ => List::Atomic,
             },
             checks: Checks::new(schema, path)?,

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::place::Place;
 use super::{past, typed};
 use crate::cel::budget::{EXCEEDED, EXHAUSTED};
+use crate::cel::shapes::Shapes;
 use crate::cel::{Expression, Scope, Variables, values};
 
 pub(super) const SCOPE: Scope =
@@ -71,8 +72,8 @@ impl Walk {
     }
 
     fn judge(&mut self, subject: Subject<'_>) {
-        self.names.forget_unordered();
-        let mut typed = |value| typed::value(value, Some(subject.place), &mut self.names);
+        self.names.shapes = Shapes::default();
+        let mut typed = |value| typed::value(value, Some(subject.place), &mut self.names.shapes);
         let (now, old) = (typed(subject.value), subject.old.filter(|old| !old.is_null()).map(typed));
         self.names.bind_value("self", now);
         for rule in &subject.place.rules {

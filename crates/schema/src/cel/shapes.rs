@@ -1,0 +1,42 @@
+//! What a schema says about lists and maps and a value has no room for. It is kept by the value's address; a weak
+//! reference keeps the address from being used again.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use kube_cel::cel::Value;
+use kube_cel::cel::objects::{Key, Map};
+
+/// The fields that identify an item of a list of type `map`. A set has none: the whole item counts.
+pub(crate) type ListKeys = Arc<[String]>;
+type Unordered = (Weak<Vec<Value>>, ListKeys);
+
+#[derive(Default)]
+pub(crate) struct Shapes {
+    unordered: RefCell<HashMap<usize, Unordered>>,
+    objects: HashMap<usize, Weak<HashMap<Key, Value>>>,
+}
+
+impl Shapes {
+    /// A list of type `set` or `map`.
+    pub fn unordered(&self, items: Vec<Value>, keys: ListKeys) -> Value {
+        let items = Arc::new(items);
+        self.unordered.borrow_mut().insert(Arc::as_ptr(&items).addr(), (Arc::downgrade(&items), keys));
+        Value::List(items)
+    }
+
+    /// `None` for an ordinary list.
+    pub fn keys_of(&self, items: &Arc<Vec<Value>>) -> Option<ListKeys> {
+        self.unordered.borrow().get(&Arc::as_ptr(items).addr()).map(|(_, keys)| keys.clone())
+    }
+
+    /// Expressions escape the names of an object's fields, unlike the keys of a map.
+    pub fn mark_object(&mut self, fields: &Map) {
+        self.objects.insert(Arc::as_ptr(&fields.map).addr(), Arc::downgrade(&fields.map));
+    }
+
+    pub fn is_object(&self, members: &Map) -> bool {
+        self.objects.contains_key(&Arc::as_ptr(&members.map).addr())
+    }
+}
