@@ -65,7 +65,7 @@ impl Strategy for Rules {
         }
         // What was accepted once is not refused by newer rules.
         if new.spec != old.spec {
-            crd::spec(&new.spec, &mut errs);
+            errs.extend(crd::changed_spec(&new.spec, &old.spec));
         }
         crd::stored_versions(new, &mut errs);
         if is_established(old) {
@@ -142,6 +142,17 @@ mod tests {
         Erased::prepare_create(&Rules, &mut object, &context()).expect("fits");
         let found = Erased::validate_create(&Rules, &object, &context()).expect("fits");
         assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_stored_schema_does_not_block_other_changes() {
+        let old = definition(|object| {
+            object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-validations"] = json!([{"rule": "1"}]);
+            object["status"] = json!({"storedVersions": ["v1"]});
+        });
+        let mut new = old.clone();
+        new["spec"]["names"]["shortNames"] = json!(["ct"]);
+        assert_eq!(Erased::validate_update(&Rules, &new, &old, &context()).expect("fits"), ErrorList::new());
     }
 
     #[test]

@@ -7,6 +7,8 @@ mod conversion;
 pub mod names;
 mod version;
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionVersion,
 };
@@ -31,6 +33,17 @@ pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
     if let Some(conversion) = &spec.conversion {
         conversion::check(conversion, &path.child("conversion"), errs);
     }
+}
+
+/// Only the faults that the change brings in: a definition stored under laxer limits must still take a new `caBundle`.
+pub fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefinitionSpec) -> ErrorList {
+    let (mut found, mut known) = (ErrorList::new(), ErrorList::new());
+    spec(new, &mut found);
+    if !found.is_empty() {
+        spec(old, &mut known);
+    }
+    let known: BTreeSet<_> = known.iter().map(ToString::to_string).collect();
+    found.iter().filter(|error| !known.contains(&error.to_string())).cloned().collect()
 }
 
 fn group(group: &str, path: &Path, errs: &mut ErrorList) {

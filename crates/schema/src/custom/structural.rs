@@ -2,6 +2,7 @@
 //! schemas, and for what it takes of OpenAPI at all.
 
 mod bounds;
+mod costs;
 mod expression;
 mod lists;
 mod nested;
@@ -17,6 +18,7 @@ use serde_json::Value;
 use super::place::Place;
 use super::{checks, prune};
 use crate::re2::Pattern;
+use costs::Costs;
 use rules::Within;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
@@ -28,7 +30,9 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     if root.nullable == Some(true) {
         found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    Walk { found: &mut found }.place(root, path, Level::Root, Within::NOTHING, None);
+    let mut walk = Walk { found: &mut found, costs: Costs::default() };
+    walk.place(root, path, Level::Root, Within::NOTHING, None);
+    walk.costs.check_total(path, walk.found);
     if found.is_empty() {
         match Place::root(root) {
             Ok(place) => check_defaults(&place, root, path, &mut found),
@@ -47,6 +51,7 @@ enum Level {
 
 struct Walk<'a> {
     found: &'a mut ErrorList,
+    costs: Costs,
 }
 
 impl Walk<'_> {
@@ -64,7 +69,7 @@ impl Walk<'_> {
         self.extensions(schema, path);
         lists::check(schema, path, self.found);
         nested::check(schema, path, self.found);
-        rules::check(schema, path, level == Level::Root, within, self.found);
+        rules::check(schema, path, level == Level::Root, within, &mut self.costs, self.found);
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {
                 self.place(items, &path.child("items"), Level::Item, within.and(schema, path), no_defaults);

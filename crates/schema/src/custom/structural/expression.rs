@@ -14,9 +14,6 @@ use super::bounds;
 use crate::cel::standard::KEYS;
 use crate::cel::{macros, unescaped};
 
-/// Of one rule, as upstream's.
-pub(super) const COST_LIMIT: u64 = 10_000_000;
-
 /// What is known of a value.
 #[derive(Clone, Copy)]
 enum Type<'a> {
@@ -222,7 +219,7 @@ mod tests {
         let program = Program::compile(rule).expect("parses");
         let found = look(program.expression(), &schema, true);
         assert_eq!(found.error.as_deref(), error, "{rule}");
-        assert_eq!(found.cost <= COST_LIMIT, affordable, "{rule} costs {}", found.cost);
+        assert_eq!(found.cost <= super::super::costs::LIMIT, affordable, "{rule} costs {}", found.cost);
     }
 
     #[test]

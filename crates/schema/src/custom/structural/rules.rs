@@ -6,7 +6,8 @@ use api::jsonpath::JsonPath;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JSONSchemaProps, ValidationRule};
 
 use super::bounds;
-use super::expression::{COST_LIMIT, look};
+use super::costs::Costs;
+use super::expression::look;
 use crate::cel::{Expression, Misfit, Models, Wanted, source};
 use crate::custom::rules::SCOPE;
 
@@ -34,19 +35,41 @@ impl<'a> Within<'a> {
     }
 }
 
-pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, within: Within<'_>, found: &mut ErrorList) {
+pub(super) fn check(
+    schema: &JSONSchemaProps,
+    path: &Path,
+    root: bool,
+    within: Within<'_>,
+    costs: &mut Costs,
+    found: &mut ErrorList,
+) {
     for (at, rule) in schema.x_kubernetes_validations.iter().flatten().enumerate() {
         let path = path.child("x-kubernetes-validations").index(at);
         let at = path.child("rule");
-        match cost(rule, schema, root) {
+        let estimate = |text, wanted| cost(text, wanted, &models(rule, schema), schema, root);
+        match estimate(&rule.rule, Wanted::Bool) {
             _ if rule.rule.trim().is_empty() => found.push(Error::required(&at, "rule is not specified")),
-            Err(why) => found.push(Error::invalid(&at, serde_json::to_value(rule).unwrap_or_default(), &why)),
+            Err(why) => found.push(unfit(rule, &at, &why)),
             Ok(cost) => {
-                affordable(cost.saturating_mul(within.times.unwrap_or_else(|| bounds::most(schema))), &at, found);
+                costs.add(
+                    cost.saturating_mul(within.times.unwrap_or_else(|| bounds::most(schema))),
+                    &path,
+                    "rule",
+                    found,
+                );
                 transition(rule, within, &path, found);
             }
         }
         refusal(rule, schema, &path, found);
+        let Some(message) = rule.message_expression.as_ref().filter(|text| !text.is_empty()) else { continue };
+        let at = path.child("messageExpression");
+        match estimate(message, Wanted::String) {
+            _ if message.trim().is_empty() => {
+                found.push(Error::required(&at, "messageExpression must be non-empty if specified"))
+            }
+            Err(why) => found.push(unfit(rule, &at, &why)),
+            Ok(cost) => costs.add(cost, &path, "messageExpression", found),
+        }
     }
 }
 
@@ -64,11 +87,8 @@ fn transition(rule: &ValidationRule, within: Within<'_>, path: &Path, found: &mu
 
 /// What is said when the rule is broken.
 fn refusal(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let (message, expression) = (text(&rule.message), text(&rule.message_expression));
+    let message = rule.message.clone().unwrap_or_default();
     let broken = |text: &str| text.trim().contains(['\n', '\r']);
-    let given = || serde_json::to_value(rule).unwrap_or_default();
-    let models = models(rule, schema);
     let at = path.child("message");
     if !message.is_empty() && message.trim().is_empty() {
         found.push(Error::invalid(&at, message.as_str(), "must be non-empty if specified"));
@@ -76,12 +96,6 @@ fn refusal(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, found: 
         found.push(Error::invalid(&at, message.as_str(), "must not contain line breaks"));
     } else if broken(&rule.rule) && message.trim().is_empty() {
         found.push(Error::required(&at, "message must be specified if rule contains line breaks"));
-    }
-    let at = path.child("messageExpression");
-    if !expression.is_empty() && expression.trim().is_empty() {
-        found.push(Error::required(&at, "messageExpression must be non-empty if specified"));
-    } else if let Some(Err(why)) = (!expression.is_empty()).then(|| compile(&expression, Wanted::String, &models)) {
-        found.push(Error::invalid(&at, given(), &why));
     }
     if let Some(reason) = rule.reason.as_deref().filter(|reason| !REASONS.contains(reason)) {
         found.push(Error::not_supported(&path.child("reason"), reason, REASONS));
@@ -118,25 +132,14 @@ fn compile(text: &str, wanted: Wanted, models: &Models<'_>) -> Result<(), String
 }
 
 /// Of one evaluation, if the rule can run at all.
-fn cost(rule: &ValidationRule, schema: &JSONSchemaProps, root: bool) -> Result<u64, String> {
-    compile(&rule.rule, Wanted::Bool, &models(rule, schema))?;
-    let seen = look(&source::parse(&rule.rule)?, schema, root);
-    seen.error.map_or(Ok(seen.cost), |error| Err(format!("compilation failed: {error}")))
+fn cost(text: &str, wanted: Wanted, models: &Models<'_>, schema: &JSONSchemaProps, root: bool) -> Result<u64, String> {
+    compile(text, wanted, models)?;
+    let seen = look(&source::parse(text)?, schema, root);
+    seen.error.map_or(Ok(seen.cost), |error| Err(format!("compilation failed: ERROR: {error}")))
 }
 
-fn affordable(cost: u64, path: &Path, found: &mut ErrorList) {
-    if cost > COST_LIMIT {
-        let factor = match cost as f64 / COST_LIMIT as f64 {
-            times if times > 100.0 => "more than 100x".to_owned(),
-            times if times < 1.5 => format!("{times:.6}x"),
-            times => format!("{times:.1}x"),
-        };
-        let why = format!(
-            "estimated rule cost exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, \
-             maxProperties, and maxLength where arrays, maps, and strings are declared)"
-        );
-        found.push(Error::forbidden(path, &why));
-    }
+fn unfit(rule: &ValidationRule, path: &Path, why: &str) -> Error {
+    Error::invalid(path, serde_json::to_value(rule).unwrap_or_default(), why)
 }
 
 #[cfg(test)]
@@ -159,6 +162,7 @@ mod tests {
             &Path::default(),
             true,
             Within::NOTHING,
+            &mut Costs::default(),
             &mut found,
         );
         assert!(found.is_empty() == expected.is_empty() && found.to_string().ends_with(expected), "{rule}: {found}");

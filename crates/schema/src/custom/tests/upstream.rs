@@ -140,3 +140,17 @@ fn sets_and_maps_in_rules() {
         says(&broken(ruled(spec.clone(), rule), value.clone(), None), "");
     }
 }
+
+#[test]
+fn costs_of_messages_and_of_a_whole_schema() {
+    let check = |rules: Vec<Value>, expected: &str| {
+        let spec = with(list(of("integer")), "x-kubernetes-validations", rules);
+        let found = structural::validate(&schema(fields(json!({"spec": spec}))), &Path::new("s"));
+        says(&found.iter().map(ToString::to_string).collect::<String>(), expected);
+    };
+    let linear = json!({"rule": "self.all(x, x > 0)"});
+    check(vec![linear.clone(); 12], "");
+    check(vec![linear; 13], "total for entire OpenAPIv3 schema exceeds budget");
+    let message = json!({"rule": "true", "messageExpression": "self.all(x, x in self) ? 'a' : 'b'"});
+    check(vec![message], "estimated messageExpression cost exceeds budget");
+}
