@@ -8,10 +8,13 @@ pub(crate) mod budget;
 mod calls;
 pub(crate) mod duration;
 mod evaluate;
+mod formats;
 mod infer;
 mod lazy;
 pub(crate) mod macros;
 mod operators;
+mod printing;
+mod quantity;
 pub(crate) mod shapes;
 mod size;
 pub(crate) mod source;
@@ -151,7 +154,8 @@ fn words(error: &ExecutionError) -> String {
         ExecutionError::NoSuchKey(key) => format!("no such key: {key}"),
         ExecutionError::UndeclaredReference(name) => format!("undeclared reference to '{name}'"),
         ExecutionError::FunctionError { message, .. } => message.clone(),
-        ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => "division by zero".to_owned(),
+        ExecutionError::DivisionByZero(_) => "division by zero".to_owned(),
+        ExecutionError::RemainderByZero(_) => "modulus by zero".to_owned(),
         ExecutionError::Overflow(..) => "integer overflow".to_owned(),
         _ => "no such overload".to_owned(),
     }
@@ -165,6 +169,7 @@ fn functions() -> &'static Context<'static> {
         standard::register(&mut functions);
         authorizer::register(&mut functions);
         macros::register(&mut functions);
+        formats::register(&mut functions);
         url::register(&mut functions);
         functions
     })

@@ -6,7 +6,7 @@
 mod checks;
 mod defaults;
 mod embedded;
-mod formats;
+pub(crate) mod formats;
 mod lists;
 mod model;
 mod past;

@@ -11,6 +11,7 @@ use super::macros::LISTED;
 use super::operators::bytes;
 use super::standard::{self, KEYS};
 use super::values::{fault, optional, present};
+use super::{printing, quantity};
 use crate::re2::Pattern;
 
 /// Those of the functions here that the library has never heard of.
@@ -42,7 +43,8 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
             replace(text, from, to, at_most(rest)?, budget)
         }
         ("split", [Value::String(text), Value::String(at), rest @ ..]) => split(text, at, at_most(rest)?, budget),
-        ("join" | "matches" | "find" | "findAll" | "replace" | "split", _) => Err(NoSuchOverload),
+        ("format", [Value::String(text), Value::List(with)]) => printing::format(text, with, budget).map(Value::from),
+        ("format" | "join" | "matches" | "find" | "findAll" | "replace" | "split", _) => Err(NoSuchOverload),
         _ => library(name, is_method, operands, budget),
     }
 }
@@ -61,8 +63,15 @@ fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget)
     let before = budget.spent();
     operands.iter().try_for_each(|operand| budget.weigh(operand))?;
     surcharge(name, operands, budget.spent() - before, budget)?;
-    let result = standard::call_in(super::functions(), name, is_method, operands)?;
+    let own = quantity::call(name, operands).or_else(|| sum_of_durations(name, operands));
+    let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
     budget.weigh(&result).map(|()| result)
+}
+
+fn sum_of_durations(name: &str, operands: &[Value]) -> Option<ResolveResult> {
+    let ("sum", [Value::List(items)]) = (name, operands) else { return None };
+    let [first @ Value::Duration(_), rest @ ..] = &items[..] else { return None };
+    Some(rest.iter().try_fold(first.clone(), |sum, item| sum + item.clone()))
 }
 
 /// For the functions whose work is not in proportion to the `weight` of their operands.
@@ -74,11 +83,6 @@ fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget)
             budget.spend(a.len().min(b.len()), weight / 8)
         }
         ("contains" | "indexOf" | "lastIndexOf", [text, part, ..]) => budget.spend(bytes(text), bytes(part) / 64),
-        // `%.60000f`
-        ("format", [Value::String(text), ..]) => text.split("%.").skip(1).try_for_each(|clause| {
-            let digits = clause.split(|sign: char| !sign.is_ascii_digit()).next();
-            budget.spend(digits.and_then(|digits| digits.parse().ok()).unwrap_or(0), BYTE)
-        }),
         _ => Ok(()),
     }
 }

@@ -11,8 +11,8 @@ use kube_cel::cel::extractors::{Arguments, This};
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use super::duration;
-use super::values::{fault, optional};
+use super::values::fault;
+use super::{duration, printing};
 
 const DURATION: &str = "google.protobuf.Duration";
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
@@ -38,7 +38,7 @@ const TYPES: [&str; 15] = [
 pub(crate) const KEYS: &str = "@keys";
 
 #[derive(Debug, PartialEq, Eq)]
-struct Type(String);
+pub(super) struct Type(pub String);
 
 impl Opaque for Type {
     fn runtime_type_name(&self) -> &str {
@@ -78,13 +78,6 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function("int", |value: Value| -> ResolveResult { to_int(value) });
     context.add_function("timestamp", |value: Value| -> ResolveResult { to_timestamp(value) });
     context.add_function("duration", |value: Value| -> ResolveResult { to_duration(value) });
-    context.add_function("format.named", |name: Arc<String>| -> ResolveResult {
-        let format = evaluators_own("format.named", Value::String(name)).ok();
-        Ok(optional(format.filter(|format| type_of(format) == "kubernetes.Format")))
-    });
-    context.add_function("isQuantity", |text: Arc<String>| -> ResolveResult {
-        if text.trim() == *text { evaluators_own("isQuantity", Value::String(text)) } else { Ok(Value::Bool(false)) }
-    });
     part(context, "getFullYear", |time| time.year().into());
     part(context, "getMonth", |time| i64::from(time.month()) - 1);
     part(context, "getDayOfYear", |time| i64::from(time.day_of_year()) - 1);
@@ -171,10 +164,14 @@ fn to_bool(value: &Value) -> ResolveResult {
     }
 }
 
-fn to_string(value: Value) -> ResolveResult {
+pub(super) fn to_string(value: Value) -> ResolveResult {
     let text = match &value {
         Value::Bool(value) => value.to_string(),
-        Value::Timestamp(_) => instant(&value)?.to_string(),
+        Value::Float(number) => printing::double(*number),
+        Value::Timestamp(time) => match Offset::from_seconds(time.offset().local_minus_utc()) {
+            Ok(offset) if offset != Offset::UTC => instant(&value)?.display_with_offset(offset).to_string(),
+            _ => instant(&value)?.to_string(),
+        },
         Value::Duration(length) => {
             let whole = length.num_seconds();
             let rest = f64::from(length.subsec_nanos()) / 1e9;

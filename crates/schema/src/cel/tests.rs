@@ -2,6 +2,7 @@ use serde_json::json;
 
 use super::*;
 
+mod library;
 mod sharing;
 
 const ALL: Scope = Scope { params: true, variables: true, makes_objects: true, device: false, rule: false };

@@ -10,7 +10,7 @@ use regex::Regex;
 use crate::cel::duration;
 use crate::cel::url::Url;
 
-pub(super) fn fits(format: &str, text: &str) -> bool {
+pub(crate) fn fits(format: &str, text: &str) -> bool {
     match format {
         "date-time" | "datetime" => is_date_time(text),
         "date" => text.len() == 10 && text.parse::<jiff::civil::Date>().is_ok(),

@@ -1,0 +1,65 @@
+//! `format.dns1123Label().validate(text)`: the checks that the API itself makes, in the same words.
+
+use std::sync::Arc;
+
+use api::names;
+use kube_cel::cel::extractors::This;
+use kube_cel::cel::objects::Opaque;
+use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
+
+use super::values::optional;
+use crate::custom::formats::fits;
+
+type Complaints = fn(&str) -> Vec<String>;
+
+const FORMATS: &[(&str, Complaints)] = &[
+    ("dns1123Label", names::dns_1123_label),
+    ("dns1123Subdomain", names::dns_1123_subdomain),
+    ("dns1035Label", names::dns_1035_label),
+    ("dns1123LabelPrefix", |text| names::dns_1123_label(&completed(text))),
+    ("dns1123SubdomainPrefix", |text| names::dns_1123_subdomain(&completed(text))),
+    ("dns1035LabelPrefix", |text| names::dns_1035_label(&completed(text))),
+    ("qualifiedName", names::qualified_name),
+    ("labelValue", names::label_value),
+    ("uri", |text| unless(fits("uri", text), &format!("parse {text:?}: invalid URI for request"))),
+    ("uuid", |text| unless(fits("uuid", text), "does not match the UUID format")),
+    ("byte", |text| unless(fits("byte", text), "invalid base64")),
+    ("date", |text| unless(fits("date", text), "invalid date")),
+    ("datetime", |text| unless(fits("datetime", text), "invalid datetime")),
+];
+
+/// By its place in `FORMATS`.
+#[derive(Debug, PartialEq, Eq)]
+struct Format(usize);
+
+impl Opaque for Format {
+    fn runtime_type_name(&self) -> &str {
+        "kubernetes.NamedFormat"
+    }
+}
+
+pub(super) fn register(context: &mut Context<'_>) {
+    let value = |at| Value::Opaque(Arc::new(Format(at)));
+    for (at, (name, _)) in FORMATS.iter().enumerate() {
+        context.add_function(&format!("format.{name}"), move || -> ResolveResult { Ok(value(at)) });
+    }
+    context.add_function("format.named", move |name: Arc<String>| -> ResolveResult {
+        Ok(optional(FORMATS.iter().position(|(known, _)| *known == *name).map(value)))
+    });
+    context.add_function("validate", |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
+        let Value::Opaque(format) = &this else { return Err(ExecutionError::NoSuchOverload) };
+        let Format(at) = format.downcast_ref().ok_or(ExecutionError::NoSuchOverload)?;
+        let complaints = FORMATS[*at].1(&text);
+        Ok(optional((!complaints.is_empty()).then(|| complaints.into())))
+    });
+}
+
+/// A prefix may end in a dash. Upstream then overlooks the character before it, too.
+fn completed(prefix: &str) -> String {
+    let stem = prefix.strip_suffix('-').and_then(|rest| rest.strip_suffix(|sign: char| sign.is_ascii()));
+    stem.map_or_else(|| prefix.to_owned(), |stem| format!("{stem}a"))
+}
+
+fn unless(fits: bool, complaint: &str) -> Vec<String> {
+    if fits { Vec::new() } else { vec![complaint.to_owned()] }
+}

@@ -1,0 +1,141 @@
+//! `'%s has %d'.format([a, b])`, with values written as upstream writes them.
+
+use kube_cel::cel::{ExecutionError, Value};
+
+use super::budget::{BYTE, Budget};
+use super::standard::{self, type_of};
+use super::values::fault;
+
+type Text = Result<String, ExecutionError>;
+
+pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -> Text {
+    budget.spend(template.len(), BYTE)?;
+    let (mut out, mut rest, mut at) = (String::new(), template, 0);
+    while let Some((before, after)) = rest.split_once('%') {
+        out.push_str(before);
+        let (precision, verb, behind) = clause(after).ok_or_else(|| fault("could not parse formatting clause"))?;
+        rest = behind;
+        if verb == '%' {
+            out.push('%');
+            continue;
+        }
+        let argument = arguments.get(at).ok_or_else(|| fault(format!("index {at} out of range")))?;
+        budget.weigh(argument)?;
+        let text = by_verb(verb, precision.into(), argument, budget)?;
+        budget.spend(text.len(), BYTE)?;
+        out.push_str(&text);
+        at += 1;
+    }
+    Ok(out + rest)
+}
+
+/// Precision, verb, and the text that follows.
+fn clause(text: &str) -> Option<(u16, char, &str)> {
+    let (precision, rest) = match text.strip_prefix('.') {
+        Some(text) => text.split_at(text.find(|sign: char| !sign.is_ascii_digit())?),
+        None => ("6", text),
+    };
+    let mut rest = rest.chars();
+    Some((precision.parse().ok()?, rest.next()?, rest.as_str()))
+}
+
+fn by_verb(verb: char, precision: usize, value: &Value, budget: &mut Budget) -> Text {
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(match (verb, value) {
+        ('s', Value::List(_) | Value::Map(_)) => literal(value, budget)?,
+        ('s', _) => scalar(value)?,
+        ('X', _) => by_verb('x', precision, value, budget)?.to_uppercase(),
+        ('x', Value::String(text)) => hex(text.as_bytes()),
+        ('x', Value::Bytes(bytes)) => hex(bytes),
+        ('b', Value::Bool(truth)) => u8::from(*truth).to_string(),
+        ('b' | 'o' | 'd' | 'x', Value::Int(number)) if *number < 0 => {
+            format!("-{}", digits(verb, number.unsigned_abs()))
+        }
+        ('b' | 'o' | 'd' | 'x', Value::Int(number)) => digits(verb, number.unsigned_abs()),
+        ('b' | 'o' | 'd' | 'x', Value::UInt(number)) => digits(verb, *number),
+        ('f' | 'e', Value::Float(number)) if !number.is_finite() => number.to_string().replace("inf", "∞"),
+        ('f' | 'e', Value::String(text)) if matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity") => {
+            text.replace("Infinity", "∞")
+        }
+        ('f', Value::Float(number)) => grouped(format!("{number:.precision$}")),
+        ('e', Value::Float(number)) => scientific(*number),
+        _ => return Err(unfit(verb, value)),
+    })
+}
+
+fn unfit(verb: char, value: &Value) -> ExecutionError {
+    fault(format!("error during formatting: %{verb} cannot be used on {}", type_of(value)))
+}
+
+fn digits(verb: char, number: u64) -> String {
+    match verb {
+        'b' => format!("{number:b}"),
+        'o' => format!("{number:o}"),
+        'x' => format!("{number:x}"),
+        _ => number.to_string(),
+    }
+}
+
+/// `-1,234.50`
+fn grouped(mut number: String) -> String {
+    let (first, point) = (usize::from(number.starts_with('-')), number.find('.').unwrap_or(number.len()));
+    (first + 1..=point).rev().step_by(3).skip(1).for_each(|at| number.insert(at, ','));
+    number
+}
+
+fn split_exponent(text: &str) -> (&str, i32) {
+    text.split_once('e').map_or((text, 0), |(mantissa, exponent)| (mantissa, exponent.parse().unwrap_or(0)))
+}
+
+/// `1.500000×10⁰³`
+fn scientific(number: f64) -> String {
+    let text = format!("{number:.6e}");
+    let (mantissa, exponent) = split_exponent(&text);
+    let raised = |digit: u8| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(usize::from(digit - b'0'));
+    let power: String = format!("{:02}", exponent.abs()).bytes().filter_map(raised).collect();
+    format!("{mantissa}×10{}{power}", if exponent < 0 { "⁻" } else { "" })
+}
+
+/// As Go's `%g`.
+pub(super) fn double(number: f64) -> String {
+    match split_exponent(&format!("{number:e}")) {
+        _ if number.is_infinite() => format!("{number:+}").replace('i', "I"),
+        (_, -4..6) => number.to_string(),
+        (mantissa, exponent) => format!("{mantissa}e{exponent:+03}"),
+    }
+}
+
+fn scalar(value: &Value) -> Text {
+    match value {
+        Value::Null => Ok("null".to_owned()),
+        Value::Opaque(of) => {
+            of.downcast_ref::<standard::Type>().map(|of| of.0.clone()).ok_or_else(|| unfit('s', value))
+        }
+        _ => match standard::to_string(value.clone())? {
+            Value::String(text) => Ok(text.to_string()),
+            _ => Err(unfit('s', value)),
+        },
+    }
+}
+
+/// Within a list or a map, a value looks as it would in an expression.
+fn literal(value: &Value, budget: &mut Budget) -> Text {
+    let mut inner = |value: &Value| literal(value, budget);
+    let text = match value {
+        Value::String(text) => format!("{text:?}"),
+        Value::Bytes(_) => format!("b{:?}", scalar(value)?),
+        Value::Duration(_) => format!("duration({:?})", scalar(value)?),
+        Value::Timestamp(_) => format!("timestamp({:?})", scalar(value)?),
+        Value::Float(number) if number.is_finite() => format!("{number:.6}"),
+        Value::Float(number) => format!("{:?}", double(*number)),
+        Value::List(items) => format!("[{}]", items.iter().map(inner).collect::<Result<Vec<_>, _>>()?.join(", ")),
+        Value::Map(members) => {
+            let entries = members.map.iter().map(|(key, of)| Ok(format!("{}:{}", inner(&key.into())?, inner(of)?)));
+            let mut entries = entries.collect::<Result<Vec<_>, ExecutionError>>()?;
+            entries.sort();
+            format!("{{{}}}", entries.join(", "))
+        }
+        _ => scalar(value)?,
+    };
+    budget.spend(text.len(), 1).map(|()| text)
+}

@@ -1,0 +1,30 @@
+//! Functions that the library has, but otherwise than upstream.
+
+use super::*;
+
+#[test]
+fn printing() {
+    for (call, expected) in [
+        ("'%s, %s, %s'.format([duration('2m'), timestamp(0), type(1)])", "120s, 1970-01-01T00:00:00Z, int"),
+        ("'%s'.format([{'b': [0.5], 'a': b'x'}])", r#"{"a":b"x", "b":[0.500000]}"#),
+        ("'%X %.1f%% %e'.format([-255, -123456.78, 1500.0])", "-FF -123,456.8% 1.500000×10⁰³"),
+        ("string(2500000.0) + ' ' + string(2.0)", "2.5e+06 2"),
+        ("string(timestamp('2026-01-01T00:00:00+02:00'))", "2026-01-01T00:00:00+02:00"),
+    ] {
+        assert_eq!(Expression::compile(call, ALL).expect(call).json(&variables()), Ok(expected.into()));
+    }
+    check("'%d %d'.format([1]) == ''", Err("index 1 out of range"));
+}
+
+#[test]
+fn quantities_durations_and_formats() {
+    check("quantity('1e100').isGreaterThan(quantity('1m')) && !quantity('1e100').isInteger()", Ok(true));
+    check("quantity('1Ki').sub(24) == quantity('1k') && semver('1.0.0').isLessThan(semver('2.0.0'))", Ok(true));
+    check("[duration('1s'), duration('2s')].sum() == duration('3s')", Ok(true));
+    check("format.dns1123Label().validate('A').value()[0].startsWith('a lowercase RFC 1123 label')", Ok(true));
+    check(
+        "!format.dns1035LabelPrefix().validate('a-').hasValue() && format.byte().validate('aGk').hasValue()",
+        Ok(true),
+    );
+    check("1 % 0 == 0", Err("modulus by zero"));
+}
