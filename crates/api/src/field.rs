@@ -175,7 +175,8 @@ impl Error {
         }
     }
 
-    fn plain(kind: Kind, path: &Path, detail: &str) -> Self {
+    /// Without the value.
+    pub fn plain(kind: Kind, path: &Path, detail: &str) -> Self {
         let body = if detail.is_empty() { kind.words().to_owned() } else { format!("{}: {detail}", kind.words()) };
         Self { kind, path: path.clone(), body }
     }

@@ -26,12 +26,15 @@ fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mu
     let checks = &place.checks;
     if !place.types.is_empty() && !place.types.iter().any(|wanted| is_of(value, wanted)) {
         errors.push(mistyped(path, &place.types.join(","), type_name(value)));
-        return;
     }
     junctions(value, checks, path, errors);
     match value {
         Value::String(text) => string(text, checks, path, errors),
-        Value::Number(number) => limits(value, number.as_f64().unwrap_or_default(), checks, path, errors),
+        Value::Number(number) => {
+            let number = number.as_f64().unwrap_or_default();
+            width(number, place, path, errors);
+            limits(value, number, checks, path, errors);
+        }
         Value::Array(items) => list(items, old, place, path, errors),
         Value::Object(members) => {
             // The whole object is checked as every other is.
@@ -42,6 +45,10 @@ fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mu
         }
         Value::Null | Value::Bool(_) => {}
     }
+    among_allowed(value, checks, path, errors);
+}
+
+fn among_allowed(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
     if !checks.allowed.is_empty() && !checks.allowed.contains(value) {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let allowed: Vec<String> = checks.allowed.iter().map(text).collect();
@@ -112,15 +119,27 @@ fn string(text: &str, checks: &Checks, path: &str, errors: &mut ErrorList) {
     let value = Value::from(text);
     if let Some(max) = checks.length.max.filter(|max| length > *max) {
         errors.push(Error::too_long(&field(path), usize::try_from(max).unwrap_or(0)));
-    }
-    if let Some(min) = checks.length.min.filter(|min| length < *min) {
+    } else if let Some(min) = checks.length.min.filter(|min| length < *min) {
         errors.push(invalid(path, &value, &format!("should be at least {min} chars long")));
-    }
-    if let Some(pattern) = checks.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
+    } else if let Some(pattern) = checks.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
         errors.push(invalid(path, &value, &format!("should match '{pattern}'")));
     }
     if !formats::fits(&checks.format, text) {
         errors.push(mistyped(path, &checks.format, text));
+    }
+}
+
+/// A client with typed fields could not read a number that is too wide for its format, nor any list that has it.
+fn width(number: f64, place: &Place, path: &str, errors: &mut ErrorList) {
+    let ([sort], format) = (&place.types[..], place.checks.format.as_str()) else { return };
+    let fits = match (sort.as_str(), format) {
+        ("integer", "int32") => (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number),
+        ("number", "float") => (number as f32).is_finite(),
+        _ => true,
+    };
+    if !fits {
+        let why = format!("Checked value must be of type {sort} with format {format} in {path}");
+        errors.push(Error::invalid(&Path::default(), "", &why));
     }
 }
 
@@ -172,7 +191,7 @@ fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList)
     let any = tried(&checks.any_of);
     if !any.is_empty() && !any.iter().any(ErrorList::is_empty) {
         errors.push(refuse("must validate at least one schema (anyOf)".to_owned()));
-        errors.extend(closest(any));
+        errors.extend(closest(value, &checks.any_of, any));
     }
     let one = tried(&checks.one_of);
     let valid = one.iter().filter(|found| found.is_empty()).count();
@@ -180,7 +199,7 @@ fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList)
         let found = if valid == 0 { "none valid".to_owned() } else { format!("{valid} valid alternatives") };
         errors.push(refuse(format!("must validate one and only one schema (oneOf). Found {found}")));
         if valid == 0 {
-            errors.extend(closest(one));
+            errors.extend(closest(value, &checks.one_of, one));
         }
     }
     if checks.not.as_ref().is_some_and(|not| check(value, None, not, path).is_empty()) {
@@ -188,6 +207,13 @@ fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList)
     }
 }
 
-fn closest(tried: Vec<ErrorList>) -> ErrorList {
-    tried.into_iter().min_by_key(ErrorList::len).unwrap_or_default()
+/// The errors of the first alternative that describes most of the value.
+fn closest(value: &Value, alternatives: &[Place], tried: Vec<ErrorList>) -> ErrorList {
+    let best = alternatives.iter().zip(tried).rev().max_by_key(|(place, _)| described(value, place));
+    best.map(|(_, errors)| errors).unwrap_or_default()
+}
+
+fn described(value: &Value, place: &Place) -> usize {
+    let members = value.as_object().into_iter().flatten();
+    members.filter_map(|(name, member)| Some(1 + described(member, place.member(name)?))).sum()
 }

@@ -40,6 +40,11 @@ fn repeated(items: &[Value], place: &Place, path: &Path) -> ErrorList {
     if matches!(place.list, List::Atomic) {
         return ErrorList::new();
     }
+    let stray = items.iter().position(|item| !item.is_object() && !item.is_null());
+    if let (List::Map(_), Some(at)) = (&place.list, stray) {
+        let why = "must be an object for an array of list-type map";
+        return ErrorList::from_iter([Error::invalid(&path.index(at), items[at].clone(), why)]);
+    }
     let (mut seen, mut errors) = (BTreeMap::new(), ErrorList::new());
     for (at, item) in items.iter().enumerate() {
         let found = identity(item, &place.list);

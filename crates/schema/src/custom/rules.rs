@@ -1,7 +1,7 @@
 //! `x-kubernetes-validations`: rules in CEL, also over what an object was before.
 
 use api::ErrorList;
-use api::field::{Error, Path};
+use api::field::{Error, Kind, Path};
 use api::jsonpath::JsonPath;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 use kube_cel::cel::Value as Cel;
@@ -143,16 +143,19 @@ impl Rule {
         let message = made.or(self.said().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
         let path = self.blamed(subject).unwrap_or_else(|| subject.path.clone());
+        let is_compound = matches!(sort(subject.place), "object" | "array");
         match self.given.reason.as_deref() {
             Some("FieldValueForbidden") => Error::forbidden(&path, &message),
             Some("FieldValueRequired") => Error::required(&path, &message),
-            Some("FieldValueDuplicate") => Error::duplicate(&path, sort(subject.place)),
-            _ => Error::invalid(&path, sort(subject.place), &message),
+            Some("FieldValueDuplicate") if is_compound => Error::plain(Kind::Duplicate, &path, ""),
+            Some("FieldValueDuplicate") => Error::duplicate(&path, subject.value.clone()),
+            _ if is_compound => Error::plain(Kind::Invalid, &path, &message),
+            _ => Error::invalid(&path, subject.value.clone(), &message),
         }
     }
 }
 
-/// Of a value that breaks a rule only its type is told.
+/// Of a value on which a rule cannot be evaluated only its type is told.
 fn sort(place: &Place) -> &str {
     if let [only] = &place.types[..] { only } else { "" }
 }

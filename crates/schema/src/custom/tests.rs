@@ -225,7 +225,7 @@ fn what_was_before_is_found_by_its_key() {
     let moved = json!({"m": [{"k": "b", "v": 2}, {"k": "a", "v": 6}, {"k": "c", "v": 0}]});
     assert_eq!(broken(grows(), moved, old()), "");
     let less = json!({"m": [{"k": "b", "v": 2}, {"k": "a", "v": 4}]});
-    assert_eq!(broken(grows(), less, old()), r#"spec.m[1].v: Invalid value: "integer": no shrink"#);
+    assert_eq!(broken(grows(), less, old()), "spec.m[1].v: Invalid value: 4: no shrink");
 }
 
 #[test]
@@ -253,11 +253,11 @@ fn rules_hold_for_an_object_and_between_two() {
         assert_eq!(found.join("; "), expected);
     };
     check(json!({"min": 1, "max": 2}), None, "");
-    check(json!({"min": 3, "max": 2}), None, r#"spec: Invalid value: "object": failed rule: self.min <= self.max"#);
+    check(json!({"min": 3, "max": 2}), None, "spec: Invalid value: failed rule: self.min <= self.max");
     let named = |name: &str| json!({"min": 1, "max": 2, "name": name});
     check(named("a"), None, "");
     check(named("a"), Some(named("a")), "");
-    check(named("b"), Some(named("a")), r#"spec.name: Invalid value: "string": name is immutable"#);
+    check(named("b"), Some(named("a")), r#"spec.name: Invalid value: "b": name is immutable"#);
     let broken = schema(json!({"type": "object", "x-kubernetes-validations": [{"rule": "self.("}]}));
     assert_eq!(structural::validate(&broken, &Path::new("s")).len(), 1);
 }

@@ -53,7 +53,7 @@ fn definitions() {
         (list(ruled(list(of("string")), "self.all(s, s == 'a')")), "exceeds budget by factor of more than 100x"),
         (ruled(of("string"), "self.replace('a', self).replace('a', self) != ''"), "exceeds budget"),
         (list(ruled(of("integer"), "self == oldSelf")), "portion of the schema within s.properties[spec]"),
-        (with(ruled(of("integer"), "self > 1"), "default", 0), r#"default: Invalid value: "integer": failed rule"#),
+        (with(ruled(of("integer"), "self > 1"), "default", 0), "default: Invalid value: 0: failed rule"),
         (map(with(ruled(of("integer"), "self > 1"), "default", 0)), ""),
         (ruled(list(of("string")), "self.all(x, matches(x, 'a'))"), ""),
         (list(ruled(with(resource(), "required", ["kind"]), "self.kind in ['A', 'B']")), ""),
@@ -66,10 +66,22 @@ fn definitions() {
 
 #[test]
 fn values() {
+    let address = json!([{"properties": {"type": {"not": {"enum": ["IP"]}}}},
+        {"properties": {"type": {"enum": ["IP"]}, "value": {"anyOf": [{"format": "ipv4"}, {"format": "ipv6"}]}}}]);
     let nullable = || fields(json!({"a": with(of("string"), "nullable", true)}));
     for (spec, value, expected) in [
         (with(of("number"), "multipleOf", 0.1), json!(0.3), ""),
         (with(of("number"), "multipleOf", 0.1), json!(0.35), "should be a multiple of 0.1"),
+        (
+            with(of("integer"), "format", "int32"),
+            json!(1_u64 << 31),
+            "must be of type integer with format int32 in spec",
+        ),
+        (with(of("integer"), "format", "int32"), json!(i32::MIN), ""),
+        (with(of("number"), "format", "float"), json!(1e39), "must be of type number with format float in spec"),
+        (with(of("string"), "enum", ["on"]), json!(true), r#"Unsupported value: true: supported values: "on""#),
+        (keyed(of("integer")), json!([1]), "must be an object for an array of list-type map"),
+        (with(map(of("string")), "oneOf", address), json!({"type": "IP", "value": "a"}), "must be of type ipv4"),
         (of("integer"), json!(1e30), "must be of type integer"),
         (of("integer"), json!(1_u64 << 63), "must be of type integer"),
         (ruled(nullable(), "!has(self.a)"), json!({"a": null}), ""),
