@@ -14,7 +14,7 @@ use crate::table::Scope;
 pub const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
 
 const IMMUTABLE: &str = "field is immutable";
-const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
+pub const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
 /// The metadata of an object that is about to be created. `path` is `metadata` (or a template's).
 pub fn validate_create(meta: &ObjectMeta, scope: Scope, rule: NameRule, path: &Path) -> ErrorList {

@@ -16,6 +16,8 @@ mod rules;
 pub mod structural;
 mod typed;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use api::ErrorList;
 use api::field::{Error, Kind, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
@@ -35,6 +37,7 @@ pub struct Custom {
     node: Node,
     root: Place,
     has_rules: bool,
+    has_excused: AtomicBool,
 }
 
 /// Why nothing can be made of a schema.
@@ -51,7 +54,8 @@ impl Custom {
         let nothing = JSONSchemaProps { type_: Some("object".to_owned()), ..JSONSchemaProps::default() };
         let schema = schema.unwrap_or(&nothing);
         let root = Place::root(schema)?;
-        Ok(Self { gvk, envelope: model::envelope(), node: model::node(schema), has_rules: root.has_rules(), root })
+        let (has_rules, has_excused) = (root.has_rules(), AtomicBool::new(false));
+        Ok(Self { gvk, envelope: model::envelope(), node: model::node(schema), has_rules, has_excused, root })
     }
 
     /// The model by which ownership sees the objects.
@@ -128,6 +132,16 @@ impl Custom {
         self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old))
     }
 
+    /// The rules that an update may go on breaking, because it leaves their values as they were.
+    pub fn excused(&self, object: &Value, old: &Value) -> ErrorList {
+        rules::check(&self.seen_by_rules(object), Some(&self.seen_by_rules(old)), &self.root).excused
+    }
+
+    /// Whether any validation has met such a rule. For most kinds none ever does, and `excused` need not be asked.
+    pub fn has_excused(&self) -> bool {
+        self.has_excused.load(Ordering::Relaxed)
+    }
+
     fn with_lists_and_rules(&self, mut errors: ErrorList, object: &Value, old: Option<&Value>) -> ErrorList {
         let repeats = |object| lists::check(object, &self.root, &Path::default());
         let repeated = repeats(object);
@@ -139,7 +153,9 @@ impl Custom {
             errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
         } else if self.has_rules {
             let old = old.map(|old| self.seen_by_rules(old));
-            errors.extend(rules::check(&self.seen_by_rules(object), old.as_ref(), &self.root));
+            let verdict = rules::check(&self.seen_by_rules(object), old.as_ref(), &self.root);
+            self.has_excused.fetch_or(!verdict.excused.is_empty(), Ordering::Relaxed);
+            errors.extend(verdict.errors);
         }
         errors
     }

@@ -4,6 +4,7 @@
 mod admin_access;
 mod certificates;
 mod claim_resize;
+mod custom_warnings;
 mod default_classes;
 mod default_tolerations;
 pub mod dynamic;
@@ -148,6 +149,7 @@ pub async fn validate(
 ) -> Result<(), ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
     checks(&attributes, object).await?;
+    custom_warnings::warn(&attributes, object);
     escalation::check(&api.authorizer, kind, writer.user, old, object)?;
     match Asking::of(&attributes, object).await? {
         Some(asking) => asking.validate(Some(object)).await,

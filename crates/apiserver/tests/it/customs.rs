@@ -212,3 +212,21 @@ async fn names_are_given_once() {
     until_that(&c, &path, |_, found| conditions(found) == refused).await;
     assert_eq!(c.get("/apis/stable.example.com/v1/tabs").await.0, 404);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_excused_rule_and_a_bare_finalizer_are_warned_of() {
+    let (_h, c) = defined().await;
+    assert_eq!(c.post(TABS, &tab("a", json!({"cron": "x"}))).await.0, 201);
+    let cron = json!({"type": "string", "x-kubernetes-validations": [{"rule": "self != 'x'"}]});
+    let fields = json!({"cron": cron, "new": {"type": "integer", "default": 1}});
+    let path = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties";
+    let stricter = json!([{"op": "replace", "path": path, "value": fields}]);
+    assert_eq!(c.patch(&format!("{DEFINITIONS}/crontabs.stable.example.com"), "json", &stricter).await.0, 200);
+    let path = format!("{TABS}/a");
+    until_that(&c, &path, |_, found| found["spec"]["new"] == 1).await;
+    let body = json!({"metadata": {"finalizers": ["bare"]}}).to_string().into_bytes();
+    let merge = [("content-type", "application/merge-patch+json")];
+    let (code, headers, _) = c.exchange(http::Method::PATCH, &path, &merge, body).await;
+    let said: String = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok()).collect();
+    assert!(code == 200 && said.contains("failed rule: self != 'x'") && said.contains("domain-qualified"), "{said}");
+}

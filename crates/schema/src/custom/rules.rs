@@ -25,10 +25,16 @@ pub(super) struct Rule {
     transition: bool,
 }
 
-pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> ErrorList {
+pub(super) struct Verdict {
+    pub errors: ErrorList,
+    /// Rules broken by values that have not changed.
+    pub excused: ErrorList,
+}
+
+pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
     let mut walk = Walk::default();
     walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false });
-    walk.errors
+    Verdict { errors: walk.errors, excused: walk.excused }
 }
 
 #[derive(Clone, Copy)]
@@ -45,6 +51,7 @@ struct Subject<'a> {
 struct Walk {
     names: Variables,
     errors: ErrorList,
+    excused: ErrorList,
     out_of_budget: bool,
 }
 
@@ -81,7 +88,8 @@ impl Walk {
                 Ok(false) if rule.transition || !subject.unchanged => {
                     self.errors.push(rule.broken(subject, &self.names))
                 }
-                Ok(_) => {}
+                Ok(false) => self.excused.push(rule.broken(subject, &self.names)),
+                Ok(true) => {}
                 Err(cause) => {
                     self.errors.push(Error::invalid(subject.path, sort(subject.place), &rule.failed(&cause)));
                     self.out_of_budget = cause == EXCEEDED || cause == EXHAUSTED;

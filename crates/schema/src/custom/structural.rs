@@ -248,7 +248,7 @@ fn check_default(default: &Value, place: &Place, path: &Path) -> ErrorList {
     }
     let mut errors = checks::check(default, None, place, "");
     if errors.is_empty() {
-        errors = super::rules::check(default, None, place);
+        errors = super::rules::check(default, None, place).errors;
     }
     let placed = |mut error: Error| {
         error.path = if error.path.as_str().is_empty() { path.clone() } else { path.child(error.path.as_str()) };
