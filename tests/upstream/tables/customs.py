@@ -84,3 +84,15 @@ ask("cr table", "GET", W, headers={"Accept": "application/json;as=Table;v=v1;g=m
 ask("cr apply", "PATCH", W + "/ap?fieldManager=m", w("ap", {"n": 2, "l": [{"a": "1"}]}), "application/apply-patch+yaml")
 ask("cr missing", "GET", W + "/zz")
 ask("cr delete", "DELETE", W + "/b")
+
+# A version that is served but not stored, and is laxer than the stored one.
+laxer = {"name": "v2", "served": True, "storage": False, "schema": copy.deepcopy(crd["spec"]["versions"][0]["schema"])}
+del laxer["schema"]["openAPIV3Schema"]["properties"]["spec"]["x-kubernetes-validations"]
+versions = {"spec": {"versions": [*crd["spec"]["versions"], laxer]}}
+MERGE = "application/merge-patch+json"
+ask("crd v2", "PATCH", A + "/apiextensions.k8s.io/v1/customresourcedefinitions/ws.x.com", versions, MERGE)
+time.sleep(3)
+W2, v2 = W.replace("/v1/", "/v2/"), {"apiVersion": "x.com/v2"}
+ask("cr laxer", "POST", W2, {**w("lax", {"n": 20}), **v2})
+ask("cr generated name", "POST", W2, {**w("", {"n": -1}), **v2, "metadata": {"generateName": "g-"}})
+ask("cr bare finalizers", "PATCH", W + "/a", {"metadata": {"finalizers": ["a", "a.b"]}}, MERGE)

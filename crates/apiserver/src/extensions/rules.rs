@@ -1,5 +1,6 @@
 //! The strategy of custom resources: their schema, and which half a write may change.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -49,6 +50,8 @@ impl Erased for CustomRules {
     fn prepare_create(&self, object: &mut Value, _ctx: &Context) -> Result<(), Error> {
         if self.has_status {
             take(&Value::Null, "status", object);
+            // A status may have a default, such as a Gateway's Pending conditions.
+            self.custom.default(object);
         }
         Ok(())
     }
@@ -68,10 +71,20 @@ impl Erased for CustomRules {
     }
 
     fn validate_create(&self, object: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
-        Ok(apart(|| self.custom.validate(object, None)))
+        let mut object = Cow::Borrowed(object);
+        if self.has_status && object.get("status").is_some() {
+            take(&Value::Null, "status", object.to_mut());
+        }
+        Ok(apart(|| self.custom.validate(&object, None)))
     }
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
+        // A write in a version that is not the stored one comes here before it is prepared.
+        let mut new = Cow::Borrowed(new);
+        if ctx.status || (self.has_status && new.get("status") != old.get("status")) {
+            self.prepare_update(new.to_mut(), old, ctx)?;
+        }
+        let new = &*new;
         Ok(apart(
             || if ctx.status { self.custom.validate_status(new, old) } else { self.custom.validate(new, Some(old)) },
         ))

@@ -230,3 +230,26 @@ async fn an_excused_rule_and_a_bare_finalizer_are_warned_of() {
     let said: String = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok()).collect();
     assert!(code == 200 && said.contains("failed rule: self != 'x'") && said.contains("domain-qualified"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_half_that_a_write_cannot_change_is_not_judged_in_any_version() {
+    let h = Harness::start().await;
+    let (c, mut definition) = (h.admin(), definition());
+    for version in 0..2 {
+        let fields = &mut definition["spec"]["versions"][version]["schema"]["openAPIV3Schema"]["properties"];
+        fields["status"]["default"] = json!({"replicas": 0});
+        fields["spec"]["x-kubernetes-validations"] = json!([{"rule": "self == oldSelf"}]);
+    }
+    assert_eq!(c.post(DEFINITIONS, &definition).await.0, 201);
+    for version in ["v1", "v1beta1"] {
+        let (path, mut object) = (TABS.replace("v1", version), tab(version, json!({"cron": "x"})));
+        until(&c, &path, 200).await;
+        object["apiVersion"] = format!("stable.example.com/{version}").into();
+        object["status"] = json!({"replicas": "many"});
+        let (code, made) = c.post(&path, &object).await;
+        assert_eq!((code, &made["status"]), (201, &json!({"replicas": 0})), "{made}");
+        assert_eq!(c.patch(&format!("{path}/{version}"), "merge", &object).await.0, 200);
+        let other = json!({"spec": {"cron": "y"}});
+        assert_eq!(c.patch(&format!("{path}/{version}/status"), "merge", &other).await.0, 200);
+    }
+}
