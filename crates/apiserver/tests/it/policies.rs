@@ -202,3 +202,16 @@ async fn a_policy_is_told_what_cannot_be() {
         assert_eq!((code, &changed["status"]), (200, &expected));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_names_only_variables_defined_before() {
+    let h = Harness::start().await;
+    let policy = json!({"metadata": {"name": "p"}, "spec": {"matchConstraints": about("", "pods"),
+        "variables": [{"name": "a", "expression": "variables.b"}, {"name": "b", "expression": "1"}],
+        "validations": [{"expression": "variables.b == 1"}]}});
+    let (code, refused) = h.admin().post(&format!("{GROUP}/validatingadmissionpolicies"), &policy).await;
+    assert!(
+        code == 422 && refused["message"].as_str().is_some_and(|said| said.ends_with("undefined field 'b'")),
+        "{refused}"
+    );
+}

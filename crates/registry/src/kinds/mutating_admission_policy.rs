@@ -5,7 +5,7 @@ use schema::cel::{Scope, Wanted};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::admission::{FAILURE_POLICIES, REINVOCATION_POLICIES, conditions, expression, matching, policy};
+use crate::validation::admission::{FAILURE_POLICIES, Names, REINVOCATION_POLICIES, conditions, expression, matching, policy};
 use crate::validation::{Error, ErrorList, Path, items, one_of, spec, text};
 
 const CONFIGURATION: &str = "ApplyConfiguration";
@@ -53,18 +53,18 @@ fn validate(of: &MutatingAdmissionPolicySpec, errs: &mut ErrorList) {
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
     conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
     let scope = Scope { variables: true, ..conditional };
-    policy::variables(&of.variables, scope, &spec().child("variables"), errs);
+    let known = &mut policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let mutations = spec().child("mutations");
     if of.mutations.as_ref().is_none_or(Vec::is_empty) {
         errs.push(Error::required(&mutations, "mutations must contain at least one item"));
     }
-    let scope = Scope { makes_objects: true, ..scope };
-    items(&of.mutations, &mutations).for_each(|(path, one)| mutation(one, scope, &path, errs));
+    known.scope.makes_objects = true;
+    items(&of.mutations, &mutations).for_each(|(path, one)| mutation(one, known, &path, errs));
     let reinvocation = text(&of.reinvocation_policy);
     one_of(reinvocation, REINVOCATION_POLICIES, &spec().child("reinvocationPolicy"), errs);
 }
 
-fn mutation(of: &Mutation, scope: Scope, path: &Path, errs: &mut ErrorList) {
+fn mutation(of: &Mutation, known: &Names, path: &Path, errs: &mut ErrorList) {
     let (patch, configuration) = (path.child("jsonPatch"), path.child("applyConfiguration"));
     one_of(&of.patch_type, &[CONFIGURATION, PATCH], &path.child("patchType"), errs);
     let (given, at, other, other_at) = match of.patch_type.as_str() {
@@ -83,7 +83,7 @@ fn mutation(of: &Mutation, scope: Scope, path: &Path, errs: &mut ErrorList) {
         _ => return,
     };
     match given {
-        Some(given) => expression(given, scope, Wanted::Any, "", &at.child("expression"), errs),
+        Some(given) => expression(given, known, Wanted::Any, "", &at.child("expression"), errs),
         None => errs.push(Error::required(&at, &format!("must be specified when patchType is {}", of.patch_type))),
     }
     if other {

@@ -11,7 +11,7 @@ use schema::cel::{Scope, Wanted};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::admission::{FAILURE_POLICIES, conditions, expression, matching, policy};
+use crate::validation::admission::{FAILURE_POLICIES, Names, conditions, expression, matching, policy};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, condition, each, items, required, spec, status, supported, text,
 };
@@ -78,19 +78,19 @@ fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
     conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
     let scope = Scope { variables: true, ..conditional };
-    policy::variables(&of.variables, scope, &spec().child("variables"), errs);
+    let known = &policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let (rules, annotations) = (spec().child("validations"), spec().child("auditAnnotations"));
     let counts = [of.validations.as_ref().map(Vec::len), of.audit_annotations.as_ref().map(Vec::len)];
     if counts.iter().all(|count| count.is_none_or(|count| count == 0)) {
         errs.push(Error::required(&rules, NOTHING));
         errs.push(Error::required(&annotations, NOTHING));
     }
-    items(&of.validations, &rules).for_each(|(path, rule)| validation(rule, scope, &path, errs));
-    audit_annotations(name, &of.audit_annotations, scope, &annotations, errs);
+    items(&of.validations, &rules).for_each(|(path, rule)| validation(rule, known, &path, errs));
+    audit_annotations(name, &of.audit_annotations, known, &annotations, errs);
 }
 
-fn validation(rule: &Validation, scope: Scope, path: &Path, errs: &mut ErrorList) {
-    expression(&rule.expression, scope, Wanted::Bool, "expression is not specified", &path.child("expression"), errs);
+fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorList) {
+    expression(&rule.expression, known, Wanted::Bool, "expression is not specified", &path.child("expression"), errs);
     let (message, at) = (text(&rule.message), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "message must be non-empty if specified"));
@@ -101,12 +101,12 @@ fn validation(rule: &Validation, scope: Scope, path: &Path, errs: &mut ErrorList
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
     } else if !message.is_empty() {
-        expression(message, scope, Wanted::String, "", &at, errs);
+        expression(message, known, Wanted::String, "", &at, errs);
     }
     absent_or_one_of(&rule.reason, REASONS, &path.child("reason"), errs);
 }
 
-fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
+fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, known: &Names, path: &Path, errs: &mut ErrorList) {
     let given = list.as_deref().unwrap_or_default();
     if given.len() > MAX_ANNOTATIONS {
         let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
@@ -127,7 +127,7 @@ fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, scope: Sco
         if value.len() > MAX_ANNOTATION_EXPRESSION {
             errs.push(Error::required(&at, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length")));
         } else {
-            expression(value, scope, Wanted::StringOrNull, "valueExpression is not specified", &at, errs);
+            expression(value, known, Wanted::StringOrNull, "valueExpression is not specified", &at, errs);
         }
     }
 }

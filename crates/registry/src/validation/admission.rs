@@ -16,11 +16,23 @@ pub(crate) const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];
 pub(crate) const REINVOCATION_POLICIES: &[&str] = &["IfNeeded", "Never"];
 const MAX_CONDITIONS: usize = 64;
 
+/// What an expression may name, with the types of the variables defined so far.
+pub struct Names {
+    pub scope: Scope,
+    models: Models<'static>,
+}
+
+impl From<Scope> for Names {
+    fn from(scope: Scope) -> Self {
+        Self { scope, models: Models::default() }
+    }
+}
+
 /// An expression that must be there, and must compile. Of which kind its objects will be is not known here.
-pub(crate) fn expression(text: &str, scope: Scope, wanted: Wanted, missing: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn expression(text: &str, known: &Names, wanted: Wanted, missing: &str, path: &Path, errs: &mut ErrorList) {
     if text.trim().is_empty() {
         errs.push(Error::required(path, missing));
-    } else if let Err(error) = Models::default().admit(text, scope, wanted) {
+    } else if let Err(error) = known.models.admit(text, known.scope, wanted) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
@@ -31,7 +43,7 @@ pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path:
         errs.push(Error::too_many(path, given.len(), MAX_CONDITIONS));
     }
     for (at, (path, condition)) in items(list, path).enumerate() {
-        expression(&condition.expression, scope, Wanted::Bool, "", &path.child("expression"), errs);
+        expression(&condition.expression, &scope.into(), Wanted::Bool, "", &path.child("expression"), errs);
         let (name, path) = (&condition.name, path.child("name"));
         if name.is_empty() {
             errs.push(Error::required(&path, ""));

@@ -99,8 +99,8 @@ fn policies_are_checked() {
          spec.auditAnnotations: Required value: validations or auditAnnotations must contain at least one item]",
     );
     one(
-        "/spec/variables/0/name",
-        json!("in"),
+        "/spec/variables",
+        json!([{"name": "in", "expression": "1"}, {"name": "replicas", "expression": "1"}]),
         r#"spec.variables[0].name: Invalid value: "in": name is not a valid CEL identifier"#,
     );
     check(

@@ -131,7 +131,15 @@ impl<'n> Walk<'n, '_> {
                 Type::List(Box::new(common(items)))
             }
             Expr::Map(map) => self.map(map),
-            Expr::Struct(_) | Expr::Unspecified => Type::Dyn,
+            Expr::Struct(made) => {
+                for entry in &made.entries {
+                    if let EntryExpr::StructField(field) = &entry.expr {
+                        self.visit(&field.value);
+                    }
+                }
+                Type::Dyn
+            }
+            Expr::Unspecified => Type::Dyn,
         }
     }
 
@@ -151,7 +159,9 @@ impl<'n> Walk<'n, '_> {
     fn select(&mut self, select: &SelectExpr) -> Type<'n> {
         let field = select.field.as_str();
         let found = match &select.operand.expr {
-            Expr::Ident(name) if name == VARIABLES => self.variables.get(field).cloned().unwrap_or(Type::Dyn),
+            Expr::Ident(name) if name == VARIABLES && !self.names.contains_key(name) => {
+                self.variables.get(field).cloned().unwrap_or_else(|| self.refuse(format!("undefined field '{field}'")))
+            }
             _ => match self.visit(&select.operand) {
                 Type::Object(fields) => match fields.get(field) {
                     Some(found) => found,
@@ -296,7 +306,7 @@ mod tests {
             "object.spec.template.spec.containers.map(c, c.name).exists(n, n == 'a')",
             "object.spec.template.spec.containers.filter(c, c.tty).size() == 0",
             "object.metadata.creationTimestamp + duration('1h') > timestamp('2026-01-01T00:00:00Z')",
-            "variables.replicas * 2 == 4 && variables.unknown == 'a'",
+            "variables.replicas * 2 == 4",
             "authorizer.group('').resource('pods').check('get').allowed()",
             "object == null || oldObject.whatever > 3",
             "sets.contains(['a'], ['b']) && quantity('1Gi').isGreaterThan(quantity('1Mi'))",
@@ -318,6 +328,7 @@ mod tests {
         check("variables.replicas == 'a'", &overload("'_==_' applied to '(int, string)'"));
         check("object.spec.replicas.startsWith('1')", &overload("'startsWith' applied to 'int.(string)'"));
         check("object.spec.template.spec.containers.all(c, c.name > 1)", &overload("'_>_' applied to '(string, int)'"));
+        check("variables.replica > 1", "undefined field 'replica'");
         check("object.spec.replica > 1", "undefined field 'replica'");
         check("object.spec.replicas.count > 1", "type 'int' does not support field selection");
         check("object.spec.replicas", "must evaluate to bool");

@@ -4,7 +4,7 @@ use api::names;
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef, Variable};
 use schema::cel::{Scope, Wanted};
 
-use super::expression;
+use super::{Names, expression};
 use crate::validation::{Error, ErrorList, Path, each, items, one_of, selector, text};
 
 const NOT_FOUND_ACTIONS: &[&str] = &["Allow", "Deny"];
@@ -87,7 +87,8 @@ pub fn param_ref(given: &ParamRef, path: &Path, errs: &mut ErrorList) {
     one_of(action, NOT_FOUND_ACTIONS, &path.child("parameterNotFoundAction"), errs);
 }
 
-pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
+pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: &mut ErrorList) -> Names {
+    let mut known = Names::from(scope);
     for (path, variable) in items(list, path) {
         let (name, at) = (variable.name.trim(), path.child("name"));
         if name.is_empty() {
@@ -97,13 +98,15 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
         }
         expression(
             &variable.expression,
-            scope,
+            &known,
             Wanted::Any,
             "expression is not specified",
             &path.child("expression"),
             errs,
         );
+        known.models.define(name, &variable.expression);
     }
+    known
 }
 
 /// Which policy a binding is for.
