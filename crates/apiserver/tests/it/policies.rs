@@ -215,3 +215,33 @@ async fn a_policy_names_only_variables_defined_before() {
         "{refused}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_mutation_can_be_ignored_but_not_an_unknown_field() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let mutations = ["object.none", "object.data.path"].map(|path| {
+        let patch = format!("[JSONPatch{{op: 'add', path: {path}, value: 'v'}}]");
+        json!({"patchType": "JSONPatch", "jsonPatch": {"expression": patch}})
+    });
+    let policy = json!({"matchConstraints": about("", "configmaps"), "reinvocationPolicy": "Never",
+        "failurePolicy": "Ignore", "mutations": mutations});
+    make(&c, "MutatingAdmissionPolicy", "mutatingadmissionpolicies", "p", policy).await;
+    make(&c, "MutatingAdmissionPolicyBinding", "mutatingadmissionpolicybindings", "b", json!({"policyName": "p"}))
+        .await;
+    assert_eq!(c.post(MAPS, &config_map("a", json!({"path": "/data/k"}))).await.1["data"]["k"], "v");
+    let (code, refused) = c.post(MAPS, &config_map("b", json!({"path": "/k"}))).await;
+    let words = r#"Internal error occurred: strict decoding error: unknown field "k""#;
+    assert_eq!((code, refused["message"].as_str()), (500, Some(words)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_audit_annotation_without_a_value_is_a_failure() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let annotation = json!({"key": "k", "valueExpression": "string(object.data.k)"});
+    validate(&c, "p", json!({"matchConstraints": about("", "configmaps"), "auditAnnotations": [annotation]})).await;
+    bind(&c, "p", "b", json!({"validationActions": ["Deny"]})).await;
+    assert_eq!(c.post(MAPS, &config_map("a", json!({"k": "v"}))).await.0, 201);
+    assert_eq!(c.post(MAPS, &config_map("b", json!({}))).await.0, 422);
+}

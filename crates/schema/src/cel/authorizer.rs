@@ -10,6 +10,8 @@ use kube_cel::cel::extractors::This;
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
+use super::values::fault;
+
 /// What is asked for: a verb on a path, or on a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Check {
@@ -84,10 +86,21 @@ impl Opaque for Decision {
 fn step(context: &mut Context<'_>, name: &'static str, from: Stage, to: Stage, set: fn(&mut Check, String)) {
     context.add_function(name, move |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
         let mut question = question(&this).filter(|q| q.stage == from).ok_or(ExecutionError::NoSuchOverload)?.clone();
+        if matches!(name, "path" | "resource") && text.trim().is_empty() {
+            return Err(fault(format!("{name} must not be empty")));
+        }
         question.stage = to;
         set(&mut question.check, text.to_string());
         Ok(Value::Opaque(Arc::new(question)))
     });
+}
+
+fn check_account(namespace: &str, name: &str) -> Result<(), ExecutionError> {
+    match (api::names::dns_1123_subdomain(name).is_empty(), api::names::dns_1123_label(namespace).is_empty()) {
+        (false, _) => Err(fault("Invalid service account name")),
+        (_, false) => Err(fault("Invalid service account namespace")),
+        _ => Ok(()),
+    }
 }
 
 fn question(value: &Value) -> Option<&Question> {
@@ -119,6 +132,7 @@ pub(super) fn register(context: &mut Context<'_>) {
         "serviceAccount",
         |This(this): This<Value>, namespace: Arc<String>, name: Arc<String>| -> ResolveResult {
             let of = question(&this).filter(|q| q.stage == Who).ok_or(ExecutionError::NoSuchOverload)?;
+            check_account(&namespace, &name)?;
             let check = Check { service_account: Some((namespace.to_string(), name.to_string())), ..Check::default() };
             Ok(Value::Opaque(Arc::new(Question { check, ..of.clone() })))
         },
@@ -128,6 +142,10 @@ pub(super) fn register(context: &mut Context<'_>) {
         let Question { decide, check, .. } = asked.ok_or(ExecutionError::NoSuchOverload)?;
         Ok(Value::Opaque(Arc::new(decide(&Check { verb: verb.to_string(), ..check.clone() }))))
     });
+    register_decisions(context);
+}
+
+fn register_decisions(context: &mut Context<'_>) {
     context.add_function("allowed", |This(this): This<Value>| -> ResolveResult {
         decision(&this).map(|decision| Value::Bool(decision.allowed))
     });

@@ -290,8 +290,10 @@ fn rights() {
     check("authorizer.requestResource.fieldSelector('a=b').labelSelector('c').check('create').allowed()", true);
     check("authorizer.path('/healthz').check('get').allowed()", false);
     check("authorizer.serviceAccount('n', 's').group('').resource('x').check('get').reason().contains('n')", true);
-    let astray = Expression::compile("authorizer.check('get').allowed()", ALL).expect("known names");
-    assert!(astray.holds(&variables).is_err(), "nothing is asked for yet");
+    for astray in ["authorizer", "authorizer.path('')", "authorizer.serviceAccount('N', 's').path('/')"] {
+        let asked = Expression::compile(&format!("{astray}.check('get').allowed()"), ALL).expect("known names");
+        assert!(asked.holds(&variables).is_err(), "{astray}");
+    }
 }
 
 /// That a function is there is found out by calling it with nothing: none of them may mind.

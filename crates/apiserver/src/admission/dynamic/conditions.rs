@@ -17,7 +17,11 @@ pub fn hold(conditions: &[Expression], variables: &Variables) -> Result<bool, St
             Err(error) => errors.push(error.to_string()),
         }
     }
-    if hold && !errors.is_empty() { Err(errors.join(", ")) } else { Ok(hold) }
+    match &errors[..] {
+        [one] if hold => Err(one.clone()),
+        [_, ..] if hold => Err(format!("[{}]", errors.join(", "))),
+        _ => Ok(hold),
+    }
 }
 
 #[cfg(test)]

@@ -151,7 +151,12 @@ async fn judge(
             return Ok(Vec::new());
         }
         of.define(&mut variables);
-        Ok(findings(&of.body.rules, &variables, policy.ignores_failure))
+        let mut found = findings(&of.body.rules, &variables, policy.ignores_failure);
+        if !policy.ignores_failure {
+            let failed = of.body.annotations.iter().filter_map(|value| value.json(&variables).err());
+            found.extend(failed.map(|error| Finding::of(error.to_string())));
+        }
+        Ok(found)
     };
     let judged = of.given(subject, objects).await.and_then(|variables| apart(|| judge(variables)));
     judged.unwrap_or_else(|why| if policy.ignores_failure { Vec::new() } else { vec![Finding::of(why)] })
@@ -200,21 +205,17 @@ pub async fn mutate(
     for bound in policies {
         let policy = &*bound.policy;
         for of in uses(bound, subject, objects).await {
-            let outcome = match &of {
-                Ok(of) if !rounds.asks(&of.id) => continue,
-                Ok(of) => {
-                    let changed = changed(of, subject, objects).await;
-                    changed.inspect(|changed| rounds.note(&of.id, of.body.again, *changed))
-                }
-                Err(failure) => Err(failure.why.clone()),
+            let failed = |binding: Option<&Binding>, why: &str| {
+                if policy.ignores_failure { Ok(()) } else { Err(refused(subject, policy, binding, why)) }
             };
-            match outcome {
-                Ok(changed) => any |= changed,
-                Err(_) if policy.ignores_failure => {}
-                Err(why) => {
-                    let binding = of.map_or_else(|failure| failure.binding, |of| Some(of.binding));
-                    return Err(refused(subject, policy, binding, &why));
+            match of {
+                Ok(of) if !rounds.asks(&of.id) => {}
+                Ok(of) => {
+                    let changed = changed(&of, subject, objects, |why| failed(Some(of.binding), why)).await?;
+                    rounds.note(&of.id, of.body.again, changed);
+                    any |= changed;
                 }
+                Err(failure) => failed(failure.binding, &failure.why)?,
             }
         }
     }
@@ -226,34 +227,60 @@ fn refused<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Bindin
     let mut status = subject.refuse(why).into_status();
     status.message = Some(format!("policy '{}'{by} denied request: {why}", policy.name));
     status.reason = Some("Invalid".to_owned());
+    let cause = StatusCause { message: status.message.clone(), ..StatusCause::default() };
+    status.details.get_or_insert_default().causes = Some(vec![cause]);
     ApiError::from(status)
 }
 
-/// Each mutation sees what the last has left.
-async fn changed(of: &Use<'_, Mutation>, subject: &Subject<'_>, objects: &mut Objects) -> Result<bool, String> {
-    if !conditions::hold(&of.body.conditions, &of.given(subject, objects).await?)? {
-        return Ok(false);
+/// Each mutation sees what the last has left. `failed` says whether a failure ends the request, or only that mutation.
+async fn changed(
+    of: &Use<'_, Mutation>,
+    subject: &Subject<'_>,
+    objects: &mut Objects,
+    failed: impl Fn(&str) -> Result<(), ApiError>,
+) -> Result<bool, ApiError> {
+    match of.given(subject, objects).await.and_then(|variables| conditions::hold(&of.body.conditions, &variables)) {
+        Ok(true) if objects.object.is_some() => {}
+        Ok(_) => return Ok(false),
+        Err(why) => return failed(&why).map(|()| false),
     }
     let before = objects.object.clone();
     for mutation in &of.body.rules {
-        let mut variables = of.given(subject, objects).await?;
-        apart(|| of.define(&mut variables));
-        let Some(object) = &mut objects.object else { return Ok(false) };
-        let shown = subject.shown(object, of.version).await.map_err(|e| e.to_string())?;
-        let new = match mutation {
-            Mutation::Patch(expression) => {
-                patched(shown, apart(|| expression.json(&variables)).map_err(|e| e.to_string())?)?
+        let taken = match mutated(mutation, of, subject, objects).await {
+            Ok(new) => {
+                if matches!(mutation, Mutation::Patch(_)) {
+                    // As upstream, whatever the failure policy is.
+                    subject.check_patched(&new, of.version)?;
+                }
+                subject.taken(&new, of.version).await.map_err(|error| error.to_string())
             }
-            Mutation::Configuration(expression) => {
-                let configuration = apart(|| expression.json(&variables)).map_err(|e| e.to_string())?;
-                let node = subject.node(of.version).ok_or("the kind has no schema to apply a configuration by")?;
-                let laid = schema::apply::overlay(&shown, &configuration, node);
-                laid.map_err(|why| format!("error applying patch: {why}"))?
-            }
+            failure => failure,
         };
-        *object = subject.taken(&new, of.version).await.map_err(|e| e.to_string())?;
+        match taken {
+            Ok(new) => objects.object = Some(new),
+            Err(why) => failed(&why)?,
+        }
     }
     Ok(before != objects.object)
+}
+
+/// In the version that the policy is about.
+async fn mutated(
+    mutation: &Mutation,
+    of: &Use<'_, Mutation>,
+    subject: &Subject<'_>,
+    objects: &Objects,
+) -> Result<Value, String> {
+    let shown = subject.shown_or_null(objects.object.as_ref(), of.version).await.map_err(|e| e.to_string())?;
+    let mut variables = of.given(subject, objects).await?;
+    of.define(&mut variables);
+    let (Mutation::Patch(expression) | Mutation::Configuration(expression)) = mutation;
+    let made = apart(|| expression.json(&variables)).map_err(|e| e.to_string())?;
+    if matches!(mutation, Mutation::Patch(_)) {
+        return patched(shown, made);
+    }
+    let node = subject.node(of.version).ok_or("the kind has no schema to apply a configuration by")?;
+    schema::apply::overlay(&shown, &made, node).map_err(|why| format!("error applying patch: {why}"))
 }
 
 /// A test that fails leaves the object as it is.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::admissionregistration::v1::{
-    MatchCondition, MatchResources, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef,
+    self, MatchCondition, MatchResources, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef,
     ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, Variable,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -28,6 +28,8 @@ pub struct Body<R> {
     pub conditions: Vec<Expression>,
     pub variables: Vec<(String, Expression)>,
     pub rules: Vec<R>,
+    /// The values of audit annotations.
+    pub annotations: Vec<Expression>,
     pub again: bool,
 }
 
@@ -109,6 +111,7 @@ struct Common {
     param_kind: Option<ParamKind>,
     conditions: Option<Vec<MatchCondition>>,
     variables: Option<Vec<Variable>>,
+    annotations: Vec<String>,
 }
 
 impl Common {
@@ -125,6 +128,7 @@ impl Common {
             conditions: conditions::compile(&self.conditions, plain)?,
             variables: self.variables.into_iter().flatten().map(variable).collect::<Result<_, String>>()?,
             rules: rules(Scope { makes_objects, ..scope })?,
+            annotations: self.annotations.iter().map(|text| compile(text, scope)).collect::<Result<_, _>>()?,
             param_kind: self.param_kind,
             again,
         })
@@ -139,6 +143,18 @@ fn constraints(given: &Option<MatchResources>) -> Criteria {
     Criteria::of_policy(given.as_ref().unwrap_or(&MatchResources::default()))
 }
 
+impl Validation {
+    fn new(rule: v1::Validation, scope: Scope) -> Result<Self, String> {
+        let filled = |text: Option<String>| text.filter(|text| !text.trim().is_empty());
+        Ok(Self {
+            expression: compile(&rule.expression, scope)?,
+            message: filled(rule.message),
+            message_expression: filled(rule.message_expression).map(|text| compile(&text, scope)).transpose()?,
+            reason: rule.reason,
+        })
+    }
+}
+
 impl Sort for Validation {
     type Policy = ValidatingAdmissionPolicy;
     type Binding = ValidatingAdmissionPolicyBinding;
@@ -150,24 +166,14 @@ impl Sort for Validation {
     fn policy(policy: Self::Policy) -> Policy<Self> {
         let spec = policy.spec.unwrap_or_default();
         let criteria = constraints(&spec.match_constraints);
-        let common =
-            Common { param_kind: spec.param_kind, conditions: spec.match_conditions, variables: spec.variables };
-        let body = common.body(false, false, |scope| {
-            let given = spec.validations.into_iter().flatten();
-            let filled = |text: Option<String>| text.filter(|text| !text.trim().is_empty());
-            given
-                .map(|rule| {
-                    Ok(Validation {
-                        expression: compile(&rule.expression, scope)?,
-                        message: filled(rule.message),
-                        message_expression: filled(rule.message_expression)
-                            .map(|text| compile(&text, scope))
-                            .transpose()?,
-                        reason: rule.reason,
-                    })
-                })
-                .collect()
-        });
+        let common = Common {
+            param_kind: spec.param_kind,
+            conditions: spec.match_conditions,
+            variables: spec.variables,
+            annotations: spec.audit_annotations.into_iter().flatten().map(|one| one.value_expression).collect(),
+        };
+        let rules = spec.validations.into_iter().flatten();
+        let body = common.body(false, false, |scope| rules.map(|rule| Self::new(rule, scope)).collect());
         let ignores_failure = spec.failure_policy.as_deref() == Some("Ignore");
         Policy { name: policy.metadata.name.unwrap_or_default(), ignores_failure, criteria, body }
     }
@@ -193,8 +199,12 @@ impl Sort for Mutation {
     fn policy(policy: Self::Policy) -> Policy<Self> {
         let spec = policy.spec.unwrap_or_default();
         let criteria = constraints(&spec.match_constraints);
-        let common =
-            Common { param_kind: spec.param_kind, conditions: spec.match_conditions, variables: spec.variables };
+        let common = Common {
+            param_kind: spec.param_kind,
+            conditions: spec.match_conditions,
+            variables: spec.variables,
+            annotations: Vec::new(),
+        };
         let again = spec.reinvocation_policy.as_deref() == Some("IfNeeded");
         let body = common.body(again, true, |scope| {
             let text = |text: Option<String>| text.unwrap_or_default();

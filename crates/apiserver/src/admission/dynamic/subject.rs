@@ -141,6 +141,16 @@ impl<'a> Subject<'a> {
         if version == 0 { Ok(object) } else { versions::turned(self.api, kind, &self.kinds[0], object).await }
     }
 
+    /// A policy may not patch into a built-in kind what its type has no room for. Custom resources are pruned instead.
+    pub fn check_patched(&self, object: &Value, version: usize) -> Result<(), ApiError> {
+        let form = match &self.spoken {
+            Some(row) => Form::builtin(row),
+            None if self.kinds[version].custom.is_some() => return Ok(()),
+            None => self.kinds[version].form(),
+        };
+        form.decode_value(object, FieldValidation::Strict).map(drop).map_err(|error| ApiError::internal(error.cause()))
+    }
+
     /// By which a configuration is laid over an object.
     pub fn node(&self, version: usize) -> Option<&Node> {
         match &self.spoken {
