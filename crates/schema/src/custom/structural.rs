@@ -68,7 +68,7 @@ impl Walk<'_> {
         self.typed(schema, path, level);
         self.extensions(schema, path);
         lists::check(schema, path, self.found);
-        nested::check(schema, path, self.found);
+        nested::check(schema, path, level == Level::Root, self.found);
         rules::check(schema, path, level == Level::Root, within, &mut self.costs, self.found);
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {

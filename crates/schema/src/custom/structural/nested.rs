@@ -6,20 +6,20 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 
-pub(super) fn check(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
-    let either = schema.x_kubernetes_int_or_string == Some(true);
-    let is_either =
-        |list: &Option<Vec<JSONSchemaProps>>| either && is_int_or_string(list.as_deref().unwrap_or_default());
+/// As upstream, only those at the `root` must keep to the fields that the schema defines.
+pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &mut ErrorList) {
+    let around = root.then_some(schema);
+    let is_either = |list: &Option<Vec<JSONSchemaProps>>| is_int_or_string(list.as_deref().unwrap_or_default());
     for (name, list) in [("allOf", &schema.all_of), ("anyOf", &schema.any_of), ("oneOf", &schema.one_of)] {
         for (at, of) in list.iter().flatten().enumerate() {
             let exempt = (name == "anyOf" && is_either(list)) || (name == "allOf" && at == 0 && is_either(&of.any_of));
             if !exempt {
-                junction(of, schema, &path.child(name).index(at), found);
+                junction(of, around, &path.child(name).index(at), found);
             }
         }
     }
     if let Some(not) = &schema.not {
-        junction(not, schema, &path.child("not"), found);
+        junction(not, around, &path.child("not"), found);
     }
 }
 
@@ -29,8 +29,7 @@ fn is_int_or_string(list: &[JSONSchemaProps]) -> bool {
     *list == [of("integer"), of("string")]
 }
 
-/// `around` is what the schema itself says of the same place.
-fn junction(schema: &JSONSchemaProps, around: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
+fn only_checks(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     let filled = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
     let is = |flag: Option<bool>| flag == Some(true);
     let must_not = [
@@ -51,20 +50,24 @@ fn junction(schema: &JSONSchemaProps, around: &JSONSchemaProps, path: &Path, fou
     for (name, _, why) in must_not.iter().filter(|(_, said, _)| *said) {
         found.push(Error::forbidden(&path.child(name), &format!("{why} to be structural")));
     }
+}
+
+/// `around` is what the schema itself says of the same place, if that counts.
+fn junction(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &Path, found: &mut ErrorList) {
+    only_checks(schema, path, found);
     for (name, member) in schema.properties.iter().flatten() {
         let at = path.child("properties").key(name);
         if name == "metadata" {
             found.push(Error::forbidden(&at, "must not be specified in a nested context"));
         }
-        match around.properties.iter().flatten().find(|(known, _)| *known == name) {
-            Some((_, around)) => junction(member, around, &at, found),
-            None => found.push(Error::required(&missing(&at), &format!("because it is defined in {at}"))),
+        let defined = around.and_then(|around| around.properties.as_ref()?.get(name));
+        if around.is_some() && defined.is_none() {
+            found.push(Error::required(&missing(&at), &format!("because it is defined in {at}")));
         }
+        junction(member, defined, &at, found);
     }
-    if let (Some(JSONSchemaPropsOrArray::Schema(items)), Some(JSONSchemaPropsOrArray::Schema(around))) =
-        (&schema.items, &around.items)
-    {
-        junction(items, around, &path.child("items"), found);
+    if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
+        junction(items, around.and_then(super::bounds::items), &path.child("items"), found);
     }
     for (name, list) in [("allOf", &schema.all_of), ("anyOf", &schema.any_of), ("oneOf", &schema.one_of)] {
         for (at, of) in list.iter().flatten().enumerate() {

@@ -57,6 +57,8 @@ fn definitions() {
         (map(with(ruled(of("integer"), "self > 1"), "default", 0)), ""),
         (ruled(list(of("string")), "self.all(x, matches(x, 'a'))"), ""),
         (list(ruled(with(resource(), "required", ["kind"]), "self.kind in ['A', 'B']")), ""),
+        (with(map(of("string")), "oneOf", json!([{"properties": {"a": {}}, "required": ["a"]}])), ""),
+        (json!({"x-kubernetes-preserve-unknown-fields": true, "anyOf": [of("integer"), of("string")]}), ""),
         (with(required, "default", json!({})), "default.a: Required value"),
     ] {
         let found = structural::validate(&schema(fields(json!({"spec": spec}))), &Path::new("s"));
