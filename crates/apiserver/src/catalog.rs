@@ -153,6 +153,11 @@ impl Kind {
         self.kept.as_ref().map_or(self, |(kept, _)| kept)
     }
 
+    /// The other version whose rules a write goes by. A custom resource goes by those of the version that it is written in.
+    pub fn ruled_by(&self) -> Option<&Kind> {
+        self.kept.as_ref().filter(|_| self.custom.is_none()).map(|(kept, _)| &**kept)
+    }
+
     /// Whether its objects are kept in another version, and turned here.
     pub fn turns(&self) -> bool {
         self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, Turn::Asked))

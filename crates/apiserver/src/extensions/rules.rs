@@ -79,12 +79,6 @@ impl Erased for CustomRules {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
-        // A write in a version that is not the stored one comes here before it is prepared.
-        let mut new = Cow::Borrowed(new);
-        if ctx.status || (self.has_status && new.get("status") != old.get("status")) {
-            self.prepare_update(new.to_mut(), old, ctx)?;
-        }
-        let new = &*new;
         Ok(apart(
             || if ctx.status { self.custom.validate_status(new, old) } else { self.custom.validate(new, Some(old)) },
         ))

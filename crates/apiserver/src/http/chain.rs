@@ -54,9 +54,10 @@ impl Chain {
         let result = self.admitted(&mut request, certificate).await;
         if let Err(error) = &result {
             tracing::debug!(path = request.info.path, verb = request.info.verb, user = request.user.name, %error, "refused");
-            if let Some(body) = request.take_body() {
-                body::discard(body).await;
-            }
+        }
+        let is_refused = !result.as_ref().is_ok_and(|reply| !reply.code.is_client_error());
+        if is_refused && let Some(body) = request.take_body() {
+            body::discard(body).await;
         }
         let mut response = respond(result, request.accept, &request.audit_id, &request.warnings());
         if let Some(Classified { schema_uid, level_uid }) = request.classified.take() {

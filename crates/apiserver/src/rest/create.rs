@@ -39,16 +39,16 @@ pub async fn new_object(api: &Api, kind: &Kind, writer: &Writer<'_>, mut object:
 
 /// Creates an object that has its defaults and its owners. What comes back is as it is kept.
 pub async fn owned_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value) -> Result<Bytes, ApiError> {
-    let Some((kept, _)) = &kind.kept else { return kept_object(api, kind, writer, object).await };
+    let Some(kept) = kind.ruled_by() else { return named_object(api, kind, writer, object).await };
     let ctx = write::context(&object, writer, Rules::Main, "");
-    write::validate_create(kind, &object, &ctx)?;
+    write::validate_create(kind, with_generated_name(&object).as_ref().unwrap_or(&object), &ctx)?;
     let mut object = versions::to_kept(api, kind, object).await?;
     kept.strategy.default(&mut object).map_err(|e| decode::misfit(&kept.row, &e))?;
-    kept_object(api, kept, writer, object).await
+    named_object(api, kept, writer, object).await
 }
 
-async fn kept_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value) -> Result<Bytes, ApiError> {
-    if kind.is_closing() {
+async fn named_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value) -> Result<Bytes, ApiError> {
+    if kind.kept_as().is_closing() {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(ApiError::new(405, "MethodNotAllowed", why));
     }
@@ -56,19 +56,23 @@ async fn kept_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value)
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
     let gr = kind.row.group_resource();
-    let generated = meta::name(&object).is_empty() && !meta::text(&object, "generateName").is_empty();
-    if !generated {
-        return once(api, kind, writer, object).await?.map_err(|name| ApiError::already_exists(gr, &name));
-    }
     for _ in 0..MAX_NAMES {
-        let mut attempt = object.clone();
-        let name = names::generate(meta::text(&object, "generateName"), rand::random());
-        meta::set_text(&mut attempt, "name", &name);
+        let Some(attempt) = with_generated_name(&object) else {
+            return once(api, kind, writer, object).await?.map_err(|name| ApiError::already_exists(gr, &name));
+        };
         if let Ok(created) = once(api, kind, writer, attempt).await? {
             return Ok(created);
         }
     }
     Err(ApiError::already_exists(gr, meta::text(&object, "generateName")))
+}
+
+/// `None` for an object that does not ask for one.
+fn with_generated_name(object: &Value) -> Option<Value> {
+    let prefix = meta::text(object, "generateName");
+    let mut named = (meta::name(object).is_empty() && !prefix.is_empty()).then(|| object.clone())?;
+    meta::set_text(&mut named, "name", &names::generate(prefix, rand::random()));
+    Some(named)
 }
 
 /// One attempt; the inner error is the name that is taken.

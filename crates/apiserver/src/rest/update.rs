@@ -117,9 +117,13 @@ pub async fn update_served(
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
     let kind = target.kind;
-    let Some((kept, _)) = &kind.kept else { return update(api, writer, target, mutate).await };
-    let of_kept = Target { kind: kept, owns: Owns::Settled, ..*target };
-    let updated = carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target) }).await?;
+    let updated = match kind.ruled_by() {
+        Some(kept) => {
+            let of_kept = Target { kind: kept, owns: Owns::Settled, ..*target };
+            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target) }).await?
+        }
+        None => update(api, writer, target, mutate).await?,
+    };
     Ok(Updated { bytes: versions::bytes(api, kind, &updated.bytes).await?, ..updated })
 }
 
@@ -145,7 +149,7 @@ impl Change<'_> {
         let Some(target) = self.spoken else { return conversions::with_all(api, writer, || (self.mutate)(old)).await? };
         let kind = target.kind;
         let old = versions::served(api, kind, old.clone()).await?;
-        let mut new = conversions::with_all(api, writer, || (self.mutate)(&old)).await??;
+        let mut new = (self.mutate)(&old)?;
         if target.owns == Owns::Changes {
             ownership::updated(api, kind, writer, target.subresource, &old, &mut new).await;
         }

@@ -74,12 +74,11 @@ impl Current {
         Self { value: entry.value(), revision, live: false, renewed }.brought_up(api, kind).await
     }
 
-    /// In the version that is kept today, whoever it takes to get there.
+    /// A custom resource in the version of `kind`, whoever it takes to get there.
     async fn brought_up(mut self, api: &Api, kind: &Kind) -> Result<Self, ApiError> {
-        let kept = kind.kept_as();
-        if kept.converter.is_some() && self.value["apiVersion"] != *kept.row.api_version() {
-            self.value = versions::served(api, kept, self.value).await?;
-            self.renewed = true;
+        if kind.custom.is_some() {
+            self.renewed |= self.value["apiVersion"] != *kind.kept_as().row.api_version();
+            self.value = versions::served(api, kind, self.value).await?;
         }
         Ok(self)
     }
@@ -143,6 +142,8 @@ pub async fn after_clash(
 
 /// Writes an object over revision `at` (0: it must not exist) and returns it as it is served.
 pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool) -> Result<Swapped, ApiError> {
+    let converted = in_stored_version(api, kind, object).await?;
+    let object = converted.as_ref().unwrap_or(object);
     if !fits(object, MAX_DEPTH) {
         return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
     }
@@ -165,6 +166,15 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
         }
         Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
     }
+}
+
+/// A custom resource that is written in another one.
+async fn in_stored_version(api: &Api, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
+    if kind.custom.is_none() || kind.kept.is_none() {
+        return Ok(None);
+    }
+    let kept = versions::to_kept(api, kind, object.clone()).await?;
+    Ok(Some(kind.kept_as().refreshed(&kept).unwrap_or(kept)))
 }
 
 /// etcd's own bound on a request, less what surrounds the value.

@@ -18,6 +18,9 @@ use crate::rest::{Call, nowhere};
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let info = &call.request.info;
     let Some(sub) = call.kind.row.subresource(&info.subresource) else {
+        if call.kind.custom.is_some() {
+            return Err(ApiError::not_found(call.kind.row.group_resource(), &info.name));
+        }
         return nowhere(call.api, call.request);
     };
     let streams = matches!(sub, Sub::Exec | Sub::Attach | Sub::PortForward | Sub::Proxy);

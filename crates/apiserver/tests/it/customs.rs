@@ -253,3 +253,21 @@ async fn the_half_that_a_write_cannot_change_is_not_judged_in_any_version() {
         assert_eq!(c.patch(&format!("{path}/{version}/status"), "merge", &other).await.0, 200);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_goes_by_the_schema_of_its_own_version() {
+    let h = Harness::start().await;
+    let (c, beta) = (h.admin(), TABS.replace("/v1/", "/v1beta1/"));
+    let mut laxer = definition();
+    laxer["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["required"] = json!([]);
+    assert_eq!(c.post(DEFINITIONS, &laxer).await.0, 201);
+    until_that(&c, &beta, |code, _| code == 200).await;
+    let tab = json!({"apiVersion": "stable.example.com/v1beta1", "kind": "CronTab", "metadata": {"generateName": "a-"}, "spec": {}});
+    let (code, made) = c.post(&beta, &tab).await;
+    assert_eq!(code, 201, "{made}");
+    let path = format!("{beta}/{}", api::meta::name(&made));
+    let scale = async |replicas: i32| c.patch(&path, "merge", &json!({"spec": {"replicas": replicas}})).await;
+    assert_eq!(scale(1).await, (200, made));
+    assert_eq!((scale(2).await.0, scale(11).await.0), (200, 422));
+    assert_eq!(c.get(&format!("{path}/none")).await.1["reason"], "NotFound");
+}

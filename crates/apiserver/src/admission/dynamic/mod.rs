@@ -91,7 +91,7 @@ impl<'a> Asking<'a> {
         let kind = self.attributes.kind;
         let mut new = match self.subject.spoken {
             Some(_) => scale::apply(&kind.row, kept, &object)?,
-            None => versions::to_kept(self.subject.api, &self.subject.kinds[0], object).await?,
+            None => versions::turned(self.subject.api, &self.subject.kinds[0], kind, object).await?,
         };
         kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
         same_place(kept, &new)?;
