@@ -19,7 +19,7 @@ from servers import arguments, running
 # Off in 1.34, taken to be on in 1.36.
 GATES = """
 ContainerRestartRules HostnameOverride EnvFiles ImageVolume StrictIPCIDRValidation RelaxedServiceNameValidation
-MaxUnavailableStatefulSet DeploymentReplicaSetTerminatingReplicas HPAConfigurableTolerance MutableCSINodeAllocatableCount
+DeploymentReplicaSetTerminatingReplicas HPAConfigurableTolerance MutableCSINodeAllocatableCount
 DRAPartitionableDevices DRADeviceTaints DRAConsumableCapacity DRAExtendedResource DRADeviceBindingConditions
 ResourceHealthStatus
 """.split()
