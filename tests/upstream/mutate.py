@@ -186,8 +186,8 @@ class Mutator:
             for path, new in cases(stored[0], verb == "status"):
                 try:
                     answers = self.update(f"{target}?dryRun=All", stored, path, new)
-                except LookupError:
-                    continue  # Our object lacks the field, which the write before has recorded.
+                except (LookupError, AttributeError, TypeError):
+                    continue  # Our object lacks the field or has null there, which the write before has recorded.
                 self.record(title, verb, path, new, answers)
             if verb == "status":
                 for path, new in [(("metadata", "labels"), {"x": "y"}), (("spec",), {})]:

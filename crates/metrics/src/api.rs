@@ -188,7 +188,8 @@ impl Metrics {
 fn resource_url(node: &Object) -> Option<String> {
     let address = |kind: &str| node.status.addresses.iter().find(|address| address.kind == kind);
     let address = &address("InternalIP").or_else(|| address("Hostname"))?.address;
-    let port = node.status.daemon_endpoints["kubeletEndpoint"]["Port"].as_u64().unwrap_or(10250);
+    let port =
+        node.status.daemon_endpoints["kubeletEndpoint"]["Port"].as_u64().filter(|port| *port != 0).unwrap_or(10250);
     let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
     Some(format!("https://{host}:{port}/metrics/resource"))
 }

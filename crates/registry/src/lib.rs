@@ -7,6 +7,7 @@
 pub mod amounts;
 mod decode;
 pub mod defaults;
+mod form;
 pub mod kinds;
 pub mod limits;
 pub mod pod_amounts;

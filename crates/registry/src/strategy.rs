@@ -146,6 +146,7 @@ fn edit<S: Strategy>(value: &mut Value, f: impl FnOnce(&mut S::Object)) -> Resul
     f(&mut object);
     let mut edited = serde_json::to_value(object)?;
     omit_empty_metadata(&mut edited);
+    crate::form::settle(value, &mut edited);
     if S::FRACTIONS {
         api::meta::whole_numbers(&mut edited);
     }

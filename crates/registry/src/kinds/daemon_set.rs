@@ -7,8 +7,7 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, immutable, json, maybe_non_negative, non_negative, rolling, spec, status,
-    template as check, text,
+    Error, ErrorList, Path, json, maybe_non_negative, non_negative, rolling, spec, status, template as check, text,
 };
 use crate::warnings;
 
@@ -64,7 +63,7 @@ impl Strategy for Rules {
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
-        immutable(&new.selector, &old.selector, &spec().child("selector"), &mut errs);
+        check::same_selector(&new.selector, &old.selector, &mut errs);
         errs
     }
 
@@ -78,7 +77,7 @@ impl Strategy for Rules {
 }
 
 fn validate(s: &DaemonSetSpec, errs: &mut ErrorList) {
-    check::workload(&s.selector, &s.template, &spec(), errs);
+    check::workload(&s.selector, &s.template, "daemonset", errs);
     let path = spec().child("template");
     check::template(&s.template, &path, errs);
     check::long_running(&s.template, "DaemonSet", &path, errs);

@@ -6,8 +6,7 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text, percent, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, immutable, json, maybe_non_negative, maybe_one_of, rolling, spec, status,
-    template as check, text,
+    Error, ErrorList, Path, json, maybe_non_negative, maybe_one_of, rolling, spec, status, template as check, text,
 };
 use crate::warnings;
 
@@ -57,7 +56,7 @@ impl Strategy for Rules {
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
-        immutable(&new.selector, &old.selector, &spec().child("selector"), &mut errs);
+        check::same_selector(&new.selector, &old.selector, &mut errs);
         errs
     }
 
@@ -72,7 +71,7 @@ impl Strategy for Rules {
 
 fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
     maybe_non_negative(s.replicas, &spec().child("replicas"), errs);
-    check::workload(&s.selector, &s.template, &spec(), errs);
+    check::workload(&s.selector, &s.template, "deployment", errs);
     let path = spec().child("template");
     check::template(&s.template, &path, errs);
     check::long_running(&s.template, "ReplicaSet", &path, errs);

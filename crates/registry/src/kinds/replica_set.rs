@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec, ReplicaSetStatus};
 use super::keep_other_half;
 use crate::defaults::{fill, template};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, immutable, maybe_non_negative, spec, status, template as check};
+use crate::validation::{Error, ErrorList, Path, maybe_non_negative, spec, status, template as check};
 use crate::warnings;
 
 pub struct Rules;
@@ -51,7 +51,7 @@ impl Strategy for Rules {
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
-        immutable(&new.selector, &old.selector, &spec().child("selector"), &mut errs);
+        check::same_selector(&new.selector, &old.selector, &mut errs);
         errs
     }
 
@@ -69,7 +69,7 @@ fn validate(s: &ReplicaSetSpec, errs: &mut ErrorList) {
     maybe_non_negative(s.replicas, &spec().child("replicas"), errs);
     maybe_non_negative(s.min_ready_seconds, &spec().child("minReadySeconds"), errs);
     let (path, t) = (spec().child("template"), s.template.clone().unwrap_or_default());
-    check::workload(&s.selector, &t, &spec(), errs);
+    check::workload(&s.selector, &t, "deployment", errs);
     check::template(&t, &path, errs);
     check::long_running(&t, "ReplicaSet", &path, errs);
 }

@@ -42,6 +42,7 @@ impl Strategy for Rules {
             fill_text(&mut policy.when_scaled, "Retain");
         }
         fill(&mut spec.replicas, 1);
+        fill(&mut spec.service_name, String::new());
         fill(&mut spec.revision_history_limit, 10);
         template::template(&mut spec.template);
         for claim in spec.volume_claim_templates.iter_mut().flatten() {
@@ -125,7 +126,7 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
     maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
     let start = s.ordinals.as_ref().and_then(|o| o.start);
     maybe_non_negative(start, &spec().child("ordinals").child("start"), errs);
-    check::workload(&s.selector, &s.template, &spec(), errs);
+    check::workload(&s.selector, &s.template, "statefulset", errs);
     let path = spec().child("template");
     check::template(&with_claims(s), &path, errs);
     check::long_running(&s.template, "StatefulSet", &path, errs);

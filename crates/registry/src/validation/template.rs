@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use super::{Error, ErrorList, Path, json, pod_annotations, pod_spec, selector, text};
+use super::{Error, ErrorList, Path, immutable, json, pod_annotations, pod_spec, selector, spec, text};
 
 /// A template by itself.
 pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
@@ -44,19 +44,31 @@ pub fn long_running(t: &PodTemplateSpec, kind: &str, path: &Path, errs: &mut Err
     }
 }
 
-/// The selector of a workload and what it says of the template. One that selects nothing in particular reads as one
-/// that was left out, and then no template's labels can match it; one that is no selector is not held against them.
-pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, spec: &Path, errs: &mut ErrorList) {
-    let path = spec.child("selector");
-    if selector::is_empty(s) {
-        errs.push(Error::required(&path, ""));
+/// The selector of a workload and what it says of the template. A malformed one is not held against the labels.
+pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut ErrorList) {
+    let (path, before) = (spec().child("selector"), errs.len());
+    selector::label_selector(s, &path, errs);
+    let malformed = errs.len() > before;
+    match (given(s), kind) {
+        (None, "daemonset") => {}
+        (None, _) => errs.push(Error::required(&path, "")),
+        _ if selector::is_empty(s) => {
+            return errs.push(Error::invalid_shown(&path, "{}", &format!("empty selector is invalid for {kind}")));
+        }
+        (_, "deployment") if malformed => errs.push(Error::invalid(&path, json(s), "invalid label selector")),
+        (_, "statefulset") if malformed => errs.push(Error::invalid(&path, json(s), "")),
+        _ => {}
     }
-    let mut wrong = ErrorList::new();
-    selector::label_selector(s, &path, &mut wrong);
-    if wrong.is_empty() {
-        selected(t, s, &spec.child("template"), errs);
-    } else {
-        errs.extend(wrong);
-        errs.push(Error::invalid(&path, json(s), "invalid label selector"));
+    if !malformed {
+        selected(t, s, &spec().child("template"), errs);
     }
+}
+
+pub fn same_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorList) {
+    immutable(&given(new), &given(old), &spec().child("selector"), errs);
+}
+
+/// `form` gives a selector that was sent as `{}` an empty map of labels, which one that was left out lacks.
+fn given(s: &LabelSelector) -> Option<&LabelSelector> {
+    (*s != LabelSelector::default()).then_some(s)
 }

@@ -14,7 +14,7 @@ fn local() -> Value {
 #[test]
 fn what_is_served_here_is_available_at_once() {
     assert_eq!(defaulted(KIND, remote())["spec"]["service"]["port"], 443);
-    assert_eq!(prepared(KIND, remote())["status"], Value::Null);
+    assert_eq!(prepared(KIND, remote())["status"], json!({}));
     let condition = &prepared(KIND, local())["status"]["conditions"][0];
     assert_eq!((&condition["status"], &condition["reason"]), (&json!("True"), &json!("Local")));
 }

@@ -126,3 +126,8 @@ fn warnings() {
 fn words() {
     check(include_str!("answers/words.txt"));
 }
+
+#[test]
+fn form() {
+    check(include_str!("answers/form.txt"));
+}

@@ -39,7 +39,7 @@ fn defaults() {
     );
     check(
         "StatefulSet",
-        json!({"replicas": 1, "revisionHistoryLimit": 10, "podManagementPolicy": "OrderedReady",
+        json!({"replicas": 1, "revisionHistoryLimit": 10, "podManagementPolicy": "OrderedReady", "serviceName": "",
             "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
             "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}}),
     );
@@ -71,6 +71,8 @@ fn selectors_and_templates() {
             );
             check(kind, with(workload(kind), "/spec/template/metadata/labels", absent), &expected);
         }
+    }
+    for kind in ["Deployment", "ReplicaSet"] {
         check(
             kind,
             with(workload(kind), "/spec/selector", Value::Null),

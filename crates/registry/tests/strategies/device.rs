@@ -203,7 +203,7 @@ fn allocations() {
 #[test]
 fn an_allocation_stays_until_it_is_given_back() {
     let old = with(defaulted("ResourceClaim", claimed()), "/status", allocated());
-    let reported = json!([{"driver": "gpu.example.com", "pool": "n", "device": "gpu-0"}]);
+    let reported = json!([{"driver": "gpu.example.com", "pool": "n", "device": "gpu-0", "conditions": null}]);
     let old = with(old, "/status/devices", reported);
     let mut other = old.clone();
     other["metadata"]["labels"] = json!({"a": "b"});

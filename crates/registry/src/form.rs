@@ -1,0 +1,89 @@
+//! The form in which Go writes an object. The generated types leave out whatever is absent; Go writes some fields
+//! regardless, as `null` or empty. The schema says which ([`Field::always`]).
+//!
+//! This runs on every write, so each kind's schema is cut down once to the few paths that lead to such a field.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use schema::{Field, Node, Scalar, Schemas, Shape};
+use serde_json::{Map, Value, json};
+
+/// What there is to do at one field of an object.
+struct Step {
+    name: &'static str,
+    /// What stands for the field when it is absent or an empty list.
+    zero: Option<Value>,
+    /// For the field's value, or for each of its items.
+    inside: Vec<Step>,
+}
+
+/// By group, version and kind.
+static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
+    let of_row = |row: &crate::Row| {
+        let node = Schemas::builtin().kind(row.group, row.version, row.kind)?;
+        Some(([row.group, row.version, row.kind], plan(node)))
+    };
+    crate::TABLE.iter().filter_map(of_row).collect()
+});
+
+/// `written` is what a generated type made of `given`.
+pub(crate) fn settle(given: &Value, written: &mut Value) {
+    let [api_version, kind] =
+        ["apiVersion", "kind"].map(|field| written[field].as_str().unwrap_or_default().to_owned());
+    let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
+    if let Some(steps) = PLANS.get(&[group, version, &kind]) {
+        follow(steps, written);
+    }
+    // A workload without a selector is refused in other words than one with `{}`, and the types read both alike.
+    if group == "apps" && written["spec"]["selector"].as_object().is_some_and(Map::is_empty) {
+        let marked = given["spec"]["selector"].is_object().then(|| json!({"matchLabels": {}}));
+        written["spec"]["selector"] = marked.into();
+    }
+}
+
+fn follow(steps: &[Step], value: &mut Value) {
+    let members = match value {
+        Value::Array(items) if !steps.is_empty() => return items.iter_mut().for_each(|item| follow(steps, item)),
+        Value::Object(members) => members,
+        _ => return,
+    };
+    for step in steps {
+        match (members.get_mut(step.name), &step.zero) {
+            (Some(member), Some(zero)) if member.as_array().is_some_and(Vec::is_empty) => member.clone_from(zero),
+            (Some(member), _) => follow(&step.inside, member),
+            (None, Some(zero)) => drop(members.insert(step.name.to_owned(), zero.clone())),
+            (None, None) => {}
+        }
+    }
+}
+
+fn plan(node: &'static Node) -> Vec<Step> {
+    let step = |field: &'static Field| {
+        // The types write required fields themselves, but a list without items as `[]`.
+        let is_list = matches!(field.node.resolve().shape, Shape::List(_));
+        let zero = (field.always && (is_list || !field.required)).then(|| zero(field));
+        let inside = plan(&field.node);
+        (zero.is_some() || !inside.is_empty()).then_some(Step { name: &field.name, zero, inside })
+    };
+    match &node.resolve().shape {
+        // The only type that contains itself has no such field.
+        _ if node.definition().is_some_and(|of| of.short_name() == "JSONSchemaProps") => Vec::new(),
+        Shape::List(item) => plan(item),
+        Shape::Object(object) => object.fields.iter().filter_map(step).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Go's zero value of the field. A text whose being empty says something is a pointer there.
+pub(crate) fn zero(field: &Field) -> Value {
+    match &field.node.resolve().shape {
+        Shape::Object(object) if field.always => {
+            object.fields.iter().filter(|inner| inner.always).map(|inner| (&*inner.name, zero(inner))).collect()
+        }
+        Shape::Scalar(Scalar::String) if !field.zero => "".into(),
+        Shape::Scalar(Scalar::Int32 | Scalar::Int64) if field.always || !field.zero => 0.into(),
+        Shape::Scalar(Scalar::Boolean) if field.always || !field.zero => false.into(),
+        _ => Value::Null,
+    }
+}
