@@ -185,7 +185,8 @@ impl Error {
         Self::shown(kind, path, &quote(value), detail)
     }
 
-    fn shown(kind: Kind, path: &Path, shown: &str, detail: &str) -> Self {
+    /// Any error about a value that is in JSON already.
+    pub fn shown(kind: Kind, path: &Path, shown: &str, detail: &str) -> Self {
         let mut body = format!("{}: {shown}", kind.words());
         if !detail.is_empty() {
             body.push_str(": ");

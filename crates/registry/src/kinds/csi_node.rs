@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::storage::v1::CSINode;
+use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, each, json, maybe_non_negative, names, repeated, spec};
+use crate::validation::{Error, ErrorList, each, maybe_non_negative, names, repeated, shown, spec};
 
 pub struct Rules;
 
@@ -47,7 +47,8 @@ impl Strategy for Rules {
         for before in &old.spec.drivers {
             let now = new.spec.drivers.iter().find(|d| d.name == before.name);
             if let Some(now) = now.filter(|d| d.node_id != before.node_id || d.topology_keys != before.topology_keys) {
-                errs.push(Error::invalid(&spec().child("drivers"), json(now), "field is immutable"));
+                let fixed = CSINodeDriver { allocatable: None, ..now.clone() };
+                errs.push(shown::invalid(&spec().child("drivers"), &fixed, "field is immutable"));
             }
         }
         errs

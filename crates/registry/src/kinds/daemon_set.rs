@@ -7,7 +7,8 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, json, maybe_non_negative, non_negative, rolling, spec, status, template as check, text,
+    Error, ErrorList, Path, json, maybe_non_negative, non_negative, rolling, shown, spec, status, template as check,
+    text,
 };
 use crate::warnings;
 
@@ -93,10 +94,7 @@ fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &Path, errs: &mut
     match text(&strategy.type_) {
         "OnDelete" => return,
         "RollingUpdate" => {}
-        other => {
-            errs.push(Error::not_supported(&path.child("type"), other, &["OnDelete", "RollingUpdate"]));
-            return;
-        }
+        _ => return errs.push(shown::not_supported(path, strategy, &["RollingUpdate", "OnDelete"])),
     }
     let path = path.child("rollingUpdate");
     let Some(update) = &strategy.rolling_update else {

@@ -6,7 +6,7 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text, percent, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, json, maybe_non_negative, maybe_one_of, rolling, spec, status, template as check, text,
+    Error, ErrorList, Path, json, maybe_non_negative, rolling, shown, spec, status, template as check, text,
 };
 use crate::warnings;
 
@@ -108,7 +108,7 @@ fn validate_strategy(strategy: &DeploymentStrategy, path: &Path, errs: &mut Erro
         }
         ("RollingUpdate", None) => errs.push(Error::required(&at, "this should be defaulted and never be nil")),
         ("Recreate", None) => {}
-        (other, _) => maybe_one_of(other, &["Recreate", "RollingUpdate"], &path.child("type"), errs),
+        _ => errs.push(shown::not_supported(path, strategy, &["Recreate", "RollingUpdate"])),
     }
 }
 

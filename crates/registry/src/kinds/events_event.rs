@@ -37,6 +37,11 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Event, old: &Event, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         series(new, &mut errs);
+        let [now, was] = [new, old].map(|e| e.regarding.clone().unwrap_or_default());
+        immutable(&now, &was, &Path::new("involvedObject"), &mut errs);
+        let [now, was] = [new, old].map(|e| e.deprecated_source.clone().unwrap_or_default());
+        immutable(&now, &was, &Path::new("source"), &mut errs);
+        immutable(&new.related, &old.related, &Path::new("related"), &mut errs);
         for ((field, now), (_, was)) in recorded(new).iter().zip(&recorded(old)) {
             immutable(now, was, &Path::new(field), &mut errs);
         }
@@ -70,15 +75,12 @@ fn unset(e: &Event, errs: &mut ErrorList) {
 }
 
 /// What happened, with absent and empty made the same.
-fn recorded(e: &Event) -> [(&'static str, Value); 13] {
+fn recorded(e: &Event) -> [(&'static str, Value); 10] {
     [
-        ("involvedObject", json(&e.regarding.clone().unwrap_or_default())),
-        ("source", json(&e.deprecated_source.clone().unwrap_or_default())),
         ("count", e.deprecated_count.unwrap_or(0).into()),
         ("firstTimestamp", json(&e.deprecated_first_timestamp)),
         ("lastTimestamp", json(&e.deprecated_last_timestamp)),
         ("eventTime", json(&e.event_time)),
-        ("related", json(&e.related)),
         ("reason", text(&e.reason).into()),
         ("message", text(&e.note).into()),
         ("type", text(&e.type_).into()),

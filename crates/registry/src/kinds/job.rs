@@ -7,8 +7,8 @@ use super::keep_other_half;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, immutable, job_policy, job_status, json, maybe_non_negative, metadata,
-    names, reference, selector, spec, supported, template as check, text,
+    Error, ErrorList, Path, absent_or_one_of, immutable, job_policy, job_status, maybe_non_negative, metadata, names,
+    reference, selector, shown, spec, supported, template as check, text,
 };
 use crate::warnings;
 
@@ -144,13 +144,13 @@ fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
         let detail = format!("must be '{value}'");
         match labels.get(label) {
             None => errs.push(Error::required(&at.key(label), &detail)),
-            Some(given) if given != value => errs.push(Error::invalid(&at.key(label), json(&labels), &detail)),
+            Some(given) if given != value => errs.push(shown::invalid(&at.key(label), &labels, &detail)),
             Some(_) => {}
         }
     }
     let own = own.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
     if let Some(s) = job.selector.as_ref().filter(|s| !selector::matches(s, &own)) {
-        errs.push(Error::invalid(&spec().child("selector"), json(s), "`selector` not auto-generated"));
+        errs.push(shown::invalid(&spec().child("selector"), s, "`selector` not auto-generated"));
     }
 }
 
@@ -255,7 +255,7 @@ fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
         immutable(&now.completions, &was.completions, &path, errs);
     } else if now.completions != now.parallelism {
         let detail = "can only be modified in tandem with spec.parallelism";
-        errs.push(Error::invalid(&path, json(&now.completions), detail));
+        errs.push(shown::invalid(&path, &now.completions, detail));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::defaults::{fill, fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, items, json, maybe_name, maybe_one_of, names, reference, required,
-    resources, selector, spec, text, volume, volume_driver,
+    resources, selector, shown, spec, text, volume, volume_driver,
 };
 use crate::warnings::OLD_NODE_LABELS;
 
@@ -74,7 +74,7 @@ impl Strategy for Rules {
         }
         if source(&new) != source(&old) {
             let detail = "spec.persistentvolumesource is immutable after creation";
-            errs.push(Error::forbidden(&spec().child("persistentvolumesource"), detail));
+            errs.push(shown::changed(&spec().child("persistentvolumesource"), detail, &new, &old));
         }
         crate::validation::immutable(&new.volume_mode, &old.volume_mode, &spec().child("volumeMode"), &mut errs);
         if old.node_affinity.is_some()
@@ -82,7 +82,7 @@ impl Strategy for Rules {
             && new.node_affinity != with_new_labels(&old)
         {
             let detail = "field is immutable, except for updating from beta label to GA";
-            errs.push(Error::invalid(&Path::new("nodeAffinity"), json(&new.node_affinity), detail));
+            errs.push(shown::invalid(&Path::new("nodeAffinity"), &new.node_affinity, detail));
         }
         errs
     }

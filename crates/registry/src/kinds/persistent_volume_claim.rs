@@ -7,8 +7,8 @@ use super::persistent_volume::{access_modes, positive};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, maybe_name, names, required, resources, selector, spec, status,
-    supported, text,
+    Error, ErrorList, Path, absent_or_one_of, each, maybe_name, names, required, resources, selector, shown, spec,
+    status, supported, text,
 };
 use crate::warnings;
 
@@ -57,8 +57,9 @@ impl Strategy for Rules {
         let bound = old.status.as_ref().is_some_and(|s| text(&s.phase) == "Bound");
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         claim_spec(&new, &spec(), &mut errs);
-        if masked(&new, &old, bound) != old {
-            errs.push(Error::forbidden(&spec(), ONLY));
+        let rest = masked(&new, &old, bound);
+        if rest != old {
+            errs.push(shown::changed(&spec(), ONLY, &rest, &old));
         }
         shrunk(&new, &old, &mut errs);
         errs

@@ -5,7 +5,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec,
 use super::keep_other_half;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, absent_or_one_of, condition, json, maybe_non_negative, rolling, selector, spec, status,
+    ErrorList, absent_or_one_of, condition, maybe_non_negative, rolling, selector, shown, spec, status,
 };
 
 pub struct Rules;
@@ -77,13 +77,7 @@ fn counted(status: &mut PodDisruptionBudgetStatus) {
 
 fn validate(s: &PodDisruptionBudgetSpec, errs: &mut ErrorList) {
     if s.min_available.is_some() && s.max_unavailable.is_some() {
-        // The words of upstream's internal type.
-        let (least, most, selector) = (json(&s.min_available), json(&s.max_unavailable), json(&s.selector));
-        let policy = json(&s.unhealthy_pod_eviction_policy);
-        let shown = format!(
-            r#"{{"MinAvailable":{least},"Selector":{selector},"MaxUnavailable":{most},"UnhealthyPodEvictionPolicy":{policy}}}"#
-        );
-        errs.push(Error::invalid_shown(&spec(), &shown, "minAvailable and maxUnavailable cannot be both set"));
+        errs.push(shown::invalid(&spec(), s, "minAvailable and maxUnavailable cannot be both set"));
     }
     for (value, name) in [(&s.min_available, "minAvailable"), (&s.max_unavailable, "maxUnavailable")] {
         if let Some(value) = value {

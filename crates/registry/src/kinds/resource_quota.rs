@@ -8,7 +8,7 @@ use super::keep_other_half;
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
-use crate::validation::{Error, ErrorList, Path, immutable, json, spec, status};
+use crate::validation::{Error, ErrorList, Path, immutable, shown, spec, status};
 
 const SCOPES: [&str; 7] = [
     "BestEffort",
@@ -69,14 +69,14 @@ fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     amounts(&s.hard, &spec().child("hard"), errs);
     let path = spec().child("scopes");
     if s.scopes.iter().flatten().any(|scope| !SCOPES.contains(&scope.as_str())) {
-        errs.push(Error::invalid(&path, json(&s.scopes), "unsupported scope"));
+        errs.push(shown::invalid(&path, &s.scopes, "unsupported scope"));
     }
     let held = |scope: &str| s.scopes.iter().flatten().any(|s| s == scope);
     if SCOPES.iter().any(|scope| held(scope) && !covers(scope, s)) {
-        errs.push(Error::invalid(&path, json(&s.scopes), NOT_COVERED));
+        errs.push(shown::invalid(&path, &s.scopes, NOT_COVERED));
     }
     if (held("BestEffort") && held("NotBestEffort")) || (held("Terminating") && held("NotTerminating")) {
-        errs.push(Error::invalid(&path, json(&s.scopes), "conflicting scopes"));
+        errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
     }
     scope_selector(s, errs);
 }
@@ -97,7 +97,7 @@ fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     let expressions = || s.scope_selector.iter().flat_map(|of| of.match_expressions.iter().flatten());
     // Once: the error shows all of them.
     if SCOPES.iter().any(|scope| expressions().any(|e| e.scope_name == *scope) && !covers(scope, s)) {
-        errs.push(Error::invalid(&path, json(&s.scope_selector), NOT_COVERED));
+        errs.push(shown::invalid(&path, &s.scope_selector, NOT_COVERED));
     }
     for e in expressions() {
         let scope = e.scope_name.as_str();
@@ -114,7 +114,7 @@ fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
             }
             "Exists" | "DoesNotExist" if values > 0 => {
                 let detail = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
-                errs.push(Error::invalid(&path.child("values"), json(&e.values), detail));
+                errs.push(shown::invalid(&path.child("values"), &e.values, detail));
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             other => errs.push(Error::invalid(&path.child("operator"), other, "not a valid selector operator")),

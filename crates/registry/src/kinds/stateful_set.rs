@@ -12,7 +12,7 @@ use super::{keep_other_half, persistent_volume_claim};
 use crate::defaults::{fill, fill_text, template, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, items, json, maybe_name, maybe_non_negative, names, non_negative, one_of, rolling, spec,
+    Error, ErrorList, Path, items, maybe_name, maybe_non_negative, names, non_negative, one_of, rolling, shown, spec,
     status, template as check, text,
 };
 use crate::warnings;
@@ -156,7 +156,7 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &Path, errs: &m
     match (text(&strategy.type_), &strategy.rolling_update) {
         ("OnDelete", Some(update)) => {
             let detail = "only allowed for updateStrategy 'RollingUpdate'";
-            errs.push(Error::invalid(&at, json(update), detail));
+            errs.push(shown::invalid(&at, update, detail));
         }
         ("RollingUpdate", Some(update)) => {
             maybe_non_negative(update.partition, &at.child("partition"), errs);
@@ -164,13 +164,13 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &Path, errs: &m
                 let at = at.child("maxUnavailable");
                 rolling::count_or_percent(unavailable, &at, errs);
                 if rolling::is_zero(unavailable) {
-                    errs.push(Error::invalid(&at, json(unavailable), "cannot be 0"));
+                    errs.push(shown::invalid(&at, unavailable, "cannot be 0"));
                 }
                 rolling::at_most_all(unavailable, &at, errs);
             }
         }
         ("OnDelete" | "RollingUpdate", None) => {}
-        _ => errs.push(Error::invalid(path, json(strategy), "must be 'RollingUpdate' or 'OnDelete'")),
+        _ => errs.push(shown::invalid(path, strategy, "must be 'RollingUpdate' or 'OnDelete'")),
     }
 }
 

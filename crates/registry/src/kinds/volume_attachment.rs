@@ -3,7 +3,7 @@
 use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentStatus, VolumeError};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, json, maybe_name, names, spec, status, text};
+use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, maybe_name, names, shown, spec, status, text};
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -44,7 +44,7 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &VolumeAttachment, old: &VolumeAttachment, ctx: &Context) -> ErrorList {
         let mut errs = Strategy::validate_create(self, new, ctx);
         if new.spec != old.spec {
-            errs.push(Error::invalid(&spec(), json(&new.spec), IMMUTABLE));
+            errs.push(shown::invalid(&spec(), &new.spec, IMMUTABLE));
         }
         errs
     }

@@ -13,7 +13,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionVersion,
 };
 
-use super::{Error, ErrorList, Path, json, one_of, text};
+use super::{Error, ErrorList, Path, one_of, shown, text};
 use api::names as rules;
 
 const SCOPES: &[&str] = &["Cluster", "Namespaced"];
@@ -80,10 +80,10 @@ fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mu
     }
     let unique = versions.iter().enumerate().all(|(at, v)| versions[..at].iter().all(|other| other.name != v.name));
     if !unique {
-        errs.push(Error::invalid(&path, json(&versions), "must contain unique version names"));
+        errs.push(shown::invalid(&path, &versions, "must contain unique version names"));
     }
     if versions.iter().filter(|version| version.storage).count() != 1 {
-        errs.push(Error::invalid(&path, json(&versions), "must have exactly one version marked as storage version"));
+        errs.push(shown::invalid(&path, &versions, "must have exactly one version marked as storage version"));
     }
 }
 
@@ -116,7 +116,7 @@ pub fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) 
     let path = Path::new("status").child("storedVersions");
     let stored = object.status.as_ref().and_then(|status| status.stored_versions.as_deref()).unwrap_or_default();
     if stored.is_empty() {
-        return errs.push(Error::invalid(&path, stored.to_vec(), "must have at least one stored version"));
+        return errs.push(shown::invalid(&path, &stored, "must have at least one stored version"));
     }
     let storage = object.spec.versions.iter().find(|version| version.storage);
     if let Some(storage) = storage.filter(|version| !stored.contains(&version.name)) {

@@ -5,7 +5,7 @@ use k8s_openapi::api::batch::v1::{
 };
 
 use super::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, json, maybe_one_of, names, non_negative, one_of, repeated,
+    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, non_negative, one_of, repeated, shown,
     text,
 };
 
@@ -93,7 +93,7 @@ fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, pat
     }
     let (values, path) = (&codes.values, path.child("values"));
     if values.is_empty() {
-        errs.push(Error::invalid(&path, json(values), "at least one value is required"));
+        errs.push(shown::invalid(&path, values, "at least one value is required"));
     }
     at_most(values.len(), MAX_EXIT_CODES, &path, errs);
     if let Some(i) = values.iter().position(|code| *code == 0 && codes.operator == "In") {
@@ -101,13 +101,13 @@ fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, pat
     }
     repeated(values).take(MAX_EXIT_CODES).for_each(|(i, code)| errs.push(Error::duplicate(&path.index(i), *code)));
     if !values.is_sorted() {
-        errs.push(Error::invalid(&path, json(values), "must be ordered"));
+        errs.push(shown::invalid(&path, values, "must be ordered"));
     }
 }
 
 fn success(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if text(&job.completion_mode) != "Indexed" {
-        return errs.push(Error::invalid(path, json(policy), "requires indexed completion mode"));
+        return errs.push(shown::invalid(path, policy, "requires indexed completion mode"));
     }
     let path = path.child("rules");
     if policy.rules.is_empty() {

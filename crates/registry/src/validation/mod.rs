@@ -11,6 +11,7 @@ pub mod container;
 pub mod crd;
 pub mod cron;
 pub mod device;
+mod diff;
 pub mod env;
 pub mod job_policy;
 pub mod job_status;
@@ -31,6 +32,7 @@ pub mod rolling;
 pub mod scheduling;
 pub mod security;
 pub mod selector;
+pub mod shown;
 pub mod signer;
 pub mod template;
 pub mod volume;
@@ -153,9 +155,9 @@ pub(crate) fn required(value: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub(crate) fn immutable<T: Serialize + PartialEq>(new: &T, old: &T, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn immutable<T: shown::Show + PartialEq>(new: &T, old: &T, path: &Path, errs: &mut ErrorList) {
     if new != old {
-        errs.push(Error::invalid(path, json(new), IMMUTABLE));
+        errs.push(shown::invalid(path, new, IMMUTABLE));
     }
 }
 

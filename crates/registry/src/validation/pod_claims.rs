@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus, ResourceClaim};
 
-use super::{Error, ErrorList, Path, each, items, json, names, text};
+use super::{Error, ErrorList, Path, each, items, names, shown, text};
 
 /// A template makes a claim that is named after the pod, which the name of one in a workload says nothing of.
 pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut ErrorList) {
@@ -26,11 +26,11 @@ fn source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
     match (&claim.resource_claim_name, &claim.resource_claim_template_name) {
         (Some(_), Some(_)) => {
             let detail = "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified";
-            errs.push(Error::invalid(path, json(claim), detail));
+            errs.push(shown::invalid(path, claim, detail));
         }
         (None, None) => {
             let detail = "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`";
-            errs.push(Error::invalid(path, json(claim), detail));
+            errs.push(shown::invalid(path, claim, detail));
         }
         _ => {}
     }

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{
     Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodStatus, Toleration,
 };
 
-use super::{Error, ErrorList, Path, each, items, json, names, pod_claims, text};
+use super::{Error, ErrorList, Path, each, items, names, pod_claims, shown, text};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -22,8 +22,9 @@ pub fn pod_update(new: &Pod, old: &Pod, path: &Path, errs: &mut ErrorList) {
     if is_gated(old) {
         narrowed(new, old, path, errs);
     }
-    if masked(new, old) != *old {
-        errs.push(Error::forbidden(path, ONLY));
+    let rest = masked(new, old);
+    if rest != *old {
+        errs.push(shown::changed(path, ONLY, &rest, old));
     }
 }
 
@@ -122,18 +123,18 @@ fn narrowed(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let now = new.node_selector.clone().unwrap_or_default();
     if old.node_selector.iter().flatten().any(|(key, value)| now.get(key) != Some(value)) {
         let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
-        errs.push(Error::invalid(&path.child("nodeSelector"), json(&new.node_selector), detail));
+        errs.push(shown::invalid(&path.child("nodeSelector"), &new.node_selector, detail));
     }
     let path = path.child("affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms");
     let (now, was) = (required_terms(new), required_terms(old));
     if !was.is_empty() && now.len() != was.len() {
         let detail = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        return errs.push(Error::invalid(&path, json(&now), detail));
+        return errs.push(shown::invalid(&path, &now, detail));
     }
     for (i, (now, was)) in now.iter().zip(was).enumerate() {
         if !narrows(now, was) {
             let detail = "only additions are allowed (no mutations or deletions)";
-            errs.push(Error::invalid(&path.index(i), json(now), detail));
+            errs.push(shown::invalid(&path.index(i), now, detail));
         }
     }
 }

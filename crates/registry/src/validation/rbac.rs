@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
 
-use super::{Error, ErrorList, Path, each, items, json, names, required, text};
+use super::{Error, ErrorList, Path, each, items, json, names, required, shown, text};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
@@ -104,9 +104,6 @@ fn subject(s: &Subject, namespaced: bool, path: &Path, errs: &mut ErrorList) {
 
 pub fn same_ref(new: &RoleRef, old: &RoleRef, errs: &mut ErrorList) {
     if new != old {
-        // The words of upstream's internal type.
-        let [group, kind, name] = [text(&new.api_group), &new.kind, &new.name].map(|text| json(&text));
-        let shown = format!(r#"{{"APIGroup":{group},"Kind":{kind},"Name":{name}}}"#);
-        errs.push(Error::invalid_shown(&Path::new("roleRef"), &shown, "cannot change roleRef"));
+        errs.push(shown::invalid(&Path::new("roleRef"), new, "cannot change roleRef"));
     }
 }

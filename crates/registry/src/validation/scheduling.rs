@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PodSchedulingGate, Taint, Toleration, TopologySpreadConstraint};
 
-use super::{Error, ErrorList, Path, absent_or_one_of, each, items, json, maybe_one_of, names, selector, text};
+use super::{Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, selector, shown, text};
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
@@ -46,10 +46,7 @@ pub fn taints(list: &Option<Vec<Taint>>, path: &Path, errs: &mut ErrorList) {
         each(names::label_value(text(&t.value)), text(&t.value), &path.child("value"), errs);
         super::one_of(&t.effect, &EFFECTS, &path.child("effect"), errs);
         if !seen.insert((t.key.as_str(), t.effect.as_str())) {
-            let [key, value, effect] = [t.key.as_str(), text(&t.value), &t.effect].map(|text| json(&text));
-            let shown =
-                format!(r#"{{"Key":{key},"Value":{value},"Effect":{effect},"TimeAdded":{}}}"#, json(&t.time_added));
-            errs.push(Error::duplicate_shown(&path, &shown));
+            errs.push(shown::duplicate(&path, t, "taints must be unique by key and effect pair"));
         }
     }
 }

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Capabilities, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext, Sysctl,
 };
 
-use super::{Error, ErrorList, Path, absent_or_one_of, items, one_of, text};
+use super::{Error, ErrorList, Path, absent_or_one_of, items, one_of, shown, text};
 
 const ID_RANGE: &str = "must be between 0 and 2147483647, inclusive";
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
@@ -18,11 +18,11 @@ pub fn container(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut 
     if c.allow_privilege_escalation == Some(false) {
         if c.privileged == Some(true) {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
-            errs.push(Error::invalid(path, super::json(c), detail));
+            errs.push(shown::invalid(path, c, detail));
         }
         if adds(&c.capabilities, "CAP_SYS_ADMIN") {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
-            errs.push(Error::invalid(path, super::json(c), detail));
+            errs.push(shown::invalid(path, c, detail));
         }
     }
 }

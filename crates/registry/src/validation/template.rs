@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use super::{Error, ErrorList, Path, immutable, json, pod_annotations, pod_spec, selector, spec, text};
+use super::{Error, ErrorList, Path, immutable, json, pod_annotations, pod_spec, selector, shown, spec, text};
 
 /// A template by itself.
 pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
@@ -55,8 +55,8 @@ pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut E
         _ if selector::is_empty(s) => {
             return errs.push(Error::invalid_shown(&path, "{}", &format!("empty selector is invalid for {kind}")));
         }
-        (_, "deployment") if malformed => errs.push(Error::invalid(&path, json(s), "invalid label selector")),
-        (_, "statefulset") if malformed => errs.push(Error::invalid(&path, json(s), "")),
+        (_, "deployment") if malformed => errs.push(shown::invalid(&path, s, "invalid label selector")),
+        (_, "statefulset") if malformed => errs.push(shown::invalid(&path, s, "")),
         _ => {}
     }
     if !malformed {

@@ -131,3 +131,8 @@ fn words() {
 fn form() {
     check(include_str!("answers/form.txt"));
 }
+
+#[test]
+fn shown() {
+    check(include_str!("answers/shown.txt"));
+}

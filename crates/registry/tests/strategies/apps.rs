@@ -83,8 +83,8 @@ fn selectors_and_templates() {
             kind,
             with(workload(kind), "/spec/selector/matchExpressions", json!([{"key": "app", "operator": "Is"}])),
             "[spec.selector.matchExpressions[0].operator: Invalid value: \"Is\": not a valid selector operator, \
-             spec.selector: Invalid value: {\"matchExpressions\":[{\"key\":\"app\",\"operator\":\"Is\"}],\
-             \"matchLabels\":{\"app\":\"a\"}}: invalid label selector]",
+             spec.selector: Invalid value: {\"matchLabels\":{\"app\":\"a\"},\
+             \"matchExpressions\":[{\"key\":\"app\",\"operator\":\"Is\"}]}: invalid label selector]",
         );
     }
     for kind in KINDS {
@@ -140,7 +140,8 @@ fn strategies() {
     );
     deployment(
         json!({"type": "Blue"}),
-        "spec.strategy.type: Unsupported value: \"Blue\": supported values: \"Recreate\", \"RollingUpdate\"",
+        "spec.strategy: Unsupported value: {\"Type\":\"Blue\",\"RollingUpdate\":null}: supported values: \
+         \"Recreate\", \"RollingUpdate\"",
     );
     deployment(
         json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 0}}),

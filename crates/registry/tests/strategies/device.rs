@@ -138,13 +138,12 @@ fn claims() {
 
 #[test]
 fn what_is_asked_for_does_not_change() {
-    let more = || with(device_claim(), "/devices/requests/0/exactly/count", json!(2));
-    let shown = |spec: Value| defaulted("ResourceClaim", json!({"spec": spec}))["spec"].clone();
-    let expected = format!("spec: Invalid value: {}: field is immutable", shown(more()));
-    check_update("ResourceClaim", claimed(), json!({"metadata": {"name": "c"}, "spec": more()}), &expected);
+    let none = r#"{"Devices":{"Requests":null,"Constraints":null,"Config":null}}"#;
+    let expected = format!("spec: Invalid value: {none}: field is immutable");
+    check_update("ResourceClaim", claimed(), json!({"metadata": {"name": "c"}, "spec": {}}), &expected);
     let template = |spec: Value| json!({"metadata": {"name": "t"}, "spec": {"spec": spec}});
-    let expected = format!("spec: Invalid value: {{\"metadata\":{{}},\"spec\":{}}}: field is immutable", shown(more()));
-    check_update("ResourceClaimTemplate", template(device_claim()), template(more()), &expected);
+    let expected = format!("spec: Invalid value: {{\"Spec\":{none}}}: field is immutable");
+    check_update("ResourceClaimTemplate", template(device_claim()), template(json!({})), &expected);
     check_update(
         "ResourceClaimTemplate",
         template(device_claim()),
@@ -359,7 +358,8 @@ fn claims_of_pods() {
     one(
         "resourceClaims/1",
         json!({"name": "nic"}),
-        "spec.resourceClaims[1]: Invalid value: {\"name\":\"nic\"}: must specify one of: `resourceClaimName`, \
+        "spec.resourceClaims[1]: Invalid value: {\"Name\":\"nic\",\"ResourceClaimName\":null,\
+         \"ResourceClaimTemplateName\":null}: must specify one of: `resourceClaimName`, \
          `resourceClaimTemplateName`",
     );
     one("resourceClaims/1/name", json!("gpu"), "spec.resourceClaims[1].name: Duplicate value: \"gpu\"");

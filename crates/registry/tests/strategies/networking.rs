@@ -101,8 +101,8 @@ fn addresses() {
     one("name", json!(""), "spec.parentRef.name: Required value");
     one("resource", json!(""), "spec.parentRef.resource: Required value");
     let changed = with(address("10.0.0.1"), "/spec/parentRef/name", json!("c"));
-    let fixed = "spec.parentRef: Invalid value: {\"name\":\"c\",\"namespace\":\"a\",\"resource\":\"services\"}: \
-        field is immutable";
+    let fixed = "spec.parentRef: Invalid value: {\"Group\":\"\",\"Resource\":\"services\",\"Namespace\":\"a\",\
+         \"Name\":\"c\"}: field is immutable";
     check_update("IPAddress", address("10.0.0.1"), changed, fixed);
 }
 

@@ -93,7 +93,8 @@ pub fn refused(kind: &str, old: Value, new: Value, ctx: &Context, expected: &str
     rules(kind).prepare_update(&mut new, &old, ctx).expect("decodes");
     let errors = rules(kind).validate_update(&new, &old, ctx).expect("decodes");
     let found = if errors.is_empty() { String::new() } else { errors.to_string() };
-    assert_eq!(found, expected);
+    // Diffs have their own tests.
+    assert_eq!(found.split("\n@@").next(), Some(expected));
 }
 
 /// The new object after the strategy has put back what the write may not change.

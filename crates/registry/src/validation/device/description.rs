@@ -4,7 +4,7 @@ use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceCounterConsu
 use serde_json::Value;
 
 use super::{Error, ErrorList, Path, binding_conditions, capacity, each_of, each_once, names, slice, taint};
-use crate::validation::{json, text};
+use crate::validation::{shown, text};
 
 const MAX_PROPERTIES: usize = 32;
 const MAX_VALUE: usize = 64;
@@ -53,7 +53,7 @@ fn attribute(a: &DeviceAttribute, path: &Path, errs: &mut ErrorList) {
     match set.into_iter().filter(|set| *set).count() {
         0 => errs.push(Error::invalid(path, "", "exactly one value must be specified")),
         1 => {}
-        _ => errs.push(Error::invalid(path, json(a), "exactly one value must be specified")),
+        _ => errs.push(shown::invalid(path, a, "exactly one value must be specified")),
     }
 }
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::api::resource::v1::{Counter, CounterSet, Device, ResourcePool, ResourceSliceSpec};
 
 use super::{Error, ErrorList, Path, description, each_once, names};
-use crate::validation::{each, immutable, json, names as common, selector};
+use crate::validation::{each, immutable, names as common, selector, shown};
 
 const MAX_DEVICES: usize = 128;
 /// When some of them have taints or draw on counters.
@@ -138,6 +138,6 @@ fn one_term(nodes: &NodeSelector, path: &Path, errs: &mut ErrorList) {
     selector::node_selector(nodes, path, errs);
     if nodes.node_selector_terms.len() != 1 {
         let detail = "must have exactly one node selector term";
-        errs.push(Error::invalid(&path.child("nodeSelectorTerms"), json(&nodes.node_selector_terms), detail));
+        errs.push(shown::invalid(&path.child("nodeSelectorTerms"), &nodes.node_selector_terms, detail));
     }
 }

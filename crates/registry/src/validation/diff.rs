@@ -1,0 +1,87 @@
+//! The unified diff that ends the refusal of a change to an immutable spec.
+
+use std::fmt::Write as _;
+
+/// Unchanged lines on either side of a change.
+const CONTEXT: usize = 3;
+/// With more pairs of lines than this between the first change and the last, all of them count as changed.
+const MAX_PAIRS: usize = 1 << 20;
+/// A diff is cut off after so many lines.
+const MAX_LINES: usize = 2000;
+
+/// A line after its sign: ` `, `-` or `+`.
+type Line<'a> = (char, &'a str);
+
+pub fn unified(old: &str, new: &str) -> String {
+    let lines = signed(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
+    let changes: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].0 != ' ').take(MAX_LINES).collect();
+    let mut out = String::new();
+    for near in changes.chunk_by(|one, next| next - one <= 2 * CONTEXT + 1) {
+        let (from, to) = (near[0].saturating_sub(CONTEXT), lines.len().min(near[near.len() - 1] + CONTEXT + 1));
+        let [old, new] = ['+', '-'].map(|other| {
+            let count = |lines: &[Line<'_>]| lines.iter().filter(|(sign, _)| *sign != other).count();
+            format!("{},{}", count(&lines[..from]) + 1, count(&lines[from..to]))
+        });
+        let _ = writeln!(out, "@@ -{old} +{new} @@");
+        for (sign, line) in &lines[from..to] {
+            let _ = writeln!(out, "{sign}{line}");
+        }
+    }
+    out
+}
+
+fn signed<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
+    let head = old.iter().zip(new).take_while(|(a, b)| a == b).count();
+    let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
+    let middle = aligned(&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    [all(' ', &old[..head]), middle, all(' ', &old[old.len() - tail..])].concat()
+}
+
+fn all<'a>(sign: char, lines: &[&'a str]) -> Vec<Line<'a>> {
+    lines.iter().map(|line| (sign, *line)).collect()
+}
+
+/// Keeps as many lines as the two have in common.
+fn aligned<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
+    if (old.len() + 1).saturating_mul(new.len() + 1) > MAX_PAIRS {
+        return [all('-', old), all('+', new)].concat();
+    }
+    // How many that is from line `i` of the one and line `j` of the other on.
+    let mut common = vec![vec![0_u16; new.len() + 1]; old.len() + 1];
+    for i in (0..old.len()).rev() {
+        for j in (0..new.len()).rev() {
+            common[i][j] =
+                if old[i] == new[j] { common[i + 1][j + 1] + 1 } else { common[i + 1][j].max(common[i][j + 1]) };
+        }
+    }
+    let (mut i, mut j, mut lines) = (0, 0, Vec::new());
+    while i < old.len() && j < new.len() {
+        let changed = if common[i + 1][j] >= common[i][j + 1] { ('-', old[i]) } else { ('+', new[j]) };
+        let line = if old[i] == new[j] { (' ', old[i]) } else { changed };
+        i += usize::from(line.0 != '+');
+        j += usize::from(line.0 != '-');
+        lines.push(line);
+    }
+    [lines, all('-', &old[i..]), all('+', &new[j..])].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(old: &str, new: &str, expected: &str) {
+        assert_eq!(unified(&old.replace(' ', "\n"), &new.replace(' ', "\n")).replace('\n', "|"), expected);
+    }
+
+    #[test]
+    fn changes_that_are_near_share_a_hunk() {
+        check("a b", "a b", "");
+        check("a b c", "x b c d", "@@ -1,3 +1,4 @@|-a|+x| b| c|+d|");
+        check("a 1 2 3 4 5 6 7", "1 2 3 4 5 6 7 b", "@@ -1,4 +1,3 @@|-a| 1| 2| 3|@@ -6,3 +5,4 @@| 5| 6| 7|+b|");
+    }
+
+    #[test]
+    fn long_texts_make_a_short_diff() {
+        assert!(unified(&"a\n".repeat(100_000), &"b\n".repeat(100_000)).lines().count() < 2 * MAX_LINES);
+    }
+}

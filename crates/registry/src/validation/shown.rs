@@ -1,0 +1,129 @@
+//! Values as errors show them. Upstream validates internal types, whose JSON has Go's names for all fields, set or not:
+//! `{"ip": "10.0.0.1"}` is shown as `{"IP":"10.0.0.1"}`. The names and their order are in `data/shown.txt`.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use api::field::Kind;
+use k8s_openapi::schemars::JsonSchema;
+use schema::{Definition, Field, Schemas};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+use super::{Error, Path, diff, json};
+use crate::form;
+
+/// Spelling out absent fields makes a value many times longer, so one beyond this is shown as it was sent.
+const MAX_BYTES: usize = 32 << 10;
+
+static NAMES: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
+    let lines = include_str!("../../data/shown.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.filter_map(|line| line.split_once(' ')).collect()
+});
+
+/// A value that knows the name of its type.
+pub trait Show: Serialize + JsonSchema {}
+
+impl<T: Serialize + JsonSchema> Show for T {}
+
+pub fn invalid(path: &Path, value: &impl Show, detail: &str) -> Error {
+    Error::invalid_shown(path, &text(value), detail)
+}
+
+pub fn duplicate(path: &Path, value: &impl Show, detail: &str) -> Error {
+    Error::shown(Kind::Duplicate, path, &text(value), detail)
+}
+
+pub fn not_supported(path: &Path, value: &impl Show, supported: &[&str]) -> Error {
+    Error::shown(Kind::NotSupported, path, &text(value), &format!("supported values: \"{}\"", supported.join("\", \"")))
+}
+
+/// Refuses a change, and shows which lines it is in.
+pub fn changed<T: Show>(path: &Path, why: &str, new: &T, old: &T) -> Error {
+    Error::forbidden(path, &format!("{why}\n{}", diff::unified(&indented(old), &indented(new))))
+}
+
+fn text(value: &impl Show) -> String {
+    serde_json::to_string(&Shown::of(value)).unwrap_or_default()
+}
+
+fn indented(value: &impl Show) -> String {
+    let formatter = serde_json::ser::PrettyFormatter::with_indent(b" ");
+    let mut out = serde_json::Serializer::with_formatter(Vec::new(), formatter);
+    Shown::of(value).serialize(&mut out).expect("keys are strings, and memory takes every write");
+    String::from_utf8(out.into_inner()).unwrap_or_default()
+}
+
+/// JSON whose members keep their order.
+enum Shown {
+    Plain(Value),
+    List(Vec<Shown>),
+    Fields(Vec<(String, Shown)>),
+}
+
+/// An object and its type.
+type Holder<'a> = (&'a Value, &'a Definition);
+
+impl Shown {
+    fn of<T: Show>(value: &T) -> Self {
+        let (value, name) = (json(value), T::schema_name());
+        // The name of an option or a list ends in that of what it holds.
+        let definition = name.find("io.k8s.").and_then(|at| Schemas::builtin().definition(&name[at..]));
+        if value.to_string().len() > MAX_BYTES {
+            return Self::Plain(value);
+        }
+        Self::new(&value, definition.map(AsRef::as_ref), None)
+    }
+
+    fn new(value: &Value, of: Option<&Definition>, outer: Option<Holder<'_>>) -> Self {
+        match (value, of) {
+            (Value::Array(items), _) if items.is_empty() => Self::Plain(Value::Null),
+            (Value::Array(items), _) => Self::List(items.iter().map(|item| Self::new(item, of, None)).collect()),
+            (Value::Object(_), Some(of)) if !fields(of).is_empty() => Self::Fields(members((value, of), outer)),
+            _ => Self::Plain(value.clone()),
+        }
+    }
+}
+
+impl Serialize for Shown {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Plain(value) => value.serialize(out),
+            Self::List(items) => out.collect_seq(items),
+            Self::Fields(members) => out.collect_map(members.iter().map(|(name, member)| (name, member))),
+        }
+    }
+}
+
+fn fields(of: &Definition) -> &[Field] {
+    of.node().object().map_or(&[], |object| &object.fields)
+}
+
+fn names(of: &Definition) -> Vec<String> {
+    match NAMES.get(of.short_name()) {
+        Some(listed) => listed.split(' ').map(str::to_owned).collect(),
+        None => fields(of).iter().map(|field| field.name[..1].to_uppercase() + &field.name[1..]).collect(),
+    }
+}
+
+/// A name may be of a field of the `outer` object: a pod's `hostNetwork` is shown in its security context.
+fn members(own: Holder<'_>, outer: Option<Holder<'_>>) -> Vec<(String, Shown)> {
+    let mut found = Vec::new();
+    for entry in names(own.1) {
+        let (name, key) = entry.split_once('=').unwrap_or((&entry, &entry));
+        let Some((field, value)) = member(own, key).or_else(|| member(outer?, key)) else { continue };
+        let is_map = matches!(field.node.shape, schema::Shape::Map(_));
+        let of = field.node.element().unwrap_or(&field.node).definition().filter(|_| !is_map);
+        match Shown::new(&value, of.map(AsRef::as_ref), Some(own)) {
+            Shown::Fields(inner) if name.is_empty() => found.extend(inner),
+            _ if !name.starts_with(char::is_uppercase) && (value.is_null() || field.omits(&value)) => {}
+            shown => found.push((name.to_owned(), shown)),
+        }
+    }
+    found
+}
+
+fn member<'a>((object, of): Holder<'a>, key: &str) -> Option<(&'a Field, Value)> {
+    let field = fields(of).iter().find(|field| field.name.eq_ignore_ascii_case(key))?;
+    Some((field, object.get(&*field.name).cloned().unwrap_or_else(|| form::zero(field))))
+}
