@@ -36,7 +36,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         Stage::Run => None,
     };
     let phase = overall(pod, &old, failed, plan, phase(pod, &init, &main), &main);
-    let ips = pod_ips(input, host_ips);
+    let (ips, host_ips) = (one_per_family(&pod_ips(input, host_ips)), one_per_family(host_ips));
     let sandbox_ready = input.runtime.current_sandbox(pod::host_network(pod)).is_some();
     let mut conditions = conditions::all(pod, phase, sandbox_ready, &init, &main, input.now);
     let group = input.memory.group.as_ref();
@@ -92,6 +92,12 @@ fn overall(
         }
         _ => now,
     }
+}
+
+/// The API takes no more; a network plugin may give more.
+fn one_per_family(ips: &[String]) -> Vec<String> {
+    let other = ips.iter().find(|ip| ip.contains(':') != ips[0].contains(':'));
+    ips.first().into_iter().chain(other).cloned().collect()
 }
 
 fn pod_ips(input: &Input, host_ips: HostIps) -> Vec<String> {

@@ -142,3 +142,10 @@ fn resources_are_said_when_they_are_known() {
     let known = Some(k8s_openapi::api::core::v1::ResourceRequirements::default());
     assert_eq!(resources(crate::Container { resources: known.clone(), ..running("a", 0) }), known);
 }
+
+#[test]
+fn one_address_of_each_family_is_reported() {
+    let ips = ["10.0.0.1", "10.0.0.2", "fd00::1", "fd00::2"].map(str::to_owned);
+    assert_eq!(one_per_family(&ips), ["10.0.0.1", "fd00::1"]);
+    assert!(one_per_family(&[]).is_empty());
+}

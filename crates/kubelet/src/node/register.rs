@@ -125,9 +125,8 @@ impl Registrar {
         }
     }
 
-    /// Conditions and addresses merge by type; what is not named stays.
     async fn write(&self, name: &str, status: &k8s_openapi::api::core::v1::NodeStatus) -> kube::Result<Node> {
-        let patch = Patch::Strategic(json!({"status": status}));
+        let patch = Patch::Strategic(status::patch(status));
         self.api.patch_status(name, &PatchParams::default(), &patch).await
     }
 

@@ -54,6 +54,15 @@ pub fn build(
     }
 }
 
+/// Conditions merge by type. So would addresses, of which two may be of one type: their list is replaced.
+pub fn patch(status: &NodeStatus) -> serde_json::Value {
+    let mut patch = serde_json::json!({"status": status});
+    if let Some(list) = patch["status"]["addresses"].as_array_mut() {
+        list.push(serde_json::json!({"$patch": "replace"}));
+    }
+    patch
+}
+
 fn address(type_: &str, address: &str) -> NodeAddress {
     NodeAddress { type_: type_.into(), address: address.into() }
 }
@@ -162,6 +171,12 @@ pub fn differs(one: &NodeStatus, other: &NodeStatus) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_replace_those_before() {
+        let status = NodeStatus { addresses: Some(vec![address("InternalIP", "::1")]), ..NodeStatus::default() };
+        assert_eq!(patch(&status)["status"]["addresses"][1]["$patch"], "replace");
+    }
 
     #[test]
     fn ready_or_why_not() {

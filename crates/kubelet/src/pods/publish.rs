@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Pod, PodIP, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use podsync::conditions::PASSING;
 use podsync::pod as spec;
@@ -133,7 +133,7 @@ fn has(status: &PodStatus, condition: &str) -> bool {
     status.conditions.iter().flatten().any(|c| c.type_ == condition)
 }
 
-/// Unset fields are spelled out as null, and addresses that went away as deletions: a strategic
+/// Unset fields are spelled out as null, and lists of addresses replaced whole: a strategic
 /// merge leaves alone whatever it is not told about.
 fn patch(pod: &Pod, status: &PodStatus) -> Value {
     let mut body = serde_json::to_value(status).unwrap_or_default();
@@ -155,14 +155,13 @@ fn patch(pod: &Pod, status: &PodStatus) -> Value {
     if let Some(conditions) = body["conditions"].as_array_mut() {
         conditions.extend(over);
     }
-    let now: Vec<PodIP> = status.pod_ips.clone().unwrap_or_default();
-    let before = pod.status.as_ref().and_then(|s| s.pod_ips.clone()).unwrap_or_default();
-    let gone = before.into_iter().filter(|old| !now.contains(old));
-    let deletions: Vec<Value> = gone.map(|old| json!({"$patch": "delete", "ip": old.ip})).collect();
-    if !deletions.is_empty() {
-        let mut list = body["podIPs"].as_array().cloned().unwrap_or_default();
-        list.extend(deletions);
-        body["podIPs"] = Value::Array(list);
+    for field in ["podIPs", "hostIPs"] {
+        if let Some(list) = body.get_mut(field).and_then(Value::as_array_mut) {
+            list.push(json!({"$patch": "replace"}));
+        }
+    }
+    if status.pod_ips.is_none() {
+        body["podIPs"] = Value::Null;
     }
     json!({"metadata": {"uid": pod.metadata.uid}, "status": body})
 }
@@ -219,11 +218,13 @@ mod tests {
             "status": {"podIPs": [{"ip": "10.0.0.1"}]}}))
         .expect("a pod");
         let status: PodStatus = serde_json::from_value(json!({"phase": "Running", "podIPs": [{"ip": "10.0.0.2"}],
+            "hostIPs": [{"ip": "10.1.0.2"}],
             "conditions": [{"type": "Ready", "status": "True"}]}))
         .expect("a status");
         let body = patch(&pod, &status);
         assert_eq!(body["metadata"]["uid"], "u");
-        assert_eq!(body["status"]["podIPs"], json!([{"ip": "10.0.0.2"}, {"$patch": "delete", "ip": "10.0.0.1"}]));
+        assert_eq!(body["status"]["podIPs"], json!([{"ip": "10.0.0.2"}, {"$patch": "replace"}]));
+        assert_eq!(body["status"]["hostIPs"], json!([{"ip": "10.1.0.2"}, {"$patch": "replace"}]));
         assert_eq!(body["status"]["conditions"][0]["reason"], Value::Null);
         let over = json!({"$patch": "delete", "type": "PodResizeInProgress"});
         assert!(body["status"]["conditions"].as_array().is_some_and(|all| all.contains(&over)), "{body}");
