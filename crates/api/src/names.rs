@@ -26,10 +26,9 @@ pub enum NameRule {
     /// RFC 1123 subdomain: most kinds.
     #[default]
     Subdomain,
-    /// RFC 1123 label: namespaces.
+    /// RFC 1123 label: namespaces and services.
     Label,
-    /// RFC 1035 label: services, whose names become DNS labels.
-    Dns1035,
+
     /// Anything that can be a part of a URL path: the RBAC kinds.
     PathSegment,
 }
@@ -49,7 +48,7 @@ impl NameRule {
         match self {
             Self::Subdomain => dns_1123_subdomain(name),
             Self::Label => dns_1123_label(name),
-            Self::Dns1035 => dns_1035_label(name),
+
             Self::PathSegment => unreachable!("returned above"),
         }
     }
@@ -110,7 +109,8 @@ pub fn qualified_name(value: &str) -> Vec<String> {
             if prefix.is_empty() {
                 complaints.push("prefix part must be non-empty".to_owned());
             } else {
-                complaints.extend(dns_1123_subdomain(prefix).into_iter().map(|c| format!("prefix part {c}")));
+                complaints
+                    .extend(dns_1123_subdomain(prefix).into_iter().map(|c| format!("prefix part {}", in_bytes(c))));
             }
             name
         }
@@ -123,7 +123,7 @@ pub fn qualified_name(value: &str) -> Vec<String> {
     if name.is_empty() {
         complaints.push("name part must be non-empty".to_owned());
     } else if name.len() > QUALIFIED_NAME_MAX {
-        complaints.push(format!("name part {}", max_length_error(QUALIFIED_NAME_MAX)));
+        complaints.push(format!("name part must be no more than {QUALIFIED_NAME_MAX} bytes"));
     }
     if !is_name_part(name) {
         complaints.push(regex_error(&format!("name part {WORDS}"), QUALIFIED, EXAMPLES));
@@ -134,7 +134,7 @@ pub fn qualified_name(value: &str) -> Vec<String> {
 pub fn label_value(value: &str) -> Vec<String> {
     const WORDS: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', \
                          and must start and end with an alphanumeric character";
-    let mut complaints = too_long(value, LABEL_MAX);
+    let mut complaints: Vec<_> = too_long(value, LABEL_MAX).into_iter().map(in_bytes).collect();
     if !value.is_empty() && !is_name_part(value) {
         complaints.push(regex_error(WORDS, LABEL_VALUE, &["MyValue", "my_value", "12345"]));
     }
@@ -256,8 +256,9 @@ pub fn safe_encode(text: &str) -> String {
     text.bytes().map(|b| char::from(GENERATED_ALPHABET[usize::from(b) % GENERATED_ALPHABET.len()])).collect()
 }
 
-pub fn max_length_error(max: usize) -> String {
-    format!("must be no more than {max} bytes")
+/// Of the keys and values of labels upstream counts bytes, of all other names characters.
+fn in_bytes(complaint: String) -> String {
+    complaint.strip_suffix(" characters").map(|start| format!("{start} bytes")).unwrap_or(complaint)
 }
 
 pub fn regex_error(words: &str, regex: &str, examples: &[&str]) -> String {
@@ -271,7 +272,7 @@ pub fn regex_error(words: &str, regex: &str, examples: &[&str]) -> String {
 }
 
 fn too_long(value: &str, max: usize) -> Vec<String> {
-    if value.len() > max { vec![max_length_error(max)] } else { Vec::new() }
+    if value.len() > max { vec![format!("must be no more than {max} characters")] } else { Vec::new() }
 }
 
 fn is_label(value: &str) -> bool {
@@ -346,6 +347,8 @@ mod tests {
               'example.com/MyName')"
             ]
         );
+        assert_eq!(dns_1123_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
+        assert_eq!(label_value(&"a".repeat(64)), ["must be no more than 63 bytes"]);
         assert_eq!(qualified_name("/a"), ["prefix part must be non-empty"]);
     }
 

@@ -20,7 +20,7 @@ pub(super) fn rows() -> Vec<Resource> {
         component_status(),
         namespaced(V1, "Service", "services")
             .short(&["svc"])
-            .named(NameRule::Dns1035)
+            .named(NameRule::Label)
             .in_all()
             .subs(&[Sub::Proxy, Sub::Status])
             .fields(&[("spec.clusterIP", |o| text(o, "/spec/clusterIP")), ("spec.type", |o| text(o, "/spec/type"))])

@@ -1,7 +1,6 @@
 //! EndpointSlice: addresses of one family behind one set of ports.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr};
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 
@@ -72,7 +71,7 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
         _ => {}
     }
     for (i, value) in e.addresses.iter().enumerate() {
-        address(value, kind, &at.index(i), errs);
+        address(value, kind, &at, i, errs);
     }
     if let Some(node) = e.node_name.as_deref() {
         each(names::dns_subdomain(node), node, &path.child("nodeName"), errs);
@@ -95,14 +94,17 @@ fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut E
     repeated(list).for_each(|(i, name)| errs.push(Error::duplicate(&path.index(i).child("name"), *name)));
 }
 
-fn address(value: &str, kind: &str, path: &Path, errs: &mut ErrorList) {
-    let words = match kind {
-        "IPv4" if value.parse::<Ipv4Addr>().is_err() => "must be a valid IPv4 address",
-        "IPv6" if value.parse::<Ipv6Addr>().is_err() => "must be a valid IPv6 address",
-        "FQDN" => return each(names::dns_subdomain(value), value, path, errs),
-        _ => return routable(value, path, errs),
-    };
-    errs.push(Error::invalid(path, value, words));
+fn address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorList) {
+    let (path, faults) = (list.index(index), names::ip(value));
+    match kind {
+        "FQDN" => each(names::dns_subdomain(value), value, &path, errs),
+        "IPv4" | "IPv6" if !faults.is_empty() => each(faults, value, &path, errs),
+        "IPv4" | "IPv6" if value.contains(':') != (kind == "IPv6") => {
+            errs.push(Error::invalid(list, value, &format!("must be an {kind} address")));
+        }
+        "IPv4" | "IPv6" => routable(value, &path, errs),
+        _ => {}
+    }
 }
 
 fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {

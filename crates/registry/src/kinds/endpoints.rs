@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints};
 use crate::defaults::fill_text;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, each, items, names, one_of, port, text};
+use crate::warnings;
 
 pub struct Rules;
 
@@ -39,8 +40,16 @@ impl Strategy for Rules {
         Strategy::validate_create(self, new, ctx)
     }
 
-    fn warnings(&self, _object: &Endpoints) -> Vec<String> {
-        vec!["v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".to_owned()]
+    fn warnings(&self, object: &Endpoints) -> Vec<String> {
+        let mut found = vec!["v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".to_owned()];
+        for (path, subset) in items(&object.subsets, &Path::new("subsets")) {
+            for (list, field) in [(&subset.addresses, "addresses"), (&subset.not_ready_addresses, "notReadyAddresses")]
+            {
+                let path = path.child(field);
+                found.extend(items(list, &path).filter_map(|(at, of)| warnings::address(&of.ip, &at.child("ip"))));
+            }
+        }
+        found
     }
 
     fn allow_create_on_update(&self) -> bool {
@@ -50,18 +59,14 @@ impl Strategy for Rules {
 
 fn addresses(list: &Option<Vec<EndpointAddress>>, path: &Path, errs: &mut ErrorList) {
     for (path, address) in items(list, path) {
-        let messages = names::ip(&address.ip);
-        let fine = messages.is_empty();
-        each(messages, &address.ip, &path.child("ip"), errs);
+        each(names::ip(&address.ip), &address.ip, &path.child("ip"), errs);
         if !text(&address.hostname).is_empty() {
             each(names::dns_label(text(&address.hostname)), text(&address.hostname), &path.child("hostname"), errs);
         }
         if let Some(node) = address.node_name.as_deref() {
             each(names::dns_subdomain(node), node, &path.child("nodeName"), errs);
         }
-        if fine {
-            routable(&address.ip, &path.child("ip"), errs);
-        }
+        routable(&address.ip, &path.child("ip"), errs);
     }
 }
 
@@ -85,11 +90,15 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
 /// Addresses that would reach the client's own host or link are refused: an endpoint could else be used to talk to
 /// what listens there only.
 pub(super) fn routable(value: &str, path: &Path, errs: &mut ErrorList) {
-    let Ok(ip) = value.parse::<IpAddr>() else { return };
+    let Some(ip) = names::lenient_ip(value) else {
+        return errs.push(Error::invalid(path, value, "must be a valid IP address"));
+    };
     let detail = match ip {
         ip if ip.is_unspecified() => format!("may not be unspecified ({value})"),
         ip if ip.is_loopback() => "may not be in the loopback range (127.0.0.0/8, ::1/128)".to_owned(),
-        IpAddr::V4(v4) if v4.is_link_local() => "may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned(),
+        IpAddr::V4(v4) if v4.is_link_local() => {
+            "may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned()
+        }
         IpAddr::V6(v6) if v6.is_unicast_link_local() => {
             "may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned()
         }

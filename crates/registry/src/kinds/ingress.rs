@@ -124,7 +124,7 @@ fn host(name: &str, path: &Path, errs: &mut ErrorList) {
 fn http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
     let target = text(&p.path);
     match p.path_type.as_str() {
-        "" => errs.push(Error::required(&path.child("pathType"), "pathType must be specified")),
+        "" => return errs.push(Error::required(&path.child("pathType"), "pathType must be specified")),
         "Exact" | "Prefix" => {
             if !target.starts_with('/') {
                 errs.push(Error::invalid(&path.child("path"), target, "must be an absolute path"));
@@ -159,7 +159,7 @@ fn backend(b: &IngressBackend, path: &Path, errs: &mut ErrorList) {
             reference::kind_and_name(&resource.kind, &resource.name, &path.child("resource"), errs);
         }
         (Some(service), None) => {
-            required_name(&service.name, names::dns1035_label, &path.child("service.name"), errs);
+            required_name(&service.name, names::dns_label, &path.child("service.name"), errs);
             let (name, number) = service.port.as_ref().map_or(("", 0), |p| (text(&p.name), p.number.unwrap_or(0)));
             match (name, number) {
                 ("", 0) => errs.push(Error::required(path, "port name or number is required")),

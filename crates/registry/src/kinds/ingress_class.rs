@@ -4,7 +4,7 @@ use k8s_openapi::api::networking::v1::{IngressClass, IngressClassParametersRefer
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, one_of, reference, spec, text};
+use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, reference, spec, supported, text};
 
 const MAX_CONTROLLER_BYTES: usize = 250;
 
@@ -50,15 +50,15 @@ fn parameters(p: &IngressClassParametersReference, path: &Path, errs: &mut Error
     reference::group(&p.api_group, path, errs);
     reference::kind_and_name(&p.kind, &p.name, path, errs);
     let scope = text(&p.scope);
-    one_of(scope, &["Cluster", "Namespace"], &path.child("scope"), errs);
+    supported(scope, &["Cluster", "Namespace"], &path.child("scope"), errs);
     let namespace = text(&p.namespace);
-    if scope == "Namespace" && namespace.is_empty() {
+    if scope == "Namespace" && p.namespace.is_none() {
         let detail = "`parameters.scope` is set to 'Namespace'";
         errs.push(Error::required(&path.child("namespace"), detail));
     } else if scope == "Cluster" && p.namespace.is_some() {
         let detail = "`parameters.scope` is set to 'Cluster'";
         errs.push(Error::forbidden(&path.child("namespace"), detail));
-    } else if !namespace.is_empty() {
+    } else if p.namespace.is_some() {
         each(names::dns_label(namespace), namespace, &path.child("namespace"), errs);
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::networking::v1::{IPAddress, ParentReference};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable, metadata, names, spec, text};
+use crate::validation::{Error, ErrorList, Path, each, immutable, maybe_name, metadata, names, spec, text};
 
 pub struct Rules;
 
@@ -17,13 +17,14 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &IPAddress, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let name = text(&object.metadata.name);
-        each(address(name), name, &metadata().child("name"), &mut errs);
+        maybe_name(name, address, &metadata().child("name"), &mut errs);
         parent(&object.spec.parent_ref, &spec().child("parentRef"), &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &IPAddress, old: &IPAddress, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
+        parent(&new.spec.parent_ref, &spec().child("parentRef"), &mut errs);
         immutable(&new.spec.parent_ref, &old.spec.parent_ref, &spec().child("parentRef"), &mut errs);
         errs
     }
@@ -32,13 +33,15 @@ impl Strategy for Rules {
 /// In the one form in which it is written.
 fn address(name: &str) -> Vec<String> {
     match name.parse::<IpAddr>() {
-        Ok(address) if address.to_string() == name => Vec::new(),
-        Ok(_) => vec!["must be a canonical format IP address".to_owned()],
-        Err(_) => vec![format!("ParseAddr({name:?}): unable to parse IP")],
+        Ok(address) if address.to_string() != name => vec![format!("must be in canonical form (\"{address}\")")],
+        _ => names::ip(name),
     }
 }
 
 fn parent(of: &ParentReference, path: &Path, errs: &mut ErrorList) {
+    if *of == ParentReference::default() {
+        return errs.push(Error::required(path, ""));
+    }
     let group = text(&of.group);
     if !group.is_empty() {
         each(names::dns_subdomain(group), group, &path.child("group"), errs);

@@ -83,12 +83,13 @@ fn ports(list: &Option<Vec<NetworkPolicyPort>>, path: &Path, errs: &mut ErrorLis
         let Some(end) = p.end_port else { continue };
         let at = path.child("endPort");
         match &p.port {
-            None => errs.push(Error::required(&path.child("port"), "must be specified when endPort is specified")),
+            None => errs.push(Error::invalid(&at, end, "may not be specified when `port` is not specified")),
             Some(IntOrString::String(_)) => {
                 errs.push(Error::invalid(&at, end, "may not be specified when `port` is non-numeric"));
             }
             Some(IntOrString::Int(port)) if end < *port => {
-                errs.push(Error::invalid(&at, end, "must be greater than or equal to `port`"));
+                errs.push(Error::invalid(&at, *port, "must be greater than or equal to `port`"));
+                crate::validation::port(end, &at, errs);
             }
             Some(IntOrString::Int(_)) => crate::validation::port(end, &at, errs),
         }

@@ -6,7 +6,7 @@ use super::keep_other_half;
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, items, json, names, repeated, resources, scheduling, spec, status, text,
+    Error, ErrorList, Path, each, items, json, names, repeated, resources, scheduling, shown, spec, status, text,
 };
 
 pub struct Rules;
@@ -16,6 +16,8 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut Node) {
         let spec = object.spec.get_or_insert_with(NodeSpec::default);
+        // Kubelets are no longer configured through the API.
+        spec.config_source = None;
         // `podCIDR` is the first of `podCIDRs`; where they differ, the singular field is what the client meant.
         let first = spec.pod_cidrs.iter().flatten().next().cloned();
         match spec.pod_cidr.clone().filter(|cidr| !cidr.is_empty()) {
@@ -42,6 +44,10 @@ impl Strategy for Rules {
 
     fn validate_update(&self, new: &Node, old: &Node, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
+        let addresses: Vec<_> = new.status.iter().flat_map(|of| of.addresses.iter().flatten()).collect();
+        for (i, _) in repeated(addresses.iter().map(|of| (&of.type_, &of.address))) {
+            errs.push(shown::duplicate(&status().child("addresses").index(i), addresses[i], ""));
+        }
         if ctx.status {
             capacity(new, &mut errs);
             return errs;

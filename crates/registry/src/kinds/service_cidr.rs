@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRStatus};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, names, spec};
+use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, names, shown, spec};
 
 const FAMILIES: &str = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
 
@@ -43,7 +43,7 @@ impl Strategy for Rules {
         // A range of the other family may come later.
         let grows = before.len() == 1 && now.len() == 2;
         if now.len() != before.len() && !grows {
-            errs.push(Error::invalid(&path, now.to_vec(), IMMUTABLE));
+            errs.push(shown::invalid(&path, &now, IMMUTABLE));
             return errs;
         }
         for (n, (now, _)) in now.iter().zip(before).enumerate().filter(|(_, (now, before))| now != before) {
@@ -80,8 +80,8 @@ fn ranges(given: &[String], path: &Path, errs: &mut ErrorList) {
 
 fn canonical(range: &str) -> Vec<String> {
     match range.parse::<IpNet>() {
-        Ok(net) if net.trunc().to_string() != range => {
-            vec![format!("must be in canonical form ({:?})", net.trunc().to_string())]
+        Ok(net) if net.to_string() != range && names::cidr(range).is_empty() => {
+            vec![format!("must be in canonical form ({:?})", net.to_string())]
         }
         _ => names::cidr(range),
     }

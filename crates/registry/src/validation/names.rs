@@ -3,20 +3,59 @@
 use std::net::IpAddr;
 
 pub use api::names::{
-    config_map_key, dns_1035_label as dns1035_label, dns_1123_label as dns_label, dns_1123_subdomain as dns_subdomain,
-    env_var_name as env_name, http_header_name as http_header, label_value, port_name, qualified_name,
+    config_map_key, dns_1123_label as dns_label, dns_1123_subdomain as dns_subdomain, env_var_name as env_name,
+    http_header_name as http_header, label_value, port_name, qualified_name,
     wildcard_dns_1123_subdomain as wildcard_subdomain,
 };
 
 const IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
+/// Notations that programs read in different ways are refused.
 pub fn ip(value: &str) -> Vec<String> {
-    if value.parse::<IpAddr>().is_ok() { Vec::new() } else { vec![IP.to_owned()] }
+    let why = match value.parse::<IpAddr>() {
+        Ok(ip) if ip.to_canonical() != ip => "must not be an IPv4-mapped IPv6 address",
+        Ok(_) => return Vec::new(),
+        Err(_) if lenient_ip(value).is_some() => "must not have leading 0s",
+        Err(_) => IP,
+    };
+    vec![why.to_owned()]
+}
+
+/// Reads an address whose numbers may have leading zeros.
+pub fn lenient_ip(value: &str) -> Option<IpAddr> {
+    value.parse().ok().or_else(|| {
+        let numbers: Option<Vec<u8>> = value.splitn(5, '.').map(decimal).collect();
+        <[u8; 4]>::try_from(numbers?).ok().map(IpAddr::from)
+    })
+}
+
+fn decimal(digits: &str) -> Option<u8> {
+    digits.parse().ok().filter(|_| !digits.starts_with('+'))
 }
 
 pub fn cidr(value: &str) -> Vec<String> {
-    let fits = value.parse::<ipnet::IpNet>().is_ok();
-    if fits { Vec::new() } else { vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()] }
+    let (address, bits) = value.split_once('/').unwrap_or_default();
+    let net = lenient_ip(address).zip(decimal(bits)).and_then(|(ip, bits)| ipnet::IpNet::new(ip, bits).ok());
+    let padded = address.parse::<IpAddr>().is_err() || (bits.len() > 1 && bits.starts_with('0'));
+    let why = match net {
+        None => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
+        Some(_) if padded => "must not have leading 0s in IP or prefix length",
+        Some(net) if net.addr().to_canonical() != net.addr() => "must not have an IPv4-mapped IPv6 address",
+        Some(net) if net.trunc() != net => "must not have bits set beyond the prefix length",
+        Some(_) => return Vec::new(),
+    };
+    vec![why.to_owned()]
+}
+
+/// A domain that resolvers search: labels may have underscores, also at their start.
+pub fn search_domain(value: &str) -> Vec<String> {
+    const WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', \
+        '-' or '.', and must start and end with an alphanumeric character";
+    const FORM: &str = r"_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*";
+    let plain = value.strip_prefix('_').unwrap_or(value).replace("._", ".").replace('_', "-");
+    let reworded =
+        |why: String| if why.contains("regex") { api::names::regex_error(WORDS, FORM, &["example.com"]) } else { why };
+    dns_subdomain(&plain).into_iter().map(reworded).collect()
 }
 
 pub fn path_segment(value: &str) -> Vec<String> {

@@ -136,11 +136,9 @@ fn dns_config(config: &PodDNSConfig, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::invalid(&at, json(&searches), &detail));
     }
     for (i, search) in searches.iter().enumerate() {
-        // A trailing dot and underscores are what resolvers take, so names are looser here.
-        let name = search.strip_suffix('.').unwrap_or(search).replace('_', "-");
+        let name = search.strip_suffix('.').unwrap_or(search);
         if search != "." {
-            let messages = names::dns_subdomain(name.trim_start_matches('-'));
-            each(messages, search, &at.index(i), errs);
+            each(names::search_domain(name), name, &at.index(i), errs);
         }
     }
     for (path, option) in items(&config.options, &path.child("options")) {

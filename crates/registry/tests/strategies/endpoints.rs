@@ -48,7 +48,7 @@ fn slice_mistakes() {
     one(
         "/endpoints/0/addresses",
         json!(["fd00::1"]),
-        "endpoints[0].addresses[0]: Invalid value: \"fd00::1\": must be a valid IPv4 address",
+        "endpoints[0].addresses: Invalid value: \"fd00::1\": must be an IPv4 address",
     );
     one("/ports", json!([{"port": 80}, {"port": 81}]), "ports[1].name: Duplicate value: \"\"");
     let many: Vec<Value> = (0..1001).map(|_| json!({"addresses": ["10.0.0.1"]})).collect();

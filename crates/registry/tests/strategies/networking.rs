@@ -39,7 +39,7 @@ fn policy_mistakes() {
     check(
         "NetworkPolicy",
         with(policy(), "/spec/ingress/0/ports/0/endPort", json!(79)),
-        "spec.ingress[0].ports[0].endPort: Invalid value: 79: must be greater than or equal to `port`",
+        "spec.ingress[0].ports[0].endPort: Invalid value: 80: must be greater than or equal to `port`",
     );
 }
 
@@ -93,7 +93,7 @@ fn addresses() {
     let address = |name: &str| json!({"metadata": {"name": name}, "spec": {"parentRef": {"resource": "services", "namespace": "a", "name": "b"}}});
     check("IPAddress", address("10.0.0.1"), "");
     check("IPAddress", address("2001:db8::1"), "");
-    let wrong = "metadata.name: Invalid value: \"2001:DB8::1\": must be a canonical format IP address";
+    let wrong = "metadata.name: Invalid value: \"2001:DB8::1\": must be in canonical form (\"2001:db8::1\")";
     check("IPAddress", address("2001:DB8::1"), wrong);
     let one = |field: &str, value: Value, expected: &str| {
         check("IPAddress", with(address("10.0.0.1"), &format!("/spec/parentRef/{field}"), value), expected);
@@ -112,7 +112,7 @@ fn ranges_of_services() {
     let one = |cidrs: Value, expected: &str| check("ServiceCIDR", range(cidrs), expected);
     one(json!(["10.0.0.0/24", "2001:db8::/112"]), "");
     one(json!([]), "spec.cidrs: Required value: at least one CIDR required");
-    let canonical = "spec.cidrs[0]: Invalid value: \"10.0.0.1/24\": must be in canonical form (\"10.0.0.0/24\")";
+    let canonical = "spec.cidrs[0]: Invalid value: \"10.0.0.1/24\": must not have bits set beyond the prefix length";
     one(json!(["10.0.0.1/24"]), canonical);
     let families = "spec.cidrs: Invalid value: [\"10.0.0.0/24\",\"10.1.0.0/24\"]: may specify no more than one IP for \
         each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use super::{externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, balancer, each, forbid_set, items, json as shown, names, one_of, port,
-    port_or_name, selector, spec, text,
+    port_or_name, selector, spec, supported, text,
 };
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
@@ -31,7 +31,9 @@ pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
         }
     }
     traffic(s, &at, errs);
-    cluster_ips(s, &at, errs);
+    if needs_cluster_ip(s) {
+        cluster_ips(s, &at, errs);
+    }
     balancer::asked(s, errs);
 }
 
@@ -145,7 +147,7 @@ fn affinity(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
 }
 
 fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
-    let (external, internal) = (text(&s.external_traffic_policy), text(&s.internal_traffic_policy));
+    let external = text(&s.external_traffic_policy);
     let path = at.child("externalTrafficPolicy");
     if !externally_accessible(s) {
         if !external.is_empty() {
@@ -154,9 +156,7 @@ fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     } else {
         one_of(external, &["Cluster", "Local"], &path, errs);
     }
-    if text(&s.type_) != "ExternalName" {
-        one_of(internal, &["Cluster", "Local"], &at.child("internalTrafficPolicy"), errs);
-    }
+    absent_or_one_of(&s.internal_traffic_policy, &["Cluster", "Local"], &at.child("internalTrafficPolicy"), errs);
     let number = s.health_check_node_port.unwrap_or(0);
     if number != 0 && !needs_health_check_port(s) {
         let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
@@ -209,7 +209,7 @@ fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&s.ip_family_policy, &policies, &at.child("ipFamilyPolicy"), errs);
     let mut seen = BTreeSet::new();
     for (path, family) in items(&s.ip_families, &at.child("ipFamilies")) {
-        one_of(family, &["IPv4", "IPv6"], &path, errs);
+        supported(family, &["IPv4", "IPv6"], &path, errs);
         if !seen.insert(family) {
             errs.push(Error::duplicate(&path, family.as_str()));
         }
@@ -225,6 +225,8 @@ pub(super) fn primary_ip(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorL
     let (Some(was), now) = (ips(old).first(), ips(new).first()) else { return };
     match now {
         None => errs.push(Error::invalid(&path, shown(&new.cluster_ips), "primary clusterIP can not be unset")),
+        // What is no address, or not the one in `clusterIP`, has been refused as such.
+        Some(now) if now != text(&new.cluster_ip) || (now != "None" && !names::ip(now).is_empty()) => {}
         Some(now) if now != was => {
             errs.push(Error::invalid(&path, shown(&new.cluster_ips), "may not change once set"));
         }
