@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::Path;
-use k8s_openapi::api::core::v1::{Container, EnvVar, PersistentVolumeClaimSpec, PodSpec, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerPort, EnvVar, PersistentVolumeClaimSpec, PodSpec, PodTemplateSpec, Volume,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::validation::{items, names, pod_annotations, text};
+use crate::validation::{items, names, pod_annotations, repeated, text};
 
 /// Node labels that had other names before.
 pub(crate) const OLD_NODE_LABELS: [(&str, &str, &str); 5] = [
@@ -114,6 +116,8 @@ pub fn pod_spec(spec: &PodSpec, path: &Path) -> Vec<String> {
         container(c, &path.child("containers").index(i), &mut found);
     }
     ports(spec, path, &mut found);
+    preferences(spec, path, &mut found);
+    spec.volumes.iter().flatten().for_each(|v| files(v, &mut found));
     addresses(spec, path, &mut found);
     if spec.termination_grace_period_seconds.is_some_and(i64::is_negative) {
         let at = path.child("terminationGracePeriodSeconds");
@@ -202,6 +206,7 @@ fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     let (mut by_number, mut by_name) = (BTreeMap::new(), BTreeMap::new());
     for (i, c) in spec.containers.iter().enumerate() {
         for (at, p) in items(&c.ports, &path.child("containers").index(i).child("ports")) {
+            found.extend(lone_host_ip(p, &at));
             let (first, q) = by_number.entry((p.container_port, &p.protocol)).or_insert_with(|| (at.clone(), p));
             if *first != at {
                 let how =
@@ -214,5 +219,37 @@ fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
                 found.push(format!("{at}: duplicate port name {:?} with {first}, {effect}", text(&p.name)));
             }
         }
+    }
+}
+
+fn lone_host_ip(p: &ContainerPort, path: &Path) -> Option<String> {
+    let ip = p.host_ip.as_ref().filter(|_| p.host_port.unwrap_or(0) == 0)?;
+    let (name, number, protocol) = (text(&p.name), p.container_port, text(&p.protocol));
+    let port = format!("{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{ip}}}");
+    Some(format!("{path}: hostIP set without hostPort: {port}"))
+}
+
+/// A preference for a value that no label can have is never met.
+fn preferences(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
+    let Some(nodes) = spec.affinity.as_ref().and_then(|of| of.node_affinity.as_ref()) else { return };
+    let path = path.child("affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution");
+    for (path, term) in items(&nodes.preferred_during_scheduling_ignored_during_execution, &path) {
+        for (path, r) in items(&term.preference.match_expressions, &path.child("preference.matchExpressions")) {
+            for (path, value) in items(&r.values, &path.child("values")) {
+                found.extend(names::label_value(value).iter().map(|why| format!("{path}: {value} is invalid, {why}")));
+            }
+        }
+    }
+}
+
+fn files(v: &Volume, found: &mut Vec<String>) {
+    let secret = v.secret.iter().map(|of| ("Secret", text(&of.secret_name), &of.items));
+    for (kind, name, items) in secret.chain(v.config_map.iter().map(|of| ("ConfigMap", of.name.as_str(), &of.items))) {
+        if let Some((_, twice)) = repeated(items.iter().flatten().map(|item| &item.path)).next() {
+            found.push(format!("volume {:?} ({kind} {name:?}): overlapping paths: {twice:?} with {twice:?}", v.name));
+        }
+    }
+    if v.projected.iter().flat_map(|of| of.sources.iter().flatten()).any(|source| *source == Default::default()) {
+        found.push(format!("volume {:?} (Projected) has no sources provided", v.name));
     }
 }

@@ -3,7 +3,6 @@
 use k8s_openapi::api::core::v1::{
     Container, ContainerPort, EnvVar, EphemeralContainer, HTTPGetAction, Lifecycle, Probe, ResourceRequirements,
 };
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{fill, fill_number, fill_text};
 
@@ -45,6 +44,8 @@ pub(crate) fn pull_policy_of(image: &str) -> &'static str {
     let last = named.rsplit('/').next().unwrap_or(named);
     let (name, tag) = last.split_once(':').unwrap_or((last, if digest.is_empty() { "latest" } else { "" }));
     let is_name = !name.is_empty() && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'));
+    // With the default namespace before it, a name has 255 bytes at most.
+    let is_name = is_name && name.len() + "library/".len() <= 255;
     let is_digest = digest.is_empty() || digest.split_once(':').is_some_and(|(_, hex)| hex.len() >= 64);
     if is_name && is_digest && tag == "latest" { "Always" } else { "IfNotPresent" }
 }
@@ -82,10 +83,6 @@ pub(crate) fn probe(p: &mut Probe) {
 fn http_get(get: &mut HTTPGetAction) {
     fill_text(&mut get.path, "/");
     fill_text(&mut get.scheme, "HTTP");
-    // An absent port decodes as an empty name; upstream's zero value is the number.
-    if get.port == IntOrString::String(String::new()) {
-        get.port = IntOrString::Int(0);
-    }
 }
 
 fn lifecycle(hooks: &mut Lifecycle) {

@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{Container, PodSecurityContext, PodSpec};
 use super::{container, fill, fill_number, fill_text, volume};
 use crate::amounts::ResourceList;
 use crate::pod_amounts;
+use crate::validation::pod_annotations;
+use crate::validation::selector::Labels;
 
 /// What pods and pod templates share.
 pub fn pod_spec(spec: &mut PodSpec) {
@@ -32,6 +34,7 @@ pub fn pod_only(spec: &mut PodSpec) {
         container::requests_from_limits(&mut c.resources);
     }
     whole(spec);
+    drop_gated(spec);
     if spec.host_network == Some(true) {
         for port in containers(spec).flat_map(|c| c.ports.iter_mut().flatten()) {
             fill_number(&mut port.host_port, port.container_port);
@@ -42,7 +45,7 @@ pub fn pod_only(spec: &mut PodSpec) {
 /// Of huge pages a pod may use as many as its containers together. What it limits it asks for: as much as its containers
 /// do, or what they leave open up to the limit.
 fn whole(spec: &mut PodSpec) {
-    if spec.resources.is_none() {
+    if spec.resources.as_ref().is_none_or(|whole| whole.limits.is_none() && whole.requests.is_none()) {
         return;
     }
     let containers = pod_amounts::of_containers(spec);
@@ -55,7 +58,7 @@ fn whole(spec: &mut PodSpec) {
     let asked = containers.requests.filter(|name, _| matches!(name, "cpu" | "memory"));
     let requests = whole.requests.get_or_insert_default();
     fill_list(requests, asked.into());
-    fill_list(requests, limits);
+    fill_list(requests, limits.into_iter().filter(|(name, _)| pod_amounts::is_pod_level(name)).collect());
 }
 
 fn fill_list(list: &mut ResourceList, defaults: ResourceList) {
@@ -74,6 +77,29 @@ pub fn service_account(spec: &mut PodSpec) {
 
 fn containers(spec: &mut PodSpec) -> impl Iterator<Item = &mut Container> {
     spec.init_containers.iter_mut().flatten().chain(spec.containers.iter_mut())
+}
+
+/// Fields whose feature gates are off in 1.36.
+fn drop_gated(spec: &mut PodSpec) {
+    containers(spec).filter_map(|c| c.lifecycle.as_mut()).for_each(|hooks| hooks.stop_signal = None);
+    let projected = spec.volumes.iter_mut().flatten().filter_map(|v| v.projected.as_mut()?.sources.as_mut());
+    for source in projected.flatten() {
+        (source.cluster_trust_bundle, source.pod_certificate) = (None, None);
+    }
+}
+
+/// A container's AppArmor annotation becomes its field, unless it has that profile from its pod.
+pub fn app_armor(spec: &mut PodSpec, annotations: &Labels) {
+    if spec.os.as_ref().is_some_and(|os| os.name == "windows") {
+        return;
+    }
+    let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
+    for c in containers(spec) {
+        let profile = pod_annotations::app_armor_profile(annotations, &c.name);
+        if let Some(profile) = profile.filter(|profile| Some(profile) != of_pod.as_ref()) {
+            fill(&mut c.security_context.get_or_insert_default().app_armor_profile, profile);
+        }
+    }
 }
 
 #[cfg(test)]

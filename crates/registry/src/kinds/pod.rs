@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::defaults::{fill_text, label_keys, pod_spec as defaults};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, pod_annotations, pod_claims, pod_spec, pod_update, resources, spec, text,
+    Error, ErrorList, Path, pod_annotations, pod_claims, pod_spec, pod_update, resources, spec, text, volume,
 };
 use crate::warnings;
 
@@ -36,6 +36,9 @@ impl Strategy for Rules {
         defaults::service_account(spec);
         if let Some(labels) = &object.metadata.labels {
             label_keys::merge(spec, labels);
+        }
+        if let Some(annotations) = &object.metadata.annotations {
+            defaults::app_armor(spec, annotations);
         }
         let gated = spec.scheduling_gates.as_ref().is_some_and(|g| !g.is_empty());
         object.status = Some(PodStatus {
@@ -67,6 +70,7 @@ impl Strategy for Rules {
         let pod = object.spec.as_ref().unwrap_or(&empty);
         pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
         if let Some(name) = &object.metadata.name {
+            volume::claims_made(name, &pod.volumes, &spec().child("volumes"), &mut errs);
             pod_claims::made(name, &pod.resource_claims, &spec().child("resourceClaims"), &mut errs);
         }
         if pod.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
@@ -76,7 +80,7 @@ impl Strategy for Rules {
             let detail = "cannot be set until all schedulingGates have been cleared";
             errs.push(Error::forbidden(&spec().child("nodeName"), detail));
         }
-        pod_annotations::annotations(&object.metadata.annotations, &Path::new("metadata.annotations"), &mut errs);
+        pod_annotations::annotations(&object.metadata.annotations, pod, &Path::new("metadata.annotations"), &mut errs);
         mirror(object, pod, &mut errs);
         errs
     }
@@ -90,7 +94,7 @@ impl Strategy for Rules {
         let empty = PodSpec::default();
         let pod = new.spec.as_ref().unwrap_or(&empty);
         pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
-        pod_annotations::annotations(&new.metadata.annotations, &Path::new("metadata.annotations"), &mut errs);
+        pod_annotations::annotations(&new.metadata.annotations, pod, &Path::new("metadata.annotations"), &mut errs);
         pod_update::pod_update(new, old, &spec(), &mut errs);
         let mirror = |pod: &Pod| pod.metadata.annotations.as_ref().and_then(|a| a.get(MIRROR).cloned());
         if mirror(new) != mirror(old) {

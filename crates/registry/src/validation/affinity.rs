@@ -1,8 +1,11 @@
 //! Affinity to nodes and pods.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use k8s_openapi::api::core::v1::{
     Affinity, NodeAffinity, PodAffinityTerm, PreferredSchedulingTerm, WeightedPodAffinityTerm,
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::{Error, ErrorList, Path, each, items, names, selector};
 
@@ -68,6 +71,7 @@ fn term(t: &PodAffinityTerm, path: &Path, errs: &mut ErrorList) {
     }
     label_keys(&t.match_label_keys, t.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
     label_keys(&t.mismatch_label_keys, t.label_selector.is_some(), &path.child("mismatchLabelKeys"), errs);
+    selected_once(&t.match_label_keys, &t.label_selector, path, errs);
     if t.topology_key.is_empty() {
         errs.push(Error::required(&path.child("topologyKey"), "can not be empty"));
     }
@@ -81,5 +85,26 @@ pub(super) fn label_keys(keys: &Option<Vec<String>>, has_selector: bool, path: &
     }
     for (i, key) in keys.iter().enumerate() {
         each(names::qualified_name(key), key, &path.index(i), errs);
+    }
+}
+
+/// A key of `matchLabelKeys` is added to the selector when a pod is made; a second mention is the author's.
+pub(super) fn selected_once(
+    keys: &Option<Vec<String>>,
+    selector: &Option<LabelSelector>,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
+    let (Some(keys), Some(selector)) = (keys, selector) else { return };
+    let places: BTreeMap<_, _> = keys.iter().zip(0..).collect();
+    let mut seen: BTreeSet<_> = selector.match_labels.iter().flat_map(BTreeMap::keys).collect();
+    for again in selector.match_expressions.iter().flatten().filter(|r| !seen.insert(&r.key)) {
+        if let Some(i) = places.get(&again.key) {
+            errs.push(Error::invalid(
+                &path.index(*i),
+                again.key.as_str(),
+                "exists in both matchLabelKeys and labelSelector",
+            ));
+        }
     }
 }

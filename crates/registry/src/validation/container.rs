@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerPort, EphemeralContainer, L
 use super::pod_spec::Pod;
 use super::{
     Error, ErrorList, Path, absent_or_one_of, each, env, items, names, one_of, pod_claims, port, probe, required,
-    resources, security, text, volume_mount,
+    resources, security, supported, text, volume_mount,
 };
 
 pub(crate) const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
@@ -128,7 +128,7 @@ fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let policy = path.child("terminationMessagePolicy");
     one_of(text(&c.termination_message_policy), &["File", "FallbackToLogsOnError"], &policy, errs);
     ports(&c.ports, pod, &path.child("ports"), errs);
-    env::env(&c.env, &path.child("env"), errs);
+    env::env(&c.env, pod, &path.child("env"), errs);
     env::env_from(&c.env_from, &path.child("envFrom"), errs);
     volume_mount::mounts(c, pod, path, errs);
     one_of(text(&c.image_pull_policy), &PULL_POLICIES, &path.child("imagePullPolicy"), errs);
@@ -163,19 +163,27 @@ fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
         let detail = "must specify restartPolicy when restart rules are used";
         errs.push(Error::required(&path.child("restartPolicy"), detail));
     }
+    for (i, rule) in c.restart_policy_rules.iter().flatten().enumerate() {
+        let path = path.child("restartPolicyRules").index(i);
+        supported(&rule.action, &["Restart", "RestartAllContainers"], &path.child("action"), errs);
+        match &rule.exit_codes {
+            Some(codes) => supported(&codes.operator, &["In", "NotIn"], &path.child("exitCodes.operator"), errs),
+            None => errs.push(Error::required(&path.child("exitCodes"), "must be specified")),
+        }
+    }
 }
 
 fn resize_policy(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
-    for (path, policy) in items(&c.resize_policy, path) {
+    for (at, policy) in items(&c.resize_policy, path) {
         if !seen.insert(&policy.resource_name) {
-            errs.push(Error::duplicate(&path, policy.resource_name.as_str()));
+            errs.push(Error::duplicate(&at, policy.resource_name.as_str()));
         }
-        one_of(&policy.resource_name, &["cpu", "memory"], &path, errs);
-        one_of(&policy.restart_policy, &["NotRequired", "RestartContainer"], &path, errs);
+        one_of(&policy.resource_name, &["cpu", "memory"], path, errs);
+        one_of(&policy.restart_policy, &["NotRequired", "RestartContainer"], path, errs);
         if pod.restart_policy == "Never" && policy.restart_policy == "RestartContainer" {
             let detail = "must be 'NotRequired' when `restartPolicy` is 'Never'";
-            errs.push(Error::invalid(&path, policy.restart_policy.as_str(), detail));
+            errs.push(Error::invalid(path, policy.restart_policy.as_str(), detail));
         }
     }
 }

@@ -1,8 +1,11 @@
 //! A container's environment: `env` and `envFrom`.
 
-use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, EnvVarSource, ObjectFieldSelector, ResourceFieldSelector};
+use k8s_openapi::api::core::v1::{
+    EnvFromSource, EnvVar, EnvVarSource, FileKeySelector, ObjectFieldSelector, ResourceFieldSelector,
+};
 
-use super::{Error, ErrorList, Path, each, items, json, names, required, required_name, resources, text};
+use super::pod_spec::Pod;
+use super::{Error, ErrorList, Path, each, items, names, required, required_name, resources, text};
 
 const ENV_FIELDS: [&str; 8] = [
     "metadata.name",
@@ -28,7 +31,7 @@ const ENV_RESOURCES: [&str; 6] = [
 pub(crate) const VOLUME_FIELDS: [&str; 5] =
     ["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
 
-pub fn env(vars: &Option<Vec<EnvVar>>, path: &Path, errs: &mut ErrorList) {
+pub fn env(vars: &Option<Vec<EnvVar>>, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     for (path, var) in items(vars, path) {
         if var.name.is_empty() {
             errs.push(Error::required(&path.child("name"), ""));
@@ -37,6 +40,7 @@ pub fn env(vars: &Option<Vec<EnvVar>>, path: &Path, errs: &mut ErrorList) {
         }
         if let Some(source) = &var.value_from {
             value_from(source, text(&var.value), &path.child("valueFrom"), errs);
+            source.file_key_ref.iter().for_each(|file| file_ref(file, pod, &path.child("valueFrom.fileKeyRef"), errs));
         }
     }
 }
@@ -60,15 +64,10 @@ fn value_from(source: &EnvVarSource, value: &str, path: &Path, errs: &mut ErrorL
         sources += 1;
         key_ref(&key.name, &key.key, &path.child("secretKeyRef"), errs);
     }
-    if let Some(file) = &source.file_key_ref {
-        sources += 1;
-        let path = path.child("fileKeyRef");
-        required(&file.volume_name, &path.child("volumeName"), errs);
-        required(&file.path, &path.child("path"), errs);
-        required(&file.key, &path.child("key"), errs);
-    }
+    sources += usize::from(source.file_key_ref.is_some());
     if sources == 0 {
-        let detail = "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`";
+        let detail =
+            "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`";
         errs.push(Error::invalid(path, "", detail));
     } else if !value.is_empty() {
         errs.push(Error::invalid(path, "", "may not be specified when `value` is not empty"));
@@ -149,7 +148,7 @@ pub(crate) fn resource_field_ref(field: &ResourceFieldSelector, volume: bool, pa
                 "only divisor's values 1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei are supported with the memory resource"
             }
         };
-        errs.push(Error::invalid(&path.child("divisor"), json(divisor), detail));
+        errs.push(Error::invalid(&path.child("divisor"), field.resource.as_str(), detail));
     }
 }
 
@@ -166,7 +165,7 @@ fn divisor_fits(resource: &str, divisor: &str) -> bool {
 }
 
 fn key_ref(name: &str, key: &str, path: &Path, errs: &mut ErrorList) {
-    required_name(name, names::dns_subdomain, &path.child("name"), errs);
+    each(names::dns_subdomain(name), name, &path.child("name"), errs);
     if key.is_empty() {
         errs.push(Error::required(&path.child("key"), ""));
     } else {
@@ -174,8 +173,8 @@ fn key_ref(name: &str, key: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub fn env_from(sources: &Option<Vec<EnvFromSource>>, path: &Path, errs: &mut ErrorList) {
-    for (path, source) in items(sources, path) {
+pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut ErrorList) {
+    for (path, source) in items(sources, list) {
         let prefix = text(&source.prefix);
         if !prefix.is_empty() {
             each(names::env_name(prefix), prefix, &path.child("prefix"), errs);
@@ -188,12 +187,25 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, path: &Path, errs: &mut Er
         }
         match (&source.config_map_ref, &source.secret_ref) {
             (None, None) => {
-                errs.push(Error::invalid(&path, "", "must specify one of: `configMapRef` or `secretRef`"));
+                errs.push(Error::invalid(list, "", "must specify one of: `configMapRef` or `secretRef`"));
             }
             (Some(_), Some(_)) => {
-                errs.push(Error::invalid(&path, "", "may not have more than one field specified at a time"));
+                errs.push(Error::invalid(list, "", "may not have more than one field specified at a time"));
             }
             _ => {}
         }
+    }
+}
+
+fn file_ref(file: &FileKeySelector, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+    let (volume, at) = (file.volume_name.as_str(), path.child("volumeName"));
+    required_name(&file.key, names::env_name, &path.child("key"), errs);
+    required_name(volume, names::dns_label, &at, errs);
+    required(&file.path, &path.child("path"), errs);
+    super::volume_mount::no_backsteps(&file.path, &path.child("path"), errs);
+    if !pod.volumes.contains(volume) {
+        errs.push(Error::not_found(&at, volume));
+    } else if !pod.empty_dirs.contains(volume) {
+        errs.push(Error::invalid(&at, volume, "referenced volume must be of type emptyDir"));
     }
 }

@@ -23,6 +23,7 @@ pub mod pod_os;
 pub mod pod_resize;
 pub mod pod_resources;
 pub mod pod_spec;
+pub mod pod_status;
 pub mod pod_update;
 pub mod probe;
 pub mod rbac;

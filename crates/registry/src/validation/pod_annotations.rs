@@ -1,14 +1,26 @@
 //! Annotations of pods and templates that mean something to the system.
 
+use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec};
+
 use super::selector::Labels;
 use super::{Error, ErrorList, Path};
 
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-pub fn annotations(all: &Option<Labels>, path: &Path, errs: &mut ErrorList) {
+pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     for (key, value) in all.iter().flatten() {
         let value = value.as_str();
+        if let Some(name) = key.strip_prefix(APP_ARMOR).filter(|name| !has_container(spec, name)) {
+            errs.push(Error::invalid(&path.key(key), name, "container not found"));
+        }
+        if key == TOLERATIONS
+            && !value.is_empty()
+            && let Some(why) = schema::syntax_error(value.as_bytes())
+        {
+            errs.push(Error::invalid(path, TOLERATIONS, &why));
+        }
         if key == DELETION_COST && !is_cost(value) {
             errs.push(Error::invalid(&path.key(key), value, "must be a 32bit integer"));
         } else if key.starts_with(APP_ARMOR) && !is_profile(value) && !value.is_empty() {
@@ -30,4 +42,18 @@ fn is_profile(value: &str) -> bool {
 
 fn is_cost(value: &str) -> bool {
     value == "0" || (!value.starts_with(['+', '0']) && value.parse::<i32>().is_ok())
+}
+
+fn has_container(spec: &PodSpec, name: &str) -> bool {
+    spec.init_containers.iter().flatten().chain(&spec.containers).any(|c| c.name == name)
+        || spec.ephemeral_containers.iter().flatten().any(|c| c.name == name)
+}
+
+pub(crate) fn app_armor_profile(all: &Labels, container: &str) -> Option<AppArmorProfile> {
+    let (kind, file) = match all.get(&[APP_ARMOR, container].concat())?.as_str() {
+        "runtime/default" => ("RuntimeDefault", None),
+        "unconfined" => ("Unconfined", None),
+        other => ("Localhost", Some(other.strip_prefix("localhost/").filter(|file| !file.is_empty())?)),
+    };
+    Some(AppArmorProfile { type_: kind.to_owned(), localhost_profile: file.map(str::to_owned) })
 }

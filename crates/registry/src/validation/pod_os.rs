@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{PodSecurityContext, PodSpec, SecurityContext, W
 
 use super::{Error, ErrorList, Path, each, forbid_set, names};
 
+const NOT_IN_USERS: &str = r#""/\:;|=,+*?<>@[]"#;
 const NOT_ON_WINDOWS: &str = "cannot be set for a windows pod";
 
 pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
@@ -16,6 +17,7 @@ pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
         ];
         forbid_set(&set, NOT_ON_WINDOWS, path, errs);
     }
+    host_processes(pod, path, errs);
     if let Some(context) = &pod.security_context {
         of_pod(context, pod, &path.child("securityContext"), errs);
     }
@@ -78,9 +80,25 @@ fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs:
     if let Some(name) = &of.gmsa_credential_spec_name {
         each(names::dns_subdomain(name), name, &path.child("gmsaCredentialSpecName"), errs);
     }
+    if let Some(name) = &of.run_as_user_name
+        && name.rsplit('\\').next().is_some_and(|user| user.contains(|c| NOT_IN_USERS.contains(c)))
+    {
+        let detail = format!("runAsUserName's User cannot contain the following characters: {NOT_IN_USERS}");
+        errs.push(Error::invalid(&path.child("runAsUserName"), name.as_str(), &detail));
+    }
     for (value, field) in [(&of.gmsa_credential_spec, "gmsaCredentialSpec"), (&of.run_as_user_name, "runAsUserName")] {
         if value.as_deref() == Some("") {
             errs.push(Error::invalid(&path.child(field), "", &format!("{field} cannot be an empty string")));
         }
+    }
+}
+
+fn host_processes(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let of_pod = pod.security_context.as_ref().and_then(|of| of.windows_options.as_ref()?.host_process);
+    let contexts = pod.init_containers.iter().flatten().chain(&pod.containers).map(|c| c.security_context.as_ref());
+    let mut own = contexts.map(|of| of?.windows_options.as_ref()?.host_process);
+    if pod.host_network != Some(true) && own.any(|own| own.or(of_pod) == Some(true)) {
+        let detail = "hostNetwork must be true if pod contains any hostProcess containers";
+        errs.push(Error::invalid(&path.child("hostNetwork"), false, detail));
     }
 }

@@ -26,6 +26,8 @@ pub struct Options {
 pub struct Pod<'a> {
     pub is_pod: bool,
     pub volumes: BTreeSet<&'a str>,
+    /// The volumes that may hold files of variables.
+    pub empty_dirs: BTreeSet<&'a str>,
     /// The volumes that may serve as block devices.
     pub claims: BTreeSet<&'a str>,
     /// The device claims that its containers may use.
@@ -37,13 +39,14 @@ pub struct Pod<'a> {
 }
 
 impl<'a> Pod<'a> {
-    fn new(spec: &'a PodSpec, options: &Options) -> Self {
+    fn new(spec: &'a PodSpec, volumes: BTreeSet<&'a str>, options: &Options) -> Self {
         let named = || spec.volumes.iter().flatten();
         let block =
             |v: &&k8s_openapi::api::core::v1::Volume| v.persistent_volume_claim.is_some() || v.ephemeral.is_some();
         Self {
             is_pod: options.is_pod,
-            volumes: named().map(|v| v.name.as_str()).collect(),
+            volumes,
+            empty_dirs: named().filter(|v| v.empty_dir.is_some()).map(|v| v.name.as_str()).collect(),
             claims: named().filter(block).map(|v| v.name.as_str()).collect(),
             device_claims: spec.resource_claims.iter().flatten().map(|c| c.name.as_str()).collect(),
             host_network: spec.host_network.unwrap_or(false),
@@ -55,9 +58,9 @@ impl<'a> Pod<'a> {
 }
 
 pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut ErrorList) {
-    volume::volumes(&spec.volumes, &path.child("volumes"), errs);
+    let volumes = volume::volumes(&spec.volumes, &path.child("volumes"), errs);
     pod_claims::claims(&spec.resource_claims, &path.child("resourceClaims"), errs);
-    containers(spec, options, path, errs);
+    containers(spec, &Pod::new(spec, volumes, options), path, errs);
     one_of(text(&spec.restart_policy), &RESTART_POLICIES, &path.child("restartPolicy"), errs);
     dns(spec, path, errs);
     selector::labels(&spec.node_selector, &path.child("nodeSelector"), errs);
@@ -83,14 +86,13 @@ pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut Error
     pod_os::fields(spec, path, errs);
 }
 
-fn containers(spec: &PodSpec, options: &Options, path: &Path, errs: &mut ErrorList) {
-    let pod = Pod::new(spec, options);
+fn containers(spec: &PodSpec, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let init = spec.init_containers.as_deref().unwrap_or_default();
-    container::containers(&spec.containers, &pod, &path.child("containers"), errs);
-    container::init_containers(init, &spec.containers, &pod, &path.child("initContainers"), errs);
+    container::containers(&spec.containers, pod, &path.child("containers"), errs);
+    container::init_containers(init, &spec.containers, pod, &path.child("initContainers"), errs);
     let others: Vec<_> = spec.containers.iter().chain(init).collect();
     let ephemeral = spec.ephemeral_containers.as_deref().unwrap_or_default();
-    container::ephemeral_containers(ephemeral, &others, &pod, &path.child("ephemeralContainers"), errs);
+    container::ephemeral_containers(ephemeral, &others, pod, &path.child("ephemeralContainers"), errs);
 }
 
 fn dns(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
@@ -225,6 +227,6 @@ fn operating_system(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if os.name.is_empty() {
         errs.push(Error::required(&at, ""));
     } else {
-        maybe_one_of(&os.name, &["linux", "windows"], &at, errs);
+        maybe_one_of(&os.name, &["linux", "windows"], &path.child("os"), errs);
     }
 }

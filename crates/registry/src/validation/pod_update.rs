@@ -1,10 +1,10 @@
 //! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
 
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodStatus, Toleration,
+    Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Toleration,
 };
 
-use super::{Error, ErrorList, Path, each, items, names, pod_claims, shown, text};
+use super::{Error, ErrorList, Path, each, names, pod_claims, pod_status, shown, text};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -175,27 +175,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     let claims = new.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
     restarts(new, old, &path, errs);
-    reported(now, &path, errs);
-}
-
-fn reported(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
-    for (path, of) in items(&now.pod_ips, &path.child("podIPs")) {
-        each(names::ip(&of.ip), &of.ip, &path, errs);
-    }
-    for (path, of) in items(&now.host_ips, &path.child("hostIPs")) {
-        each(names::ip(&of.ip), &of.ip, &path, errs);
-    }
-    observed(now.observed_generation, path, errs);
-    for (path, of) in items(&now.conditions, &path.child("conditions")) {
-        each(names::qualified_name(&of.type_), &of.type_, &path.child("Type"), errs);
-        observed(of.observed_generation, &path, errs);
-    }
-}
-
-fn observed(generation: Option<i64>, path: &Path, errs: &mut ErrorList) {
-    if generation.is_some_and(i64::is_negative) {
-        errs.push(Error::invalid(&path.child("observedGeneration"), generation, "must be a non-negative integer"));
-    }
+    pod_status::reported(now, &path, errs);
 }
 
 /// A container that terminated for good cannot be reported as living again.

@@ -1,10 +1,12 @@
 //! What steers a pod to a node beside affinity: tolerations, taints, spread constraints, gates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{PodSchedulingGate, Taint, Toleration, TopologySpreadConstraint};
 
-use super::{Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, selector, shown, text};
+use super::{
+    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, selector, shown, supported, text,
+};
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
@@ -52,10 +54,11 @@ pub fn taints(list: &Option<Vec<Taint>>, path: &Path, errs: &mut ErrorList) {
 }
 
 pub fn spread_constraints(list: &Option<Vec<TopologySpreadConstraint>>, path: &Path, errs: &mut ErrorList) {
-    let mut seen = BTreeSet::new();
+    let mut seen = BTreeMap::new();
     for (path, c) in items(list, path) {
         spread_constraint(c, &path, errs);
-        if !seen.insert((c.topology_key.as_str(), c.when_unsatisfiable.as_str())) {
+        // The earlier of two is blamed.
+        if let Some(path) = seen.insert((&c.topology_key, &c.when_unsatisfiable), path) {
             let pair = format!("{{{}, {}}}", c.topology_key, c.when_unsatisfiable);
             errs.push(Error::duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), pair));
         }
@@ -69,10 +72,7 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
     if c.topology_key.is_empty() {
         errs.push(Error::required(&path.child("topologyKey"), "can not be empty"));
     }
-    if !matches!(c.when_unsatisfiable.as_str(), "DoNotSchedule" | "ScheduleAnyway") {
-        let at = path.child("whenUnsatisfiable");
-        errs.push(Error::not_supported(&at, c.when_unsatisfiable.as_str(), &["DoNotSchedule", "ScheduleAnyway"]));
-    }
+    supported(&c.when_unsatisfiable, &["DoNotSchedule", "ScheduleAnyway"], &path.child("whenUnsatisfiable"), errs);
     if let Some(domains) = c.min_domains {
         let at = path.child("minDomains");
         if domains <= 0 {
@@ -87,6 +87,7 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
     absent_or_one_of(&c.node_affinity_policy, &["Honor", "Ignore"], &path.child("nodeAffinityPolicy"), errs);
     absent_or_one_of(&c.node_taints_policy, &["Honor", "Ignore"], &path.child("nodeTaintsPolicy"), errs);
     super::affinity::label_keys(&c.match_label_keys, c.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
+    super::affinity::selected_once(&c.match_label_keys, &c.label_selector, path, errs);
     if let Some(s) = &c.label_selector {
         selector::label_selector(s, &path.child("labelSelector"), errs);
     }

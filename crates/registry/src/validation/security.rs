@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Capabilities, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext, Sysctl,
 };
 
-use super::{Error, ErrorList, Path, absent_or_one_of, items, one_of, shown, text};
+use super::{Error, ErrorList, Path, absent_or_one_of, items, maybe_one_of, shown, text};
 
 const ID_RANGE: &str = "must be between 0 and 2147483647, inclusive";
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
@@ -39,7 +39,7 @@ fn proc_mount(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut Err
     }
 }
 
-fn id(id: Option<i64>, path: &Path, errs: &mut ErrorList) {
+pub(super) fn id(id: Option<i64>, path: &Path, errs: &mut ErrorList) {
     if let Some(id) = id
         && !(0..=i64::from(i32::MAX)).contains(&id)
     {
@@ -49,33 +49,36 @@ fn id(id: Option<i64>, path: &Path, errs: &mut ErrorList) {
 
 fn seccomp(profile: &Option<SeccompProfile>, path: &Path, errs: &mut ErrorList) {
     let Some(profile) = profile else { return };
-    profile_of("seccomp", &profile.type_, &profile.localhost_profile, path, errs);
+    profile_type(&profile.type_, "seccompProfile", &path.child("type"), errs);
+    let at = path.child("localhostProfile");
+    match (profile.type_.as_str(), &profile.localhost_profile) {
+        ("Localhost", None) => errs.push(Error::required(&at, "must be set when seccomp type is Localhost")),
+        ("Localhost", Some(file)) => super::volume_mount::descending(file, &at, errs),
+        (_, Some(_)) => errs.push(shown::invalid(&at, profile, "can only be set when seccomp type is Localhost")),
+        (_, None) => {}
+    }
 }
 
 fn app_armor(profile: &Option<AppArmorProfile>, path: &Path, errs: &mut ErrorList) {
     let Some(profile) = profile else { return };
-    profile_of("AppArmor", &profile.type_, &profile.localhost_profile, path, errs);
+    profile_type(&profile.type_, "appArmorProfile", &path.child("type"), errs);
+    let at = path.child("localhostProfile");
+    match (profile.type_.as_str(), profile.localhost_profile.as_deref()) {
+        ("Localhost", None | Some("")) => {
+            errs.push(Error::required(&at, "must be set when AppArmor type is Localhost"))
+        }
+        ("RuntimeDefault" | "Unconfined", Some(name)) => {
+            errs.push(Error::invalid(&at, name, "can only be set when AppArmor type is Localhost"));
+        }
+        _ => {}
+    }
 }
 
-/// `localhostProfile` goes with `Localhost` and with nothing else.
-fn profile_of(what: &str, kind: &str, localhost: &Option<String>, path: &Path, errs: &mut ErrorList) {
-    one_of(kind, &PROFILE_TYPES, &path.child("type"), errs);
-    let at = path.child("localhostProfile");
-    match (kind, localhost) {
-        ("Localhost", None) => {
-            errs.push(Error::required(&at, &format!("must be set when {what} type is Localhost")));
-        }
-        ("Localhost", Some(profile)) if what == "AppArmor" => {
-            if profile.is_empty() {
-                errs.push(Error::required(&at, "must be set when AppArmor type is Localhost"));
-            }
-        }
-        ("Localhost", Some(profile)) => super::volume_mount::descending(profile, &at, errs),
-        (_, Some(profile)) => {
-            errs.push(Error::invalid(&at, profile.as_str(), &format!("can only be set when {what} type is Localhost")));
-        }
-        (_, None) => {}
+fn profile_type(kind: &str, field: &str, path: &Path, errs: &mut ErrorList) {
+    if kind.is_empty() {
+        errs.push(Error::required(path, &format!("type is required when {field} is set")));
     }
+    maybe_one_of(kind, &PROFILE_TYPES, path, errs);
 }
 
 /// The pod's own context, and what of it goes with the host's namespaces.
@@ -94,12 +97,7 @@ pub fn pod(c: &PodSecurityContext, spec: &PodSpec, path: &Path, errs: &mut Error
     );
     let policy = path.child("supplementalGroupsPolicy");
     absent_or_one_of(&c.supplemental_groups_policy, &["Merge", "Strict"], &policy, errs);
-    absent_or_one_of(
-        &c.se_linux_change_policy,
-        &["MountOption", "Recursive"],
-        &path.child("seLinuxChangePolicy"),
-        errs,
-    );
+    absent_or_one_of(&c.se_linux_change_policy, &["Recursive"], &path.child("seLinuxChangePolicy"), errs);
     seccomp(&c.seccomp_profile, &path.child("seccompProfile"), errs);
     app_armor(&c.app_armor_profile, &path.child("appArmorProfile"), errs);
     sysctls(&c.sysctls, spec, &path.child("sysctls"), errs);

@@ -11,9 +11,10 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let metadata = t.metadata.clone().unwrap_or_default();
     selector::labels(&metadata.labels, &path.child("labels"), errs);
     selector::annotations(&metadata.annotations, &path.child("annotations"), errs);
-    pod_annotations::annotations(&metadata.annotations, &path.child("annotations"), errs);
+
     let empty = PodSpec::default();
     let spec = t.spec.as_ref().unwrap_or(&empty);
+    pod_annotations::annotations(&metadata.annotations, spec, &path.child("annotations"), errs);
     pod_spec::pod_spec(spec, &pod_spec::Options { is_pod: false }, &path.child("spec"), errs);
     if spec.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
         let detail = "ephemeral containers not allowed in pod template";

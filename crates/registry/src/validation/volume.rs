@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{
 
 use super::volume_mount::descending;
 use super::{
-    Error, ErrorList, Path, each, env, items, json, maybe_one_of, names, required, resources, selector, text,
-    volume_driver,
+    Error, ErrorList, Path, each, env, items, json, maybe_one_of, names, required, required_name, resources, selector,
+    text, volume_driver,
 };
 
 const HOST_PATH_TYPES: [&str; 8] =
@@ -54,19 +54,33 @@ pub fn sources(v: &Volume) -> Vec<&'static str> {
     set.into_iter().filter_map(|(set, name)| set.then_some(name)).collect()
 }
 
-pub fn volumes(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
-    let mut seen = BTreeSet::new();
+/// The names of those without a fault, which alone can be mounted.
+pub fn volumes<'a>(list: &'a Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) -> BTreeSet<&'a str> {
+    let mut sound = BTreeSet::new();
     for (path, v) in items(list, path) {
-        let at = path.child("name");
-        if v.name.is_empty() {
-            errs.push(Error::required(&at, ""));
-        } else {
-            each(names::dns_label(&v.name), &v.name, &at, errs);
-        }
-        if !seen.insert(v.name.as_str()) {
+        let (at, before) = (path.child("name"), errs.len());
+        source(v, &path, errs);
+        required_name(&v.name, names::dns_label, &at, errs);
+        if sound.contains(v.name.as_str()) {
             errs.push(Error::duplicate(&at, v.name.as_str()));
         }
-        source(v, &path, errs);
+        if errs.len() == before {
+            sound.insert(v.name.as_str());
+        }
+    }
+    sound
+}
+
+/// The claim of an ephemeral volume is named after the pod and the volume.
+pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
+    // A longer name is refused by itself, and would be repeated here for every volume.
+    if pod.len() > api::names::SUBDOMAIN_MAX {
+        return;
+    }
+    for (i, v) in list.iter().flatten().enumerate().filter(|(_, v)| v.ephemeral.is_some() && !v.name.is_empty()) {
+        let claim = format!("{pod}-{}", v.name);
+        let faults = names::dns_subdomain(&claim).into_iter().map(|why| format!("PVC name {claim:?}: {why}"));
+        each(faults.collect(), &v.name, &path.index(i).child("name"), errs);
     }
 }
 
@@ -76,6 +90,8 @@ fn source(v: &Volume, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(path, "must specify a volume type"));
     }
     for extra in sources.iter().skip(1) {
+        // Upstream misspells this one.
+        let extra = if *extra == "downwardAPI" { "downwarAPI" } else { extra };
         errs.push(Error::forbidden(&path.child(extra), "may not specify more than 1 volume type"));
     }
     match sources.first().copied() {
@@ -211,12 +227,14 @@ fn downward_file(item: &DownwardAPIVolumeFile, path: &Path, errs: &mut ErrorList
 fn projected(p: &ProjectedVolumeSource, path: &Path, errs: &mut ErrorList) {
     mode(p.default_mode, &path.child("defaultMode"), errs);
     let mut taken = BTreeSet::new();
-    for (path, source) in items(&p.sources, &path.child("sources")) {
-        projection(source, &path, errs);
-        for target in paths(source) {
-            if !target.is_empty() && !taken.insert(target.to_owned()) {
-                errs.push(Error::invalid(&path, target, "conflicting duplicate paths"));
-            }
+    for (at, source) in items(&p.sources, &path.child("sources")) {
+        projection(source, &at, errs);
+        source.service_account_token.iter().for_each(|token| local_path(&token.path, &path.child("path"), errs));
+        let name = source.secret.as_ref().map(|of| &of.name).or(source.config_map.as_ref().map(|of| &of.name));
+        let again: Vec<_> =
+            paths(source).into_iter().filter(|target| !target.is_empty() && !taken.insert(*target)).collect();
+        if let Some(target) = again.first() {
+            errs.push(Error::invalid(path, name.map_or(*target, String::as_str), "conflicting duplicate paths"));
         }
     }
 }
@@ -234,16 +252,15 @@ fn paths(p: &VolumeProjection) -> Vec<&str> {
 
 fn projection(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
     let set = [
-        (p.secret.is_some(), "secret"),
-        (p.config_map.is_some(), "configMap"),
-        (p.downward_api.is_some(), "downwardAPI"),
-        (p.service_account_token.is_some(), "serviceAccountToken"),
-        (p.cluster_trust_bundle.is_some(), "clusterTrustBundle"),
-        (p.pod_certificate.is_some(), "podCertificate"),
+        p.secret.is_some(),
+        p.config_map.is_some(),
+        p.downward_api.is_some(),
+        p.service_account_token.is_some(),
+        p.cluster_trust_bundle.is_some(),
+        p.pod_certificate.is_some(),
     ];
-    let set: Vec<&str> = set.into_iter().filter_map(|(set, name)| set.then_some(name)).collect();
-    for extra in set.iter().skip(1) {
-        errs.push(Error::forbidden(&path.child(extra), "may not specify more than 1 volume type per source"));
+    if set.into_iter().filter(|set| *set).count() > 1 {
+        errs.push(Error::forbidden(path, "may not specify more than 1 volume type per source"));
     }
     if let Some(secret) = &p.secret {
         required(&secret.name, &path.child("secret").child("name"), errs);
@@ -272,5 +289,4 @@ fn token(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
     } else if seconds > 1 << 32 {
         errs.push(Error::invalid(&at, seconds, "may not specify a duration larger than 2^32 seconds"));
     }
-    local_path(&token.path, &path.child("path"), errs);
 }

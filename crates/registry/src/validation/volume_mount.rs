@@ -10,7 +10,8 @@ use super::{Error, ErrorList, Path, absent_or_one_of, items, json, required, tex
 pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let devices: BTreeSet<&str> = c.volume_devices.iter().flatten().map(|d| d.name.as_str()).collect();
     let mut points = BTreeSet::new();
-    for (path, mount) in items(&c.volume_mounts, &path.child("volumeMounts")) {
+    let list = path.child("volumeMounts");
+    for (path, mount) in items(&c.volume_mounts, &list) {
         named(&mount.name, pod, &path, errs);
         if devices.contains(mount.name.as_str()) {
             let detail = "must not already exist in volumeDevices";
@@ -21,9 +22,10 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
             let detail = "must be unique";
             errs.push(Error::invalid(&path.child("mountPath"), mount.mount_path.as_str(), detail));
         }
-        sub_paths(mount, &path, errs);
-        propagation(mount, c, &path.child("mountPropagation"), errs);
-        recursive_read_only(mount, &path.child("recursiveReadOnly"), errs);
+        // Upstream does not say which mount these are about.
+        sub_paths(mount, &path, &list, errs);
+        propagation(mount, c, &list.child("mountPropagation"), errs);
+        recursive_read_only(mount, &list.child("recursiveReadOnly"), errs);
     }
     if !pod.host_users && !devices.is_empty() {
         errs.push(Error::forbidden(&path.child("volumeDevices"), "when `hostUsers` is false"));
@@ -33,22 +35,25 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
 
 fn named(name: &str, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     required(name, &path.child("name"), errs);
-    if !name.is_empty() && !pod.volumes.contains(name) {
+    if !pod.volumes.contains(name) {
         errs.push(Error::not_found(&path.child("name"), name));
     }
 }
 
-fn sub_paths(mount: &VolumeMount, path: &Path, errs: &mut ErrorList) {
+fn sub_paths(mount: &VolumeMount, path: &Path, list: &Path, errs: &mut ErrorList) {
     let (sub_path, expr) = (text(&mount.sub_path), text(&mount.sub_path_expr));
     if !sub_path.is_empty() {
-        descending(sub_path, &path.child("subPath"), errs);
+        descending(sub_path, &list.child("subPath"), errs);
     }
     if !expr.is_empty() {
-        let path = path.child("subPathExpr");
         if !sub_path.is_empty() {
-            errs.push(Error::invalid(&path, expr, "subPathExpr and subPath are mutually exclusive"));
+            errs.push(Error::invalid(
+                &path.child("subPathExpr"),
+                expr,
+                "subPathExpr and subPath are mutually exclusive",
+            ));
         }
-        descending(expr, &path, errs);
+        descending(expr, &list.child("subPathExpr"), errs);
     }
 }
 

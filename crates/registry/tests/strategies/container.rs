@@ -110,7 +110,7 @@ fn environment() {
     one(
         "envFrom",
         json!([{}]),
-        "spec.containers[0].envFrom[0]: Invalid value: \"\": must specify one of: `configMapRef` or `secretRef`",
+        "spec.containers[0].envFrom: Invalid value: \"\": must specify one of: `configMapRef` or `secretRef`",
     );
 }
 
@@ -131,13 +131,13 @@ fn volume_mounts() {
     one(
         "volumeMounts",
         json!([{"name": "data", "mountPath": "/d", "subPath": "../x"}]),
-        "spec.containers[0].volumeMounts[0].subPath: Invalid value: \"../x\": must not contain '..'",
+        "spec.containers[0].volumeMounts.subPath: Invalid value: \"../x\": must not contain '..'",
     );
     one(
         "volumeMounts",
         json!([{"name": "data", "mountPath": "/d", "mountPropagation": "Bidirectional"}]),
-        "spec.containers[0].volumeMounts[0].mountPropagation: Forbidden: Bidirectional mount propagation is available \
-         only to privileged containers",
+        "spec.containers[0].volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation is \
+         available only to privileged containers",
     );
 }
 

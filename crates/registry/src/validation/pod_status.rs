@@ -1,0 +1,61 @@
+//! What a pod's status must be, whatever it was before.
+
+use k8s_openapi::api::core::v1::PodStatus;
+
+use super::shown::{self, Show};
+use super::{Error, ErrorList, Path, each, items, names, repeated, required_name, security, text};
+
+pub fn reported(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
+    addresses(&now.pod_ips, |of| &of.ip, &path.child("podIPs"), errs);
+    if let Some(first) = now.host_ips.iter().flatten().next().filter(|first| first.ip != text(&now.host_ip)) {
+        errs.push(Error::invalid(&path.child("hostIPs[0].ip"), first.ip.as_str(), "must be equal to `hostIP`"));
+    }
+    addresses(&now.host_ips, |of| &of.ip, &path.child("hostIPs"), errs);
+    observed(now.observed_generation, path, errs);
+    for (path, of) in items(&now.conditions, &path.child("conditions")) {
+        each(names::qualified_name(&of.type_), &of.type_, &path.child("Type"), errs);
+        observed(of.observed_generation, &path, errs);
+    }
+    users(now, path, errs);
+    if let Some(claim) = &now.extended_resource_claim_status {
+        let path = path.child("extendedResourceClaimStatus");
+        if claim.request_mappings.is_empty() {
+            errs.push(Error::required(&path.child("requestMappings"), "at least one request mapping is required"));
+        }
+        required_name(&claim.resource_claim_name, names::dns_subdomain, &path.child("resourceClaimName"), errs);
+    }
+}
+
+fn addresses<T: Show>(list: &Option<Vec<T>>, ip: fn(&T) -> &String, path: &Path, errs: &mut ErrorList) {
+    for (path, of) in items(list, path) {
+        each(names::ip(ip(of)), ip(of), &path, errs);
+    }
+    if repeated(list.iter().flatten().map(|of| ip(of).contains(':'))).next().is_some() {
+        errs.push(shown::invalid(path, list, "may specify no more than one IP for each IP family"));
+    }
+}
+
+fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
+    let lists = [
+        (&now.container_statuses, "containerStatuses"),
+        (&now.init_container_statuses, "initContainerStatuses"),
+        (&now.ephemeral_container_statuses, "ephemeralContainerStatuses"),
+    ];
+    for (list, field) in lists {
+        for (i, of) in list.iter().flatten().enumerate() {
+            let Some(user) = of.user.as_ref().and_then(|user| user.linux.as_ref()) else { continue };
+            // An image may name a user beyond what a pod can ask for, and its status must still be written.
+            for (id, name) in
+                [(user.uid, "uid"), (user.gid, "gid")].into_iter().filter(|(id, _)| u32::try_from(*id).is_err())
+            {
+                security::id(Some(id), &path.child(field).index(i).child("user.linux").child(name), errs);
+            }
+        }
+    }
+}
+
+fn observed(generation: Option<i64>, path: &Path, errs: &mut ErrorList) {
+    if generation.is_some_and(i64::is_negative) {
+        errs.push(Error::invalid(&path.child("observedGeneration"), generation, "must be a non-negative integer"));
+    }
+}
