@@ -6,12 +6,12 @@ use k8s_openapi::api::storage::v1::{CSIDriver, TokenRequest};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, immutable, items, maybe_one_of, one_of, spec, text};
+use crate::validation::{Error, ErrorList, Path, immutable, items, spec, supported, text};
 
 const MIN_TOKEN_SECONDS: i64 = 10 * 60;
 const MAX_TOKEN_SECONDS: i64 = 1 << 32;
 const MIN_UPDATE_SECONDS: i64 = 10;
-const LIFECYCLE_MODES: [&str; 2] = ["Ephemeral", "Persistent"];
+const LIFECYCLE_MODES: [&str; 2] = ["Persistent", "Ephemeral"];
 const GROUP_POLICIES: [&str; 3] = ["File", "None", "ReadWriteOnceWithFSType"];
 
 pub struct Rules;
@@ -43,10 +43,10 @@ impl Strategy for Rules {
         for (_, field) in flags.iter().filter(|(flag, _)| flag.is_none()) {
             errs.push(Error::required(&spec().child(field), &format!("{field} is required")));
         }
-        one_of(text(&of.fs_group_policy), &GROUP_POLICIES, &spec().child("fsGroupPolicy"), &mut errs);
+        supported(text(&of.fs_group_policy), &GROUP_POLICIES, &spec().child("fsGroupPolicy"), &mut errs);
         token_requests(&of.token_requests, &spec().child("tokenRequests"), &mut errs);
         for mode in of.volume_lifecycle_modes.iter().flatten() {
-            maybe_one_of(mode, &LIFECYCLE_MODES, &spec().child("volumeLifecycleModes"), &mut errs);
+            supported(mode, &LIFECYCLE_MODES, &spec().child("volumeLifecycleModes"), &mut errs);
         }
         if let Some(seconds) = of.node_allocatable_update_period_seconds.filter(|s| *s < MIN_UPDATE_SECONDS) {
             let detail = format!("must be greater than or equal to {MIN_UPDATE_SECONDS} seconds");

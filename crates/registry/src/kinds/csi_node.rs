@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, each, maybe_non_negative, names, repeated, shown, spec};
+use crate::validation::{
+    Error, ErrorList, each, maybe_non_negative, names, repeated, required, shown, spec, volume_driver,
+};
 
 pub struct Rules;
 
@@ -19,11 +21,8 @@ impl Strategy for Rules {
         let mut seen = BTreeSet::new();
         for (i, driver) in object.spec.drivers.iter().enumerate() {
             let path = spec().child("drivers").index(i);
-            if driver.name.is_empty() {
-                errs.push(Error::required(&path.child("name"), ""));
-            } else {
-                each(names::dns_subdomain(&driver.name.to_lowercase()), &driver.name, &path.child("name"), &mut errs);
-            }
+            required(&driver.name, &path.child("name"), &mut errs);
+            volume_driver::driver_name(&driver.name, &path.child("name"), &mut errs);
             if driver.node_id.is_empty() {
                 errs.push(Error::required(&path.child("nodeID"), ""));
             }

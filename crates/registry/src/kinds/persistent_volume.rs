@@ -14,6 +14,10 @@ use crate::validation::{
 use crate::warnings::OLD_NODE_LABELS;
 
 pub(super) const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
+/// Of several the first is checked, and the others are refused.
+const SOURCES: &str = "hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi \
+    cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO \
+    local storageos csi";
 const RECLAIM: [&str; 3] = ["Delete", "Recycle", "Retain"];
 
 pub struct Rules;
@@ -76,7 +80,7 @@ impl Strategy for Rules {
             let detail = "spec.persistentvolumesource is immutable after creation";
             errs.push(shown::changed(&spec().child("persistentvolumesource"), detail, &new, &old));
         }
-        crate::validation::immutable(&new.volume_mode, &old.volume_mode, &spec().child("volumeMode"), &mut errs);
+        crate::validation::immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
         if old.node_affinity.is_some()
             && new.node_affinity != old.node_affinity
             && new.node_affinity != with_new_labels(&old)
@@ -129,9 +133,9 @@ fn validate(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     let capacity = s.capacity.clone().unwrap_or_default();
     if capacity.is_empty() {
         errs.push(Error::required(&at, ""));
-    } else if !capacity.contains_key("storage") || capacity.len() > 1 {
-        let key = capacity.keys().find(|k| *k != "storage").cloned().unwrap_or_default();
-        errs.push(Error::not_supported(&at, key, &["storage"]));
+    }
+    if !capacity.contains_key("storage") || capacity.len() > 1 {
+        errs.push(Error::not_supported(&at, json(&s.capacity), &["storage"]));
     }
     for (name, quantity) in &capacity {
         positive(quantity, &at.key(name), errs);
@@ -164,16 +168,10 @@ fn classes(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
 }
 
 fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
-    let count = source(s).as_object().map_or(0, serde_json::Map::len);
-    if count == 0 {
-        errs.push(Error::required(&spec(), "must specify a volume type"));
-    }
-    if count > 1 {
-        let fields = source(s);
-        for name in fields.as_object().into_iter().flatten().map(|(name, _)| name).skip(1) {
-            errs.push(Error::forbidden(&spec().child(name), "may not specify more than 1 volume type"));
-        }
-    }
+    let fields = source(s);
+    let mut set = SOURCES.split(' ').filter(|name| fields.get(name).is_some());
+    let Some(first) = set.next() else { return errs.push(Error::required(&spec(), "must specify a volume type")) };
+    
     if let Some(path) = &s.host_path {
         volume::host_path(path, &spec().child("hostPath"), errs);
         if path.path == "/" && text(&s.persistent_volume_reclaim_policy) == "Recycle" {
@@ -184,10 +182,8 @@ fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     if s.local.is_some() && s.node_affinity.is_none() {
         errs.push(Error::required(&spec().child("nodeAffinity"), "Local volume requires node affinity"));
     }
-    if count == 1 {
-        volume_driver::sources(&source(s), &spec(), errs);
-    }
-    s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));
+    volume_driver::sources(&serde_json::json!({first: fields[first]}), &spec(), errs);
+    s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));set.for_each(|name| errs.push(Error::forbidden(&spec().child(name), "may not specify more than 1 volume type")));
 }
 
 fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {

@@ -6,15 +6,23 @@ use super::keep_other_half;
 use super::persistent_volume::{access_modes, positive};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
+use crate::validation::resources::{Amount, ResourceList};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, maybe_name, names, required, resources, selector, shown, spec,
-    status, supported, text,
+    Error, ErrorList, Path, absent_or_one_of, each, immutable, maybe_name, names, required, resources, selector, shown,
+    spec, status, supported, text,
 };
 use crate::warnings;
 
 const ONLY: &str =
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
 
+const RESIZE_STATES: [&str; 5] = [
+    "ControllerResizeInProgress",
+    "ControllerResizeInfeasible",
+    "NodeResizeInProgress",
+    "NodeResizeInfeasible",
+    "NodeResizePending",
+];
 /// All that `dataSource` alone can name; it has always ignored the rest.
 const OLD_SOURCES: [(&str, &str); 2] = [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")];
 
@@ -54,6 +62,7 @@ impl Strategy for Rules {
             new.status.iter().for_each(|of| validate_status(of, &mut errs));
             return errs;
         }
+        let capacity = storage(old.status.as_ref().and_then(|s| s.capacity.as_ref()));
         let bound = old.status.as_ref().is_some_and(|s| text(&s.phase) == "Bound");
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         claim_spec(&new, &spec(), &mut errs);
@@ -61,7 +70,8 @@ impl Strategy for Rules {
         if rest != old {
             errs.push(shown::changed(&spec(), ONLY, &rest, &old));
         }
-        shrunk(&new, &old, &mut errs);
+        shrunk(&new, &old, capacity, &mut errs);
+        immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
         errs
     }
 
@@ -95,14 +105,14 @@ fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, boun
     spec
 }
 
-fn shrunk(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, errs: &mut ErrorList) {
-    let size = |s: &PersistentVolumeClaimSpec| {
-        let requests = s.resources.as_ref()?.requests.as_ref()?;
-        resources::value(&requests.get("storage")?.0)
-    };
-    if let (Some(now), Some(was)) = (size(new), size(old))
-        && now < was
-    {
+fn storage(list: Option<&ResourceList>) -> Amount {
+    list.and_then(|list| resources::value(&list.get("storage")?.0)).unwrap_or(Amount::ZERO)
+}
+
+/// A request for more room may be lowered again, as long as it stays above what the volume has.
+fn shrunk(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, capacity: Amount, errs: &mut ErrorList) {
+    let [now, was] = [new, old].map(|s| storage(s.resources.as_ref().and_then(|r| r.requests.as_ref())));
+    if now < was && now <= capacity {
         let path = spec().child("resources").child("requests").child("storage");
         errs.push(Error::forbidden(&path, "field can not be less than status.capacity"));
     }
@@ -163,6 +173,15 @@ fn validate_status(of: &PersistentVolumeClaimStatus, errs: &mut ErrorList) {
                 let at = status().child(field).key(name);
                 errs.push(Error::invalid(&at, amount.value(), "must be a valid resource quantity"));
             }
+        }
+    }
+    for (name, state) in of.allocated_resource_statuses.iter().flatten() {
+        if !RESIZE_STATES.contains(&state.as_str()) {
+            errs.push(Error::not_supported(
+                &status().child("allocatedResourceStatuses"),
+                name.as_str(),
+                &RESIZE_STATES,
+            ));
         }
     }
     let amounts = of.allocated_resources.iter().flatten().map(|(name, _)| (name, "allocatedResources"));

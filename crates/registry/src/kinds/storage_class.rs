@@ -1,10 +1,14 @@
 //! StorageClass: how it provisions is given once.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, one_of, selector, text};
+use crate::validation::{
+    Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, selector, supported, text,
+};
 
 pub struct Rules;
 
@@ -23,7 +27,7 @@ impl Strategy for Rules {
             errs.push(Error::required(&path, ""));
         } else {
             let lower = object.provisioner.to_lowercase();
-            each(names::qualified_name(&lower), &object.provisioner, &path, &mut errs);
+            each(names::qualified_name(&lower), &lower, &path, &mut errs);
         }
         for key in object.parameters.iter().flatten().map(|(key, _)| key) {
             if key.is_empty() {
@@ -32,10 +36,8 @@ impl Strategy for Rules {
         }
         maybe_one_of(text(&object.reclaim_policy), &["Delete", "Retain"], &Path::new("reclaimPolicy"), &mut errs);
         let modes = ["Immediate", "WaitForFirstConsumer"];
-        one_of(text(&object.volume_binding_mode), &modes, &Path::new("volumeBindingMode"), &mut errs);
-        for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {
-            selector::topology_term(term, &path, &mut errs);
-        }
+        supported(text(&object.volume_binding_mode), &modes, &Path::new("volumeBindingMode"), &mut errs);
+        topologies(object, &mut errs);
         errs
     }
 
@@ -53,5 +55,16 @@ impl Strategy for Rules {
         let path = Path::new("volumeBindingMode");
         immutable(&new.volume_binding_mode, &old.volume_binding_mode, &path, &mut errs);
         errs
+    }
+}
+
+fn topologies(object: &StorageClass, errs: &mut ErrorList) {
+    let mut seen = BTreeSet::new();
+    for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {
+        selector::topology_term(term, &path, errs);
+        let labels = term.match_label_expressions.iter().flatten().map(|r| (&r.key, BTreeSet::from_iter(&r.values)));
+        if !seen.insert(BTreeSet::from_iter(labels)) {
+            errs.push(Error::duplicate(&path.child("matchLabelExpressions"), ""));
+        }
     }
 }

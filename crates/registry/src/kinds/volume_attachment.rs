@@ -3,7 +3,9 @@
 use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentStatus, VolumeError};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, maybe_name, names, shown, spec, status, text};
+use crate::validation::{
+    Error, ErrorList, IMMUTABLE, Path, each, maybe_name, names, required, shown, spec, status, text, volume_driver,
+};
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -30,13 +32,14 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &VolumeAttachment, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let of = &object.spec;
-        super::volume_attributes_class::driver(&of.attacher, &spec().child("attacher"), &mut errs);
+        required(&of.attacher, &spec().child("attacher"), &mut errs);
+        volume_driver::driver_name(&of.attacher, &spec().child("attacher"), &mut errs);
         source(&of.source, &spec().child("source"), &mut errs);
         each(names::dns_subdomain(&of.node_name), &of.node_name, &spec().child("nodeName"), &mut errs);
         if let Some(of) = &object.status {
             metadata(of, &mut errs);
-            message(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
-            message(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
+            failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
+            failure(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
         }
         errs
     }
@@ -75,7 +78,10 @@ fn metadata(of: &VolumeAttachmentStatus, errs: &mut ErrorList) {
     }
 }
 
-fn message(error: Option<&VolumeError>, path: &Path, errs: &mut ErrorList) {
+fn failure(error: Option<&VolumeError>, path: &Path, errs: &mut ErrorList) {
+    if let Some(code) = error.and_then(|error| error.error_code).filter(|code| *code < 0) {
+        errs.push(Error::invalid(&path.child("errorCode"), code, "must be between 0 and 2147483647, inclusive"));
+    }
     if error.is_some_and(|error| text(&error.message).len() > MAX_MESSAGE_BYTES) {
         errs.push(Error::too_long(&path.child("message"), MAX_MESSAGE_BYTES));
     }

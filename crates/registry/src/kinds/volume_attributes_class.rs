@@ -24,8 +24,8 @@ impl Strategy for Rules {
         errs
     }
 
-    fn validate_update(&self, new: &VolumeAttributesClass, old: &VolumeAttributesClass, _ctx: &Context) -> ErrorList {
-        let mut errs = ErrorList::new();
+    fn validate_update(&self, new: &VolumeAttributesClass, old: &VolumeAttributesClass, ctx: &Context) -> ErrorList {
+        let mut errs = self.validate_create(new, ctx);
         if new.driver_name != old.driver_name {
             errs.push(Error::forbidden(&Path::new("driverName"), "updates to driverName are forbidden."));
         }
@@ -37,11 +37,11 @@ impl Strategy for Rules {
 }
 
 /// The name of a driver: a qualified name, in any case.
-pub(super) fn driver(name: &str, path: &Path, errs: &mut ErrorList) {
+fn driver(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         errs.push(Error::required(path, ""));
     } else {
-        each(names::qualified_name(&name.to_lowercase()), name, path, errs);
+        each(names::qualified_name(&name.to_lowercase()), &name.to_lowercase(), path, errs);
     }
 }
 

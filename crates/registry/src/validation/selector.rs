@@ -142,7 +142,7 @@ pub fn topology_term(term: &TopologySelectorTerm, path: &Path, errs: &mut ErrorL
         }
         each(names::qualified_name(&r.key), &r.key, &path.child("key"), errs);
         if !seen.insert(r.key.as_str()) {
-            errs.push(Error::duplicate(&path.child("key"), ""));
+            errs.push(Error::duplicate(&path.child("key"), r.key.as_str()));
         }
     }
 }

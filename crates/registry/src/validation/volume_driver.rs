@@ -36,7 +36,12 @@ pub fn sources(holder: &Value, path: &Path, errs: &mut ErrorList) {
         let path = path.child(if kind == "gcePersistentDisk" { "persistentDisk" } else { kind });
         let needed = NEEDED.iter().filter(|(of, _)| of == kind).flat_map(|(_, fields)| *fields);
         for field in needed.filter(|field| !has(source, field)) {
-            errs.push(Error::required(&path.child(field), ""));
+            let detail = if *field == "registry" {
+                "must be a host:port pair or multiple pairs separated by commas"
+            } else {
+                ""
+            };
+            errs.push(Error::required(&path.child(field), detail));
         }
         for (field, least) in [("lun", 0), ("partition", 1)] {
             if let Some(number) = source[field].as_i64().filter(|number| !(0..=255).contains(number)) {
@@ -58,15 +63,7 @@ fn has(source: &Value, field: &str) -> bool {
 
 fn particular(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList) {
     match kind {
-        "azureDisk" => {
-            for (field, allowed) in
-                [("cachingMode", ["None", "ReadOnly", "ReadWrite"]), ("kind", ["Dedicated", "Managed", "Shared"])]
-            {
-                if let Some(value) = source[field].as_str() {
-                    supported(value, &allowed, &path.child(field), errs);
-                }
-            }
-        }
+        "azureDisk" => azure_disk(source, path, errs),
         "csi" => driver_name(word(source, "driver"), &path.child("driver"), errs),
         "fc" => fibre_channel(source, path, errs),
         "flocker" if !has(source, "datasetName") && !has(source, "datasetUUID") => {
@@ -82,7 +79,7 @@ fn particular(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn driver_name(name: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn driver_name(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.len() > MAX_DRIVER_BYTES {
         errs.push(Error::too_long(path, MAX_DRIVER_BYTES));
     }
@@ -111,7 +108,27 @@ fn iscsi(source: &Value, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::invalid(&path.child(field), name, "must be valid format"));
         }
     }
+    if source["secretRef"].is_object() && source["secretRef"]["name"].is_null() {
+        errs.push(Error::required(&path.child("secretRef.name"), ""));
+    }
     if (source["chapAuthDiscovery"] == true || source["chapAuthSession"] == true) && source["secretRef"].is_null() {
         errs.push(Error::required(&path.child("secretRef"), ""));
+    }
+}
+
+fn azure_disk(source: &Value, path: &Path, errs: &mut ErrorList) {
+    const BLOB: &str = "https://{account-name}.blob.core.windows.net/{container-name}/{disk-name}.vhd";
+    const MANAGED: &str =
+        "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/{disk-id}";
+    for (field, allowed) in
+        [("cachingMode", ["None", "ReadOnly", "ReadWrite"]), ("kind", ["Dedicated", "Managed", "Shared"])]
+    {
+        if let Some(value) = source[field].as_str() {
+            supported(value, &allowed, &path.child(field), errs);
+        }
+    }
+    let (start, form) = if source["kind"] == "Managed" { ("/subscriptions/", MANAGED) } else { ("https://", BLOB) };
+    if !word(source, "diskURI").starts_with(start) {
+        errs.push(Error::not_supported(&path.child("diskURI"), word(source, "diskURI"), &[form]));
     }
 }

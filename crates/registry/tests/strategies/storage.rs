@@ -32,7 +32,11 @@ fn volumes() {
         check("PersistentVolume", with(volume(), &format!("/spec/{field}"), value), expected);
     };
     one("accessModes", json!([]), "spec.accessModes: Required value");
-    one("capacity", Value::Null, "spec.capacity: Required value");
+    one(
+        "capacity",
+        Value::Null,
+        "[spec.capacity: Required value, spec.capacity: Unsupported value: null: supported values: \"storage\"]",
+    );
     one("capacity", json!({"storage": "0"}), "spec.capacity[storage]: Invalid value: \"0\": must be greater than zero");
     one("hostPath", Value::Null, "spec: Required value: must specify a volume type");
     one("nfs", json!({"server": "s", "path": "/"}), "spec.nfs: Forbidden: may not specify more than 1 volume type");
@@ -158,7 +162,14 @@ fn attachments() {
         with(attachment(), "/spec/source", json!({})),
         "spec.source: Required value: must specify exactly one of inlineVolumeSpec and persistentVolumeName",
     );
-    check("VolumeAttachment", with(attachment(), "/spec/attacher", json!("")), "spec.attacher: Required value");
+    check(
+        "VolumeAttachment",
+        with(attachment(), "/spec/attacher", json!("")),
+        "[spec.attacher: Required value, spec.attacher: Invalid value: \"\": a lowercase RFC 1123 subdomain must \
+         consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric \
+         character (e.g. 'example.com', regex used for validation is \
+         '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')]",
+    );
     let mut asked = attachment();
     asked["status"] = json!({"attached": true});
     assert_eq!(prepared("VolumeAttachment", asked)["status"], json!({"attached": false}));
