@@ -129,6 +129,7 @@ fn validate_status(s: &DaemonSetStatus, old: &DaemonSet, errs: &mut ErrorList) {
     ];
     maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
     let collisions = s.collision_count.unwrap_or(0);
+    non_negative(collisions, &status().child("collisionCount"), errs);
     if collisions < old.status.as_ref().and_then(|was| was.collision_count).unwrap_or(0) {
         errs.push(Error::invalid(&status().child("collisionCount"), collisions, "cannot be decremented"));
     }

@@ -121,6 +121,7 @@ fn validate_status(new: &Deployment, old: &Deployment, errs: &mut ErrorList) {
         (s.available_replicas, "availableReplicas"),
         (s.unavailable_replicas, "unavailableReplicas"),
         (s.terminating_replicas, "terminatingReplicas"),
+        (s.collision_count, "collisionCount"),
     ];
     for (count, name) in counts {
         maybe_non_negative(count, &status().child(name), errs);

@@ -9,8 +9,8 @@ use super::keep_other_half;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, items, maybe_non_negative, metric, non_negative, one_of, reference, resources, spec,
-    status, supported, text,
+    Error, ErrorList, Path, items, maybe_non_negative, metric, non_negative, reference, resources, spec, status,
+    supported, text,
 };
 
 const TARGET_UTILIZATION: i32 = 80;
@@ -94,10 +94,13 @@ fn scaling(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
 fn validate(s: &HorizontalPodAutoscalerSpec, errs: &mut ErrorList) {
     let (min, max) = (s.min_replicas.unwrap_or(1), s.max_replicas);
     let scales_to_zero = s.metrics.iter().flatten().any(|m| matches!(m.type_.as_str(), "Object" | "External"));
-    let least = if scales_to_zero { 0 } else { 1 };
-    if min < least {
-        let detail = format!("must be greater than or equal to {least}");
-        errs.push(Error::invalid(&spec().child("minReplicas"), min, &detail));
+    // The feature gate that lets any scale to zero is off in 1.36.
+    if min < 1 {
+        errs.push(Error::invalid(&spec().child("minReplicas"), min, "must be greater than or equal to 1"));
+    }
+    if min == 0 && !scales_to_zero {
+        let detail = "must specify at least one Object or External metric to support scaling to zero replicas";
+        errs.push(Error::forbidden(&spec().child("metrics"), detail));
     }
     if max < 1 {
         errs.push(Error::invalid(&spec().child("maxReplicas"), max, "must be greater than 0"));
@@ -111,12 +114,8 @@ fn validate(s: &HorizontalPodAutoscalerSpec, errs: &mut ErrorList) {
         metric::metric(m, &path, errs);
     }
     if let Some(behavior) = &s.behavior {
-        let path = spec().child("behavior");
-        if let Some(rules) = &behavior.scale_up {
-            scaling_rules(rules, &path.child("scaleUp"), errs);
-        }
-        if let Some(rules) = &behavior.scale_down {
-            scaling_rules(rules, &path.child("scaleDown"), errs);
+        for (rules, field) in [(&behavior.scale_up, "behavior.scaleUp"), (&behavior.scale_down, "behavior.scaleDown")] {
+            rules.iter().for_each(|rules| scaling_rules(rules, &spec().child(field), errs));
         }
     }
 }
@@ -133,17 +132,23 @@ fn scaled(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
 fn scaling_rules(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
     if let Some(seconds) = rules.stabilization_window_seconds {
         let at = path.child("stabilizationWindowSeconds");
-        crate::validation::non_negative(seconds, &at, errs);
+        if seconds < 0 {
+            errs.push(Error::invalid(&at, seconds, "must be greater than or equal to zero"));
+        }
         if seconds > MAX_WINDOW_SECONDS {
             errs.push(Error::invalid(&at, seconds, &format!("must be less than or equal to {MAX_WINDOW_SECONDS}")));
         }
     }
     if let Some(policy) = &rules.select_policy {
-        one_of(policy, &["Disabled", "Max", "Min"], &path.child("selectPolicy"), errs);
+        supported(policy, &["Disabled", "Max", "Min"], &path.child("selectPolicy"), errs);
     }
     if let Some(tolerance) = &rules.tolerance {
         resources::quantity("", tolerance, &path.child("tolerance"), errs);
     }
+    policies(rules, path, errs);
+}
+
+fn policies(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
     let at = path.child("policies");
     if rules.policies.as_ref().is_some_and(Vec::is_empty) {
         errs.push(Error::required(&at, "must specify at least one Policy"));

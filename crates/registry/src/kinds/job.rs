@@ -134,7 +134,7 @@ fn generate_selector(object: &mut Job) {
 
 fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
     let (name, uid) = (text(&object.metadata.name), text(&object.metadata.uid));
-    if uid.is_empty() || job.manual_selector == Some(true) {
+    if uid.is_empty() || job.selector.is_none() || job.manual_selector == Some(true) {
         return;
     }
     let labels = job.template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default();
@@ -149,7 +149,7 @@ fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
         }
     }
     let own = own.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
-    if let Some(s) = job.selector.as_ref().filter(|s| !selector::matches(s, &own)) {
+    if let Some(s) = job.selector.as_ref().filter(|s| selector::is_sound(s) && !selector::matches(s, &own)) {
         errs.push(shown::invalid(&spec().child("selector"), s, "`selector` not auto-generated"));
     }
 }
@@ -168,10 +168,13 @@ fn validate(job: &JobSpec, errs: &mut ErrorList) {
     let path = spec();
     job_spec(job, &path, errs);
     match &job.selector {
-        None => errs.push(Error::required(&path.child("selector"), "")),
+        None => {
+            errs.push(Error::required(&path.child("selector"), ""));
+            check::selected(&job.template, &Default::default(), &path.child("template"), errs);
+        }
         Some(s) => {
             selector::label_selector(s, &path.child("selector"), errs);
-            if !selector::is_empty(s) {
+            if !selector::is_empty(s) && selector::is_sound(s) {
                 check::selected(&job.template, s, &path.child("template"), errs);
             }
         }
@@ -233,14 +236,14 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
             let detail = format!("must be less than or equal to {MAX_INDEXED} when completion mode is Indexed");
             errs.push(Error::invalid(&path.child("parallelism"), n, &detail));
         }
-        return;
-    }
-    if let Some(limit) = job.backoff_limit_per_index {
-        let detail = "requires indexed completion mode";
-        errs.push(Error::invalid(&path.child("backoffLimitPerIndex"), limit, detail));
-    }
-    if let Some(limit) = job.max_failed_indexes {
-        errs.push(Error::invalid(&path.child("maxFailedIndexes"), limit, "requires indexed completion mode"));
+    } else if job.completion_mode.is_none() || mode == "NonIndexed" {
+        for (limit, field) in
+            [(job.backoff_limit_per_index, "backoffLimitPerIndex"), (job.max_failed_indexes, "maxFailedIndexes")]
+        {
+            if limit.is_some() {
+                errs.push(Error::invalid(&path.child(field), limit, "requires indexed completion mode"));
+            }
+        }
     }
 }
 
@@ -259,15 +262,21 @@ fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
     }
 }
 
-/// While a job is suspended and never started, where its pods may go can still be set.
+/// While a job is suspended and has no pods, where they may go and what they ask for can still be set.
 fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     let was = old.spec.clone().unwrap_or_default();
-    let started = old.status.as_ref().is_some_and(|s| s.start_time.is_some());
+    let status = old.status.clone().unwrap_or_default();
+    let rests =
+        status.active.unwrap_or(0) == 0 && (status.start_time.is_none() || job_status::holds(&status, "Suspended"));
     let mut template = now.template.clone();
     if was.suspend == Some(true)
-        && !started
+        && rests
         && let (Some(new), Some(old)) = (&mut template.spec, &was.template.spec)
     {
+        let init = new.init_containers.iter_mut().flatten().zip(old.init_containers.iter().flatten());
+        for (new, old) in new.containers.iter_mut().zip(&old.containers).chain(init) {
+            new.resources.clone_from(&old.resources);
+        }
         new.affinity.clone_from(&old.affinity);
         new.node_selector.clone_from(&old.node_selector);
         new.tolerations.clone_from(&old.tolerations);

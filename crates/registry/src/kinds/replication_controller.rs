@@ -6,9 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use super::keep_other_half;
 use crate::defaults::{fill, template};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{
-    Error, ErrorList, maybe_non_negative, non_negative, selector, spec, status, template as check,
-};
+use crate::validation::{Error, ErrorList, maybe_non_negative, non_negative, spec, status, template as check};
 use crate::warnings;
 
 pub struct Rules;
@@ -84,7 +82,7 @@ fn validate(s: &ReplicationControllerSpec, errs: &mut ErrorList) {
     if s.selector.as_ref().is_none_or(|s| s.is_empty()) {
         errs.push(Error::required(&spec().child("selector"), ""));
     }
-    selector::labels(&s.selector, &spec().child("selector"), errs);
+
     non_negative(s.replicas.unwrap_or(1), &spec().child("replicas"), errs);
     let path = spec().child("template");
     let Some(t) = &s.template else {

@@ -65,6 +65,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &StatefulSet, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        object.spec.iter().for_each(|of| validate_fixed(of, &mut errs));
         errs
     }
 
@@ -123,13 +124,18 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
     retention(&s.persistent_volume_claim_retention_policy, &spec().child("persistentVolumeClaimRetentionPolicy"), errs);
     maybe_non_negative(s.replicas, &spec().child("replicas"), errs);
     maybe_non_negative(s.min_ready_seconds, &spec().child("minReadySeconds"), errs);
-    maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
+
     let start = s.ordinals.as_ref().and_then(|o| o.start);
     maybe_non_negative(start, &spec().child("ordinals").child("start"), errs);
     check::workload(&s.selector, &s.template, "statefulset", errs);
     let path = spec().child("template");
     check::template(&with_claims(s), &path, errs);
     check::long_running(&s.template, "StatefulSet", &path, errs);
+}
+
+/// What no update can change, and so is not checked again.
+fn validate_fixed(s: &StatefulSetSpec, errs: &mut ErrorList) {
+    maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
     for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {
         let claim = claim.spec.clone().unwrap_or_default();
         persistent_volume_claim::claim_spec(&claim, &path.child("spec"), errs);
@@ -177,7 +183,7 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &Path, errs: &m
 fn retention(policy: &Option<StatefulSetPersistentVolumeClaimRetentionPolicy>, path: &Path, errs: &mut ErrorList) {
     let Some(policy) = policy else { return };
     for (value, name) in [(&policy.when_deleted, "whenDeleted"), (&policy.when_scaled, "whenScaled")] {
-        one_of(text(value), &["Delete", "Retain"], &path.child(name), errs);
+        one_of(text(value), &["Retain", "Delete"], &path.child(name), errs);
     }
 }
 
@@ -191,6 +197,7 @@ fn validate_status(new: &StatefulSet, old: &StatefulSet, errs: &mut ErrorList) {
     ];
     non_negative(s.replicas, &status().child("replicas"), errs);
     maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
+    maybe_non_negative(s.collision_count, &status().child("collisionCount"), errs);
     for (count, name) in parts {
         maybe_non_negative(count, &status().child(name), errs);
         if count.unwrap_or(0) > s.replicas {

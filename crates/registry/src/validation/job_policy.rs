@@ -5,8 +5,7 @@ use k8s_openapi::api::batch::v1::{
 };
 
 use super::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, non_negative, one_of, repeated, shown,
-    text,
+    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, non_negative, repeated, shown, text,
 };
 
 const MAX_RULES: usize = 20;
@@ -65,7 +64,7 @@ fn at_most(count: usize, max: usize, path: &Path, errs: &mut ErrorList) {
 
 fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let at = path.child("action");
-    one_of(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &at, errs);
+    choice(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &at, errs);
     if rule.action == "FailIndex" && job.backoff_limit_per_index.is_none() {
         errs.push(Error::invalid(&at, "FailIndex", "requires the backoffLimitPerIndex to be set"));
     }
@@ -85,7 +84,7 @@ fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &
 }
 
 fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
-    one_of(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
+    choice(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
     let mut all = job.template.spec.iter().flat_map(|pod| pod.init_containers.iter().flatten().chain(&pod.containers));
     if let Some(name) = codes.container_name.as_deref().filter(|name| !all.any(|c| c.name == *name)) {
         let detail = "must be one of the container or initContainer names in the pod template";
@@ -140,4 +139,11 @@ fn success_rule(rule: &SuccessPolicyRule, completions: i32, path: &Path, errs: &
             errs.push(Error::invalid(&path, count, &detail));
         }
     }
+}
+
+fn choice(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
+    if value.is_empty() {
+        errs.push(Error::required(path, &format!("valid values: {allowed:?}").replace(',', "")));
+    }
+    maybe_one_of(value, allowed, path, errs);
 }

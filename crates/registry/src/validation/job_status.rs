@@ -30,7 +30,7 @@ pub fn update(new: &Job, old: &Job, errs: &mut ErrorList) {
     indexes(&now, job, errs);
 }
 
-fn holds(of: &JobStatus, kind: &str) -> bool {
+pub(crate) fn holds(of: &JobStatus, kind: &str) -> bool {
     of.conditions.iter().flatten().any(|c| c.type_ == kind && c.status == "True")
 }
 
@@ -97,14 +97,16 @@ fn conditions(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
 }
 
 fn start(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
-    if now.start_time.is_some() || job.suspend == Some(true) {
+    if job.suspend == Some(true) {
         return;
     }
     let path = status().child("startTime");
-    if is_finished(now) {
+    if is_finished(now) && now.start_time.is_none() {
         errs.push(Error::required(&path, "startTime is required for finished job"));
     }
-    if was.start_time.is_some() {
+    // A job that is resumed starts anew.
+    let resumes = holds(was, "Suspended") && now.start_time.is_some();
+    if was.start_time.is_some() && now.start_time != was.start_time && !resumes {
         errs.push(Error::required(&path, "startTime cannot be removed for unsuspended job"));
     }
 }

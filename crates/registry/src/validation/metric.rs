@@ -2,11 +2,14 @@
 
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec, MetricTarget};
 
-use super::{Error, ErrorList, Path, json, maybe_name, names, one_of, reference, required_name, resources};
+use super::{Error, ErrorList, Path, json, maybe_name, names, reference, resources, supported};
 
 pub fn metric(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     let types = ["ContainerResource", "External", "Object", "Pods", "Resource"];
-    one_of(&m.type_, &types, &path.child("type"), errs);
+    if m.type_.is_empty() {
+        errs.push(Error::required(&path.child("type"), "must specify a metric source type"));
+    }
+    supported(&m.type_, &types, &path.child("type"), errs);
     let set = [
         (m.object.is_some(), "object", "Object"),
         (m.pods.is_some(), "pods", "Pods"),
@@ -14,11 +17,12 @@ pub fn metric(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
         (m.container_resource.is_some(), "containerResource", "ContainerResource"),
         (m.external.is_some(), "external", "External"),
     ];
+    let several = set.iter().filter(|(is_set, ..)| *is_set).count() > 1;
     for (is_set, field, kind) in set {
         if !is_set && kind == m.type_ {
             let detail = "must populate information for the given metric source";
             errs.push(Error::required(&path.child(field), detail));
-        } else if is_set && kind != m.type_ {
+        } else if is_set && kind != m.type_ && several {
             let detail = "must populate the given metric source only";
             errs.push(Error::forbidden(&path.child(field), detail));
         }
@@ -36,7 +40,10 @@ fn of_resources(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
         if !of.name.is_empty() {
             resources::container_resource_name(&of.name, &path.child("name"), errs);
         }
-        required_name(&of.container, names::dns_label, &path.child("container"), errs);
+        if of.container.is_empty() {
+            errs.push(Error::required(&path.child("container"), "must specify a container"));
+        }
+        maybe_name(&of.container, names::dns_label, &path.child("container"), errs);
         resource(&of.name, &of.target, &path, errs);
     }
 }

@@ -31,10 +31,10 @@ pub fn at_most_all(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Nothing at all, whichever way it is written.
+/// Nothing at all, whichever way it is written; what cannot be read counts as nothing.
 pub fn is_zero(value: &IntOrString) -> bool {
     match value {
         IntOrString::Int(number) => *number == 0,
-        IntOrString::String(text) => percent(text) == Some(0),
+        IntOrString::String(text) => percent(text).or_else(|| text.parse().ok()).unwrap_or(0) == 0,
     }
 }

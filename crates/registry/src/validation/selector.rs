@@ -48,6 +48,12 @@ fn expression(r: &LabelSelectorRequirement, path: &Path, errs: &mut ErrorList) {
     }
 }
 
+pub fn is_sound(selector: &LabelSelector) -> bool {
+    let mut errs = ErrorList::new();
+    label_selector(selector, &Path::default(), &mut errs);
+    errs.is_empty()
+}
+
 /// Whether nothing is asked for at all; such a selector matches everything.
 pub fn is_empty(selector: &LabelSelector) -> bool {
     selector.match_labels.as_ref().is_none_or(BTreeMap::is_empty)
