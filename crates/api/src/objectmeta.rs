@@ -1,6 +1,6 @@
 //! What every object's metadata must satisfy, on create and on update, in upstream's words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::Value;
@@ -14,6 +14,9 @@ use crate::table::Scope;
 pub const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
 
 const IMMUTABLE: &str = "field is immutable";
+const REPEATED_OWNERS: &str = ".metadata.ownerReferences contains duplicate entries; API server dedups owner \
+    references in 1.20+, and may reject such requests as early as 1.24; please fix your requests; \
+    duplicate UID(s) observed";
 pub const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
 /// The metadata of an object that is about to be created. `path` is `metadata` (or a template's).
@@ -60,6 +63,15 @@ pub fn validate_update(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> Error
     ));
     errors.extend(validate_common(new, path));
     errors
+}
+
+/// Keeps the first of owner references that are equal. If there were others, the warning for the client.
+pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
+    let owners = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut().filter(|all| all.len() > 1)?;
+    let mut seen = BTreeSet::new();
+    let dropped: Vec<Value> = owners.extract_if(.., |owner| !seen.insert(owner.to_string())).collect();
+    let uids: Vec<&str> = dropped.iter().filter_map(|owner| owner["uid"].as_str()).collect();
+    (!uids.is_empty()).then(|| format!("{REPEATED_OWNERS}: {}", uids.join(", ")))
 }
 
 /// `field is immutable`, unless nothing changed; an empty string counts as absent.
@@ -164,10 +176,17 @@ fn validate_owner(owner: &OwnerReference, path: &Path) -> ErrorList {
 /// What built-in kinds ask of finalizers beyond what all do. Custom resources and their definitions take short names.
 pub fn validate_known_finalizers(meta: &ObjectMeta, path: &Path) -> ErrorList {
     let path = path.child("finalizers");
-    let names = meta.finalizers.iter().flatten().map(String::as_str);
-    let unknown = names.filter(|name| !name.contains('/') && !STANDARD_FINALIZERS.contains(name));
+    meta.finalizers
+        .iter()
+        .flatten()
+        .enumerate()
+        .filter_map(|(i, name)| unknown_finalizer(name, &path.index(i)))
+        .collect()
+}
+
+pub fn unknown_finalizer(name: &str, path: &Path) -> Option<Error> {
     let detail = "name is neither a standard finalizer name nor is it fully qualified";
-    unknown.map(|name| Error::invalid(&path, name, detail)).collect()
+    (!name.contains('/') && !STANDARD_FINALIZERS.contains(&name)).then(|| Error::invalid(path, name, detail))
 }
 
 fn validate_finalizers(finalizers: &[String], path: &Path) -> ErrorList {

@@ -28,7 +28,7 @@ fn on_create() {
     );
     check(
         json!({"name": "a", "namespace": "b", "finalizers": ["x"]}),
-        &["metadata.finalizers: Invalid value: \"x\": name is neither a standard finalizer name nor is it fully \
+        &["metadata.finalizers[0]: Invalid value: \"x\": name is neither a standard finalizer name nor is it fully \
            qualified"],
     );
     check(
@@ -85,4 +85,12 @@ fn on_update() {
         &["metadata.finalizers: Forbidden: no new finalizers can be added if the object is being deleted, found new \
            finalizers []string{\"x.y/z\"}"],
     );
+}
+
+#[test]
+fn an_owner_that_is_named_twice_is_kept_once() {
+    let mut object = json!({"metadata": {"ownerReferences": [{"uid": "a"}, {"uid": "b"}, {"uid": "a"}]}});
+    assert!(drop_repeated_owners(&mut object).is_some_and(|warning| warning.ends_with("observed: a")));
+    assert_eq!(object["metadata"]["ownerReferences"], json!([{"uid": "a"}, {"uid": "b"}]));
+    assert_eq!(drop_repeated_owners(&mut object), None);
 }

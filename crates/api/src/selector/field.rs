@@ -18,6 +18,12 @@ pub enum FieldError {
     /// The same, of a kind that has no selectable fields of its own.
     #[error("{0:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")]
     Unknown(String),
+    /// The same in the words that jobs have.
+    #[error("field label {0:?} not supported for Job")]
+    OfJob(String),
+    /// The same in the words that slices of devices have.
+    #[error("field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {0}")]
+    OfSlice(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +89,11 @@ impl FieldSelector {
             FieldError::Unsupported(field) if resource.selectable.is_empty() && resource.custom.is_none() => {
                 FieldError::Unknown(field)
             }
+            FieldError::Unsupported(field) if resource.custom.is_none() => match &*resource.kind {
+                "Job" => FieldError::OfJob(field),
+                "ResourceSlice" => FieldError::OfSlice(field),
+                _ => FieldError::Unsupported(field),
+            },
             error => error,
         })
     }

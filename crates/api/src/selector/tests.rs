@@ -106,6 +106,11 @@ fn fields_that_a_kind_does_not_have() {
     check("pods", "spec.nodeName=n,metadata.name=a", Ok(()));
     check("pods", "spec.x=n", Err("field label not supported: spec.x"));
     check("configmaps", "metadata.namespace=n", Ok(()));
+    let jobs = table.by_plural("batch", "v1", "jobs").expect("a known kind");
+    assert_eq!(
+        FieldSelector::parse("a=b").expect("a selector").check_for(jobs).map_err(|e| e.to_string()),
+        Err(r#"field label "a" not supported for Job"#.to_owned())
+    );
     let known = r#"only "metadata.name", "metadata.namespace""#;
     check("configmaps", "data.x=n", Err(&format!(r#""data.x" is not a known field selector: {known}"#)));
 }

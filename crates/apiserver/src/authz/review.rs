@@ -25,7 +25,8 @@ pub enum Whose {
 
 pub async fn subject(call: &Call<'_>, whose: Whose) -> Result<Reply, ApiError> {
     let mut review = review(call).await?;
-    let errors = validate(&review, whose, &call.request.info.namespace);
+    let mut errors = validate(&review, whose, &call.request.info.namespace);
+    registry::validation::review::access_review(&review, &mut errors);
     write::refuse(call.kind, &review, &errors)?;
     let spec = &review["spec"];
     let user = match whose {

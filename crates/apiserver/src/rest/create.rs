@@ -85,6 +85,7 @@ async fn once(
     // Webhooks and policies know a new object by the lack of these.
     unstamp(&mut object);
     admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
+    api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
     stamp(&mut object, writer, kind);
     let ctx = write::context(&object, writer, Rules::Main, "");
     kind.strategy.prepare_create(&mut object, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;

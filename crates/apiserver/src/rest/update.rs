@@ -202,6 +202,7 @@ async fn attempt(
     let kind = target.kind;
     let mut new = change.of(api, writer, kind, &old.value).await?;
     check_preconditions(kind, &new, old)?;
+    api::objectmeta::drop_repeated_owners(&mut new).into_iter().for_each(|warning| writer.warn(warning));
     if target.owns == Owns::Changes {
         ownership::updated(api, kind, writer, target.subresource, &old.value, &mut new).await;
     }

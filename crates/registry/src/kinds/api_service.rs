@@ -41,7 +41,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let of = object.spec.clone().unwrap_or_default();
         let (name, wanted) = (text(&object.metadata.name), format!("{}.{}", text(&of.version), text(&of.group)));
-        if name != wanted {
+        if name != wanted && !name.is_empty() {
             let why = format!("must be `spec.version+\".\"+spec.group`: {wanted:?}");
             errs.push(Error::invalid(&metadata().child("name"), name, &why));
         }

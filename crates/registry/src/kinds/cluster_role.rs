@@ -23,6 +23,9 @@ impl Strategy for Rules {
             }
             for (path, s) in items(&rule.cluster_role_selectors, &path) {
                 selector::label_selector(s, &path, &mut errs);
+                if !selector::is_sound(s) {
+                    errs.push(Error::invalid_shown(&path, "null", "invalid label selector."));
+                }
             }
         }
         errs

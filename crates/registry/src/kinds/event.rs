@@ -54,7 +54,7 @@ pub(super) fn agree(namespace: &str, involved: &str, path: &Path, errs: &mut Err
 }
 
 fn recorded(e: &Event, errs: &mut ErrorList) {
-    recorder(text(&e.reporting_component), text(&e.reporting_instance), errs);
+    recorder("reportingComponent", text(&e.reporting_component), text(&e.reporting_instance), errs);
     action_and_reason(text(&e.action), text(&e.reason), errs);
     if text(&e.message).len() > NOTE_BYTES {
         let detail = format!("can have at most {NOTE_BYTES} characters");
@@ -62,12 +62,12 @@ fn recorded(e: &Event, errs: &mut ErrorList) {
     }
 }
 
-pub(super) fn recorder(controller: &str, instance: &str, errs: &mut ErrorList) {
-    let at = Path::new("reportingController");
+pub(super) fn recorder(field: &str, controller: &str, instance: &str, errs: &mut ErrorList) {
+    let at = Path::new(field);
     required(controller, &at, errs);
     each(names::qualified_name(controller), controller, &at, errs);
     required(instance, &Path::new("reportingInstance"), errs);
-    at_most(instance, "reportingIntance", errs);
+    at_most(instance, "reportingInstance", errs);
 }
 
 pub(super) fn action_and_reason(action: &str, reason: &str, errs: &mut ErrorList) {

@@ -16,15 +16,11 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &Event, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        let namespace = text(&object.metadata.namespace);
-        let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
-        let involved = object.regarding.as_ref().map_or("", |r| text(&r.namespace));
-        event::agree(namespace, involved, &Path::new("involvedObject").child("namespace"), &mut errs);
+        common(object, ctx, &mut errs);
         if object.event_time.is_none() {
             errs.push(Error::required(&Path::new("eventTime"), ""));
         }
-        event::recorder(text(&object.reporting_controller), text(&object.reporting_instance), &mut errs);
-        event::action_and_reason(text(&object.action), text(&object.reason), &mut errs);
+
         if !matches!(text(&object.type_), "Normal" | "Warning") {
             errs.push(Error::invalid(&Path::new("type"), "", &format!("has invalid value: {}", text(&object.type_))));
         }
@@ -34,8 +30,9 @@ impl Strategy for Rules {
     }
 
     /// Only the series goes on. Paths are those of the core group's fields.
-    fn validate_update(&self, new: &Event, old: &Event, _ctx: &Context) -> ErrorList {
+    fn validate_update(&self, new: &Event, old: &Event, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
+        common(new, ctx, &mut errs);
         series(new, &mut errs);
         let [now, was] = [new, old].map(|e| e.regarding.clone().unwrap_or_default());
         immutable(&now, &was, &Path::new("involvedObject"), &mut errs);
@@ -50,6 +47,23 @@ impl Strategy for Rules {
 
     fn allow_create_on_update(&self) -> bool {
         true
+    }
+}
+
+/// What the core group asks, too.
+fn common(object: &Event, ctx: &Context, errs: &mut ErrorList) {
+    let namespace = text(&object.metadata.namespace);
+    let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
+    let involved = object.regarding.as_ref().map_or("", |r| text(&r.namespace));
+    event::agree(namespace, involved, &Path::new("involvedObject").child("namespace"), errs);
+    if object.event_time.is_some() {
+        event::recorder(
+            "reportingController",
+            text(&object.reporting_controller),
+            text(&object.reporting_instance),
+            errs,
+        );
+        event::action_and_reason(text(&object.action), text(&object.reason), errs);
     }
 }
 

@@ -1,21 +1,19 @@
 //! FlowSchema: which requests are a flow, and of which priority level.
 
 use k8s_openapi::api::flowcontrol::v1::{
-    FlowSchema, NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, Subject,
+    FlowSchema, NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, ServiceAccountSubject, Subject,
 };
 
 use crate::defaults::fill_number;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, condition, items, maybe_name, names, one_of, required, required_name, spec, status,
-    supported, text,
+    Error, ErrorList, Path, condition, items, maybe_name, names, required, shown, spec, status, supported, text,
 };
 
 const MAX_PRECEDENCE: i32 = 10_000;
 const METHODS: &[&str] = &["ByNamespace", "ByUser"];
 const SUBJECTS: &[&str] = &["Group", "ServiceAccount", "User"];
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
-const PATH_VERBS: &[&str] = &["delete", "get", "head", "options", "patch", "post", "put"];
 
 pub struct Rules;
 
@@ -51,8 +49,8 @@ impl Strategy for Rules {
             let why = "only the schema named 'exempt' may have matchingPrecedence 1";
             errs.push(Error::invalid(&at, precedence, why));
         }
-        if let Some(method) = &of.distinguisher_method {
-            one_of(&method.type_, METHODS, &spec().child("distinguisherMethod").child("type"), &mut errs);
+        let method = of.distinguisher_method.as_ref(); if let Some(method) = method.filter(|method| !METHODS.contains(&method.type_.as_str())) {
+            errs.push(shown::not_supported(&spec().child("distinguisherMethod.type"), method, METHODS));
         }
         let level = &of.priority_level_configuration.name;
         let at = spec().child("priorityLevelConfiguration.name");
@@ -95,7 +93,9 @@ fn check(rules: &PolicyRulesWithSubjects, path: &Path, errs: &mut ErrorList) {
 
 /// Exactly what the kind names is given.
 fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
-    supported(&subject.kind, SUBJECTS, &path.child("kind"), errs);
+    if !SUBJECTS.contains(&subject.kind.as_str()) {
+        return supported(&subject.kind, SUBJECTS, &path.child("kind"), errs);
+    }
     let user = subject.user.as_ref().map(|user| user.name.as_str());
     let group = subject.group.as_ref().map(|group| group.name.as_str());
     let account = subject.service_account.as_ref().map(|account| account.name.as_str());
@@ -115,22 +115,29 @@ fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
             None => {}
         }
     }
-    if let Some(account) = &subject.service_account {
-        if account.name != "*" {
-            maybe_name(&account.name, names::dns_subdomain, &path.child("serviceAccount.name"), errs);
-        }
-        required_name(&account.namespace, names::dns_label, &path.child("serviceAccount").child("namespace"), errs);
+    if let Some(account) = subject.service_account.as_ref().filter(|_| subject.kind == "ServiceAccount") {
+        service_account(account, &path.child("serviceAccount"), errs);
     }
 }
 
-fn verbs(verbs: &[String], known: &[&str], path: &Path, errs: &mut ErrorList) {
+fn service_account(account: &ServiceAccountSubject, path: &Path, errs: &mut ErrorList) {
+    if account.name != "*" {
+        maybe_name(&account.name, names::dns_subdomain, &path.child("name"), errs);
+    }
+    if account.namespace.is_empty() {
+        errs.push(Error::required(&path.child("namespace"), "must specify namespace for service account"));
+    }
+    maybe_name(&account.namespace, names::dns_label, &path.child("namespace"), errs);
+}
+
+fn verbs(verbs: &[String], path: &Path, errs: &mut ErrorList) {
     let at = path.child("verbs");
     if verbs.is_empty() {
         return errs.push(Error::required(&at, "verbs must contain at least one value"));
     }
     alone(verbs, "verbs", &at, errs);
-    for verb in verbs.iter().filter(|verb| *verb != "*" && !known.contains(&verb.as_str())) {
-        errs.push(Error::not_supported(&at, verb.as_str(), &[known, &["*"]].concat()));
+    if verbs.iter().any(|verb| verb != "*" && !VERBS.contains(&verb.as_str())) {
+        errs.push(Error::not_supported(&at, verbs.to_vec(), VERBS));
     }
 }
 
@@ -143,7 +150,7 @@ fn alone(list: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
 }
 
 fn resources_of(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
-    verbs(&rule.verbs, VERBS, path, errs);
+    verbs(&rule.verbs, path, errs);
     let lists = [
         (&rule.api_groups, "apiGroups", "api groups", "resource rules must supply at least one api group"),
         (&rule.resources, "resources", "resources", "resource rules must supply at least one resource"),
@@ -169,7 +176,7 @@ fn resources_of(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
 }
 
 fn urls(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
-    verbs(&rule.verbs, PATH_VERBS, path, errs);
+    verbs(&rule.verbs, path, errs);
     let at = path.child("nonResourceURLs");
     if rule.non_resource_urls.is_empty() {
         errs.push(Error::required(&at, "nonResourceURLs must contain at least one value"));

@@ -3,7 +3,7 @@
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, maybe_non_negative, maybe_one_of, spec, text};
+use crate::validation::{Error, ErrorList, maybe_non_negative, spec};
 
 pub struct Rules;
 
@@ -11,7 +11,9 @@ impl Strategy for Rules {
     type Object = Lease;
 
     fn default(&self, object: &mut Lease) {
-        object.spec.get_or_insert_default();
+        let spec = object.spec.get_or_insert_default();
+        // Coordinated elections are behind a feature gate that is off in 1.36.
+        (spec.strategy, spec.preferred_holder) = (None, None);
     }
 
     fn validate_create(&self, object: &Lease, _ctx: &Context) -> ErrorList {
@@ -21,14 +23,7 @@ impl Strategy for Rules {
             errs.push(Error::invalid(&spec().child("leaseDurationSeconds"), seconds, "must be greater than 0"));
         }
         maybe_non_negative(lease.lease_transitions, &spec().child("leaseTransitions"), &mut errs);
-        // Names with a domain are those of other coordinators.
-        if !text(&lease.strategy).contains('/') {
-            maybe_one_of(text(&lease.strategy), &["OldestEmulationVersion"], &spec().child("strategy"), &mut errs);
-        }
-        if !text(&lease.preferred_holder).is_empty() && text(&lease.strategy).is_empty() {
-            let detail = "may only be specified if `strategy` is defined";
-            errs.push(Error::forbidden(&spec().child("preferredHolder"), detail));
-        }
+
         errs
     }
 

@@ -73,9 +73,11 @@ fn validate(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
         (&item.default_request, "defaultRequest"),
         (&item.max_limit_request_ratio, "maxLimitRequestRatio"),
     ];
+    let of_pods = matches!(item.type_.as_str(), "Container" | "Pod");
+    let check = if of_pods { resources::container_resource_name } else { resources::resource_name };
     for (list, field) in lists {
         for name in list.iter().flatten().map(|(name, _)| name) {
-            resources::resource_name(name, &path.child(field).key(name), errs);
+            check(name, &path.child(field).key(name), errs);
         }
     }
     if item.type_ == "Pod" {

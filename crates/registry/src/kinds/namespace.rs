@@ -1,10 +1,9 @@
 //! Namespace: carries its own name as a label, and a finalizer that keeps it until its contents are gone.
 
 use k8s_openapi::api::core::v1::{Namespace, NamespaceSpec, NamespaceStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, each, items, metadata, names, spec, status, text};
+use crate::validation::{Error, ErrorList, each, metadata, names, spec, status, text};
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 const FINALIZER: &str = "kubernetes";
@@ -41,14 +40,11 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &Namespace, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        let finalizers = object.spec.as_ref().and_then(|s| s.finalizers.clone());
-        for (path, finalizer) in items(&finalizers, &spec().child("finalizers")) {
+        let path = spec().child("finalizers");
+        for finalizer in object.spec.iter().flat_map(|s| s.finalizers.iter().flatten()) {
             each(names::qualified_name(finalizer), finalizer, &path, &mut errs);
+            errs.extend(api::objectmeta::unknown_finalizer(finalizer, &path).into_iter().collect());
         }
-        errs.extend(api::objectmeta::validate_known_finalizers(
-            &ObjectMeta { finalizers, ..ObjectMeta::default() },
-            &spec(),
-        ));
         errs
     }
 
@@ -58,10 +54,10 @@ impl Strategy for Rules {
         let deleting = new.metadata.deletion_timestamp.is_some();
         if ctx.status && !deleting && phase != "Active" {
             let detail = "may only be 'Active' if `deletionTimestamp` is empty";
-            errs.push(Error::invalid(&status().child("phase"), phase, detail));
+            errs.push(Error::invalid(&status().child("Phase"), phase, detail));
         } else if ctx.status && deleting && phase != "Terminating" {
             let detail = "may only be 'Terminating' if `deletionTimestamp` is not empty";
-            errs.push(Error::invalid(&status().child("phase"), phase, detail));
+            errs.push(Error::invalid(&status().child("Phase"), phase, detail));
         }
         let name = text(&new.metadata.name);
         let label = new.metadata.labels.as_ref().and_then(|l| l.get(NAME_LABEL));

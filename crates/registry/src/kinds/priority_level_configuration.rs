@@ -6,7 +6,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::defaults::{fill, fill_number};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, condition, one_of, spec, status, supported, text};
+use crate::validation::{Error, ErrorList, Path, condition, spec, status, supported, text};
 
 const MAX_QUEUES: i32 = 10_000_000;
 const MAX_ENTROPY: f64 = 60.0;
@@ -46,7 +46,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let of = object.spec.clone().unwrap_or_default();
         let exempt = text(&object.metadata.name) == "exempt";
-        one_of(&of.type_, &["Exempt", "Limited"], &spec().child("type"), &mut errs);
+        supported(&of.type_, &["Exempt", "Limited"], &spec().child("type"), &mut errs);
         if exempt != (of.type_ == "Exempt") {
             let why = format!("must be 'Exempt' if and only if `name` is 'exempt', but is {:?}", of.type_);
             errs.push(Error::invalid(&spec().child("type"), of.type_.as_str(), &why));
@@ -107,11 +107,11 @@ fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut Er
         (Some(_), "Reject") => {
             errs.push(Error::forbidden(
                 &path.child("queuing"),
-                "must be nil if limited.limitResponse.type is not Queue",
+                "must be nil if limited.limitResponse.type is not Limited",
             ));
         }
         (None, "Queue") => {
-            let why = "must not be empty if limited.limitResponse.type is Queue";
+            let why = "must not be empty if limited.limitResponse.type is Limited";
             errs.push(Error::required(&path.child("queuing"), why));
         }
         (Some(queuing), _) => queues(queuing, &path.child("queuing"), errs),

@@ -3,9 +3,7 @@
 use k8s_openapi::api::node::v1::RuntimeClass;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{
-    Error, ErrorList, NOT_NEGATIVE, Path, each, immutable, names, resources, scheduling, selector,
-};
+use crate::validation::{ErrorList, Path, each, immutable, names, repeated, resources, scheduling, selector, shown};
 use crate::warnings;
 
 pub struct Rules;
@@ -18,17 +16,19 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &RuntimeClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         each(names::dns_label(&object.handler), &object.handler, &Path::new("handler"), &mut errs);
-        let path = Path::new("overhead").child("podFixed");
+        let path = Path::new("overhead").child("limits");
         for (name, quantity) in object.overhead.iter().flat_map(|o| o.pod_fixed.iter().flatten()) {
-            resources::resource_name(name, &path.key(name), &mut errs);
-            if resources::value(&quantity.0).is_some_and(|v| v.is_negative()) {
-                errs.push(Error::invalid(&path.key(name), quantity.0.as_str(), NOT_NEGATIVE));
-            }
+            resources::container_resource_name(name, &path.key(name), &mut errs);
+            resources::quantity(name, quantity, &path.key(name), &mut errs);
         }
         if let Some(s) = &object.scheduling {
             let path = Path::new("scheduling");
             selector::labels(&s.node_selector, &path.child("nodeSelector"), &mut errs);
-            scheduling::tolerations(&s.tolerations, &path.child("tolerations"), &mut errs);
+            scheduling::tolerations(&s.tolerations, &path.child("tolerations.tolerations"), &mut errs);
+            let all = s.tolerations.as_deref().unwrap_or_default();
+            for (i, _) in repeated(all.iter().map(|t| [&t.key, &t.operator, &t.value, &t.effect])) {
+                errs.push(shown::duplicate(&path.child("tolerations").index(i), &all[i], ""));
+            }
         }
         errs
     }

@@ -40,6 +40,16 @@ impl Strategy for Rules {
         errs
     }
 
+    fn warnings(&self, object: &Secret) -> Vec<String> {
+        let Some(data) = object.data.as_ref().filter(|_| text(&object.type_) == "kubernetes.io/tls") else {
+            return Vec::new();
+        };
+        let is_pem =
+            |key: &str| data.get(key).is_some_and(|value| String::from_utf8_lossy(&value.0).contains("-----BEGIN "));
+        let lacking = [("tls.crt", "certificate"), ("tls.key", "key")].into_iter().find(|(key, _)| !is_pem(key));
+        Vec::from_iter(lacking.map(|(_, what)| format!("tls: failed to find any PEM data in {what} input")))
+    }
+
     fn validate_update(&self, new: &Secret, old: &Secret, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         immutable_text(&new.type_, &old.type_, &Path::new("type"), &mut errs);
@@ -96,6 +106,7 @@ fn docker(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
         return;
     };
     if let Err(error) = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&value.0) {
-        errs.push(Error::invalid(&at.key(key), "<secret contents redacted>", &error.to_string()));
+        let why = schema::syntax_error(&value.0).unwrap_or_else(|| error.to_string());
+        errs.push(Error::invalid(&at.key(key), "<secret contents redacted>", &why));
     }
 }

@@ -77,7 +77,7 @@ fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList
     matching::constraints(&of.match_constraints, &spec().child("matchConstraints"), matching::check, errs);
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
     conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
-    let scope = Scope { variables: true, ..conditional };
+    let scope = Scope { variables: of.variables.is_some(), ..conditional };
     let known = &policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let (rules, annotations) = (spec().child("validations"), spec().child("auditAnnotations"));
     let counts = [of.validations.as_ref().map(Vec::len), of.audit_annotations.as_ref().map(Vec::len)];

@@ -61,29 +61,36 @@ fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mu
     let path = spec.child("versions");
     for (at, version) in versions.iter().enumerate() {
         let path = path.index(at);
-        let complaints = rules::dns_1035_label(&version.name);
-        if !complaints.is_empty() {
-            errs.push(Error::invalid(&path.child("name"), version.name.as_str(), &complaints.join(",")));
+        names::label(&version.name, path.child("name"), errs);
+        if at == 0 && !version.name.is_empty() {
+            names::label(&version.name, spec.child("version"), errs);
         }
         version::deprecation(version, &path, errs);
         if version.schema.as_ref().is_none_or(|schema| schema.open_api_v3_schema.is_none()) {
             errs.push(Error::required(&path.child("schema").child("openAPIV3Schema"), ""));
         }
     }
-    // Of each part either one for all, or one for each.
-    parts(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::schema);
-    parts(versions, |v| v.subresources.as_ref(), spec, ("subresources", "subresources"), errs, version::subresources);
-    let columns = "additionalPrinterColumns";
-    parts(versions, |v| v.additional_printer_columns.as_ref(), spec, (columns, columns), errs, version::columns);
-    for (at, version) in versions.iter().enumerate() {
-        version::selectable(version, &path.index(at).child("selectableFields"), errs);
-    }
+    all_parts(versions, spec, errs);
     let unique = versions.iter().enumerate().all(|(at, v)| versions[..at].iter().all(|other| other.name != v.name));
     if !unique {
         errs.push(shown::invalid(&path, &versions, "must contain unique version names"));
     }
     if versions.iter().filter(|version| version.storage).count() != 1 {
         errs.push(shown::invalid(&path, &versions, "must have exactly one version marked as storage version"));
+    }
+}
+
+/// Of each part there is either one for all, or one for each.
+fn all_parts(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
+    parts(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::schema);
+    parts(versions, |v| v.subresources.as_ref(), spec, ("subresources", "subresources"), errs, version::subresources);
+    let columns = "additionalPrinterColumns";
+    parts(versions, |v| v.additional_printer_columns.as_ref(), spec, (columns, columns), errs, version::columns);
+    // Even when they are the same, they must fit the schema of each version.
+    let shared = versions.iter().all(|version| version.selectable_fields == versions[0].selectable_fields);
+    for (at, version) in versions.iter().enumerate() {
+        let path = if shared { spec.clone() } else { spec.child("versions").index(at) };
+        version::selectable(version, &path.child("selectableFields"), errs);
     }
 }
 

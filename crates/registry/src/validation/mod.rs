@@ -29,6 +29,7 @@ pub mod probe;
 pub mod rbac;
 pub mod reference;
 pub mod resources;
+pub mod review;
 pub mod rolling;
 pub mod scheduling;
 pub mod security;

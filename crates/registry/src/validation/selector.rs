@@ -28,7 +28,7 @@ pub fn label_selector(selector: &LabelSelector, path: &Path, errs: &mut ErrorLis
     }
 }
 
-fn expression(r: &LabelSelectorRequirement, path: &Path, errs: &mut ErrorList) {
+pub(super) fn expression(r: &LabelSelectorRequirement, path: &Path, errs: &mut ErrorList) {
     let values = r.values.as_deref().unwrap_or_default();
     match r.operator.as_str() {
         "In" | "NotIn" if values.is_empty() => {

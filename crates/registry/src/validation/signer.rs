@@ -64,5 +64,5 @@ pub fn certificates(pem: &[u8]) -> Result<(), String> {
         block.parse_x509().map_err(|e| e.to_string())?;
         found = true;
     }
-    if found { Ok(()) } else { Err("must contain one or more PEM blocks".to_owned()) }
+    if found { Ok(()) } else { Err("must contain at least one CERTIFICATE PEM block".to_owned()) }
 }

@@ -101,7 +101,7 @@ fn policies_are_checked() {
     one(
         "/spec/variables",
         json!([{"name": "in", "expression": "1"}, {"name": "replicas", "expression": "1"}]),
-        r#"spec.variables[0].name: Invalid value: "in": name is not a valid CEL identifier"#,
+        r#"spec.variables[0].name: Invalid value: "in": must be a valid CEL identifier"#,
     );
     check(
         "MutatingAdmissionPolicy",

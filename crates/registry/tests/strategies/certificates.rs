@@ -97,6 +97,7 @@ fn a_certificate_is_given_once() {
     let fixed = "status.certificate: Forbidden: updates may not modify existing certificate data";
     assert_eq!(verdict(&given, &gone, &status), [fixed]);
     let garbage = with(old.clone(), "/status/certificate", json!(engine.encode("x")));
-    let wrong = "status.certificate: Invalid value: \"<certificate data>\": must contain one or more PEM blocks";
+    let wrong =
+        "status.certificate: Invalid value: \"<certificate data>\": must contain at least one CERTIFICATE PEM block";
     assert_eq!(verdict(&old, &garbage, &status), [wrong]);
 }

@@ -32,13 +32,13 @@ fn phase_follows_deletion() {
         "Namespace",
         namespace(),
         ending(namespace()),
-        "status.phase: Invalid value: \"Terminating\": may only be 'Active' if `deletionTimestamp` is empty",
+        "status.Phase: Invalid value: \"Terminating\": may only be 'Active' if `deletionTimestamp` is empty",
     );
     check_status("Namespace", dying(), ending(dying()), "");
     check_status(
         "Namespace",
         namespace(),
         with(dying(), "/status/phase", json!("Active")),
-        "status.phase: Invalid value: \"Active\": may only be 'Terminating' if `deletionTimestamp` is not empty",
+        "status.Phase: Invalid value: \"Active\": may only be 'Terminating' if `deletionTimestamp` is not empty",
     );
 }

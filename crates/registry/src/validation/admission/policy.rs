@@ -7,7 +7,7 @@ use schema::cel::{Scope, Wanted};
 use super::{Names, expression};
 use crate::validation::{Error, ErrorList, Path, each, items, one_of, selector, text};
 
-const NOT_FOUND_ACTIONS: &[&str] = &["Allow", "Deny"];
+const NOT_FOUND_ACTIONS: &[&str] = &["Deny", "Allow"];
 /// CEL's own words.
 const RESERVED: &[&str] = &[
     "true",
@@ -94,7 +94,7 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
         if name.is_empty() {
             errs.push(Error::required(&at, "name is not specified"));
         } else if !names::c_identifier(name).is_empty() || RESERVED.contains(&name) {
-            errs.push(Error::invalid(&at, name, "name is not a valid CEL identifier"));
+            errs.push(Error::invalid(&at, name, "must be a valid CEL identifier"));
         }
         expression(
             &variable.expression,

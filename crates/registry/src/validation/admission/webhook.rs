@@ -148,7 +148,7 @@ fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     let authority = rest.split('/').next().unwrap_or_default();
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     if host.is_empty() || scheme.is_empty() {
-        errs.push(Error::invalid(path, "", &format!("host must be provided; {FORM}")));
+        errs.push(Error::invalid(path, "", &format!("host must be specified; {FORM}")));
     }
     for (part, what) in [
         (user, "user information is not permitted in the URL"),
@@ -163,10 +163,10 @@ fn url(url: &str, path: &Path, errs: &mut ErrorList) {
 
 fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
     if service.name.is_empty() {
-        errs.push(Error::required(&path.child("name"), "service name is required"));
+        errs.push(Error::required(&path.child("name"), ""));
     }
     if service.namespace.is_empty() {
-        errs.push(Error::required(&path.child("namespace"), "service namespace is required"));
+        errs.push(Error::required(&path.child("namespace"), ""));
     }
     if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
         let why = format!("port is not valid: {PORT_RANGE}");

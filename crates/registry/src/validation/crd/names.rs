@@ -5,13 +5,13 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames,
 };
 
-use crate::validation::{Error, ErrorList, Path, metadata, required, text};
+use crate::validation::{Error, ErrorList, Path, items, metadata, required, text};
 
 /// The definition is named after what it defines.
 pub fn whole(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let name = text(&object.metadata.name);
     let spec = &object.spec;
-    if name != format!("{}.{}", spec.names.plural, spec.group) {
+    if !name.is_empty() && name != format!("{}.{}", spec.names.plural, spec.group) {
         errs.push(Error::invalid(&metadata().child("name"), name, r#"must be spec.names.plural+"."+spec.group"#));
     }
 }
@@ -25,12 +25,17 @@ pub fn all_given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut 
 }
 
 pub fn given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
-    label(&names.plural, path.child("plural"), errs);
-    label(text(&names.singular), path.child("singular"), errs);
+    for (name, field) in [(names.plural.as_str(), "plural"), (text(&names.singular), "singular")] {
+        if !name.is_empty() {
+            label(name, path.child(field), errs);
+        }
+    }
     kind(&names.kind, path.child("kind"), errs);
     kind(text(&names.list_kind), path.child("listKind"), errs);
     for (field, list) in [("shortNames", &names.short_names), ("categories", &names.categories)] {
-        list.iter().flatten().enumerate().for_each(|(at, name)| label(name, path.child(field).index(at), errs));
+        for (path, name) in items(list, &path.child(field)) {
+            label(name, path, errs);
+        }
     }
     if !names.kind.is_empty() && names.kind == text(&names.list_kind) {
         errs.push(Error::invalid(
@@ -41,9 +46,9 @@ pub fn given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut Erro
     }
 }
 
-fn label(name: &str, path: Path, errs: &mut ErrorList) {
+pub fn label(name: &str, path: Path, errs: &mut ErrorList) {
     let complaints = rules::dns_1035_label(name);
-    if !name.is_empty() && !complaints.is_empty() {
+    if !complaints.is_empty() {
         errs.push(Error::invalid(&path, name, &complaints.join(",")));
     }
 }

@@ -6,7 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use schema::custom::structural;
 
-use crate::validation::{Error, ErrorList, Path, text};
+use crate::validation::{Error, ErrorList, Path, json, text};
 
 const TYPES: &[&str] = &["boolean", "date", "integer", "number", "string"];
 const FORMATS: &[&str] = &["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
@@ -32,12 +32,35 @@ pub fn deprecation(version: &CustomResourceDefinitionVersion, path: &Path, errs:
 
 pub fn schema(
     validation: &CustomResourceValidation,
-    _version: &CustomResourceDefinitionVersion,
+    version: &CustomResourceDefinitionVersion,
     path: &Path,
     errs: &mut ErrorList,
 ) {
     if let Some(schema) = &validation.open_api_v3_schema {
         errs.extend(structural::validate(schema, &path.child("openAPIV3Schema")));
+        if version.subresources.as_ref().is_some_and(|of| of.status.is_some()) {
+            root(schema, &path.child("openAPIV3Schema"), errs);
+        }
+    }
+}
+
+/// A write to the status is checked against its own schema alone, so the root may not say more of it.
+fn root(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+    const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
+        MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties ExternalDocs Example \
+        XPreserveUnknownFields XValidations";
+    const WHERE: &str = "at the root of the schema if the status subresource is enabled";
+    if !matches!(text(&schema.type_), "" | "object") {
+        let why = format!("only \"object\" is allowed as the type {WHERE}");
+        return errs.push(Error::invalid(&path.child("type"), text(&schema.type_), &why));
+    }
+    let is_allowed = |key: &String| {
+        let name = key.replace("-kubernetes", "").replace('-', "");
+        ALLOWED.split(' ').any(|allowed| allowed.eq_ignore_ascii_case(&name))
+    };
+    let given = json(schema);
+    if !given.as_object().is_some_and(|fields| fields.keys().all(is_allowed)) {
+        errs.push(Error::invalid(path, given, &format!("only [{ALLOWED}] fields are allowed {WHERE}")));
     }
 }
 
@@ -143,11 +166,14 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
 
 /// The schema of what a path leads to.
 fn found<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaProps, String> {
+    if !path.starts_with(['.', '[']) {
+        return Err(format!("expected [ or . but got: {}", path.split(['.', '[']).next().unwrap_or_default()));
+    }
     let parsed: api::jsonpath::JsonPath = path.parse().map_err(|error: api::jsonpath::BadPath| error.to_string())?;
     let names = parsed.fields().ok_or("only names of fields can be in it")?;
     names.into_iter().try_fold(schema, |schema, name| {
         let properties = schema.properties.iter().flatten();
         let found = properties.into_iter().find(|(known, _)| *known == name).map(|(_, property)| property);
-        found.ok_or_else(|| format!("does not refer to a valid field: {name:?}"))
+        found.ok_or_else(|| "does not refer to a valid field".to_owned())
     })
 }

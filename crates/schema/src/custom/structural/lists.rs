@@ -9,7 +9,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 pub(super) fn check(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     let kind = schema.type_.as_deref().unwrap_or_default();
     sort(schema.x_kubernetes_map_type.as_deref(), "map", ("object", kind), &["atomic", "granular"], path, found);
-    sort(schema.x_kubernetes_list_type.as_deref(), "list", ("array", kind), &["atomic", "map", "set"], path, found);
+    sort(schema.x_kubernetes_list_type.as_deref(), "list", ("array", kind), &["atomic", "set", "map"], path, found);
     let at = path.child("x-kubernetes-list-type");
     let keys = schema.x_kubernetes_list_map_keys.as_deref().unwrap_or_default();
     let why = "must be map if x-kubernetes-list-map-keys is non-empty";

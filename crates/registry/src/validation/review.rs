@@ -1,0 +1,71 @@
+//! What a review of access may say beside its question: selectors, and no name.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::{Error, ErrorList, Path, metadata, required, selector};
+
+pub fn access_review(review: &Value, errs: &mut ErrorList) {
+    for field in ["fieldSelector", "labelSelector"] {
+        if let Some(given) = review["spec"]["resourceAttributes"].get(field) {
+            selection(given, field, errs);
+        }
+    }
+    if review["metadata"].get("name").is_some() {
+        errs.push(Error::invalid(&metadata(), review["metadata"].clone(), "must be empty"));
+    }
+}
+
+fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
+    let path = Path::new("spec.resourceAttributes").child(field);
+    let list = Vec::<LabelSelectorRequirement>::deserialize(&given["requirements"]).unwrap_or_default();
+    match given["rawSelector"].as_str() {
+        Some(raw) if !list.is_empty() => {
+            errs.push(Error::invalid(
+                &path.child("rawSelector"),
+                raw,
+                "may not specified at the same time as requirements",
+            ));
+        }
+        None if list.is_empty() => {
+            let detail = format!("when {path} is specified, requirements or rawSelector is required");
+            errs.push(Error::required(&path.child("requirements"), &detail));
+        }
+        _ => {}
+    }
+    for (i, r) in list.iter().enumerate() {
+        let path = path.child("requirements").index(i);
+        if field == "fieldSelector" {
+            required(&r.key, &path.child("key"), errs);
+            continue;
+        }
+        // A newer client may know more operators.
+        let mut found = ErrorList::new();
+        selector::expression(r, &path, &mut found);
+        errs.extend(found.iter().filter(|error| error.path != path.child("operator")).cloned().collect());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn check(selector: &Value, expected: &[&str]) {
+        let mut errs = ErrorList::new();
+        access_review(&json!({"spec": {"resourceAttributes": {"labelSelector": selector}}}), &mut errs);
+        assert_eq!(Vec::from_iter(errs.iter().filter_map(|error| error.path.as_str().rsplit('.').next())), expected);
+    }
+
+    #[test]
+    fn selectors() {
+        check(&json!({}), &["requirements"]);
+        check(&json!({"requirements": [{"key": "a", "operator": "Near"}]}), &[]);
+        check(
+            &json!({"rawSelector": "a", "requirements": [{"key": "a", "operator": "In"}]}),
+            &["rawSelector", "values"],
+        );
+    }
+}
