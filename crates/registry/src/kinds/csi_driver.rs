@@ -32,6 +32,11 @@ impl Strategy for Rules {
         }
     }
 
+    /// Its generation counts changes only.
+    fn prepare_create(&self, object: &mut CSIDriver, _ctx: &Context) {
+        object.metadata.generation = None;
+    }
+
     fn validate_create(&self, object: &CSIDriver, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let of = &object.spec;

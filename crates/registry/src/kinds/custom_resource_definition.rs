@@ -20,7 +20,7 @@ impl Strategy for Rules {
         let spec = &mut object.spec;
         complete(&mut spec.names);
         let none = CustomResourceConversion { strategy: "None".to_owned(), webhook: None };
-        fill(&mut spec.conversion, none);
+        spec.conversion.get_or_insert(none).webhook.take_if(|webhook| *webhook == Default::default());
         for webhook in spec.conversion.iter_mut().filter_map(|conversion| conversion.webhook.as_mut()) {
             let service = webhook.client_config.as_mut().and_then(|config| config.service.as_mut());
             service.into_iter().for_each(|service| fill(&mut service.port, 443));
@@ -183,7 +183,10 @@ mod tests {
             &[r#"spec.validation.openAPIV3Schema.type: Invalid value: "string": must be object at the root"#],
         );
         check(
-            |o| o["spec"]["versions"][0]["additionalPrinterColumns"] = json!([{"name": "a", "type": "x", "jsonPath": "a"}]),
+            |o| {
+                o["spec"]["versions"][0]["additionalPrinterColumns"] =
+                    json!([{"name": "a", "type": "x", "jsonPath": "a"}])
+            },
             &[
                 r#"spec.additionalPrinterColumns[0].type: Invalid value: "x": must be one of boolean,date,integer,number,string"#,
                 r#"spec.additionalPrinterColumns[0].JSONPath: Invalid value: "a": must be a simple json path starting with ."#,

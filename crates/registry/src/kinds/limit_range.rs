@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, LimitRangeSpec};
 
-use crate::defaults::round;
+use crate::defaults::{fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
-use crate::validation::{Error, ErrorList, Path, each, names, spec};
+use crate::validation::{Error, ErrorList, Path, each, names, spec, text};
 
 pub struct Rules;
 
@@ -22,6 +22,11 @@ impl Strategy for Rules {
                 container_defaults(item);
             }
         }
+    }
+
+    /// Alone among the kinds it needs no name.
+    fn prepare_create(&self, object: &mut LimitRange, _ctx: &Context) {
+        fill_text(&mut object.metadata.name, text(&object.metadata.uid));
     }
 
     fn validate_create(&self, object: &LimitRange, _ctx: &Context) -> ErrorList {

@@ -59,7 +59,8 @@ impl Strategy for Rules {
 }
 
 fn topologies(object: &StorageClass, errs: &mut ErrorList) {
-    let mut seen = BTreeSet::new();
+    // Upstream refuses an empty term as if it had seen one before.
+    let mut seen = BTreeSet::from([BTreeSet::new()]);
     for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {
         selector::topology_term(term, &path, errs);
         let labels = term.match_label_expressions.iter().flatten().map(|r| (&r.key, BTreeSet::from_iter(&r.values)));

@@ -71,12 +71,24 @@ fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mu
         }
     }
     all_parts(versions, spec, errs);
+    let bare: Vec<_> = versions.iter().map(without_parts).collect();
     let unique = versions.iter().enumerate().all(|(at, v)| versions[..at].iter().all(|other| other.name != v.name));
     if !unique {
-        errs.push(shown::invalid(&path, &versions, "must contain unique version names"));
+        errs.push(shown::invalid(&path, &bare, "must contain unique version names"));
     }
     if versions.iter().filter(|version| version.storage).count() != 1 {
-        errs.push(shown::invalid(&path, &versions, "must have exactly one version marked as storage version"));
+        errs.push(shown::invalid(&path, &bare, "must have exactly one version marked as storage version"));
+    }
+}
+
+fn without_parts(of: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
+    CustomResourceDefinitionVersion {
+        name: of.name.clone(),
+        served: of.served,
+        storage: of.storage,
+        deprecated: of.deprecated,
+        deprecation_warning: of.deprecation_warning.clone(),
+        ..Default::default()
     }
 }
 

@@ -15,7 +15,7 @@ pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut Erro
     match (&conversion.webhook, conversion.strategy.as_str()) {
         (Some(webhook), "Webhook") => webhook_given(webhook, path, errs),
         (None, "Webhook") => errs.push(Error::required(&config, "required when strategy is set to Webhook")),
-        (Some(webhook), _) if *webhook == WebhookConversion::default() => {}
+
         (Some(_), _) => errs.push(Error::forbidden(&config, "should not be set when strategy is not set to Webhook")),
         (None, _) => {}
     }
