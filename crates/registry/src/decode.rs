@@ -15,6 +15,8 @@ const QUANTITY: &str = "Quantity";
 /// The one type that must have a time, under its name and the time's; Go takes it without, and means this one.
 const CONDITION: &str = "Condition";
 const CHANGED: &str = "lastTransitionTime";
+/// The one kind that is a part of another, a StatefulSet. Its type insists on its own `apiVersion` and `kind`; Go does not.
+const CLAIM: &str = "PersistentVolumeClaim";
 static NO_TIME: LazyLock<Value> = LazyLock::new(|| "0001-01-01T00:00:00Z".into());
 
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
@@ -35,6 +37,7 @@ pub fn unowned_metadata<T: DeserializeOwned>(metadata: &Value) -> Result<T, Erro
 enum Part {
     Object,
     Metadata,
+    Claim,
     Any,
 }
 
@@ -98,6 +101,7 @@ impl<'de> Deserializer<'de> for Typed<'de> {
                 let lacks = Some((CHANGED, &*NO_TIME));
                 visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, lacks })
             }
+            _ if name == CLAIM && self.1 == Part::Any => Typed(self.0, Part::Claim).deserialize_any(visitor),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -143,7 +147,8 @@ impl<'de> MapAccess<'de> for Fields<'de> {
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
         let (of, lacks) = (self.of, self.lacks);
         let is_read = |key: &str| {
-            (of != Part::Metadata || key != "managedFields") && lacks.is_none_or(|(lacking, _)| lacking != key)
+            !matches!((of, key), (Part::Metadata, "managedFields") | (Part::Claim, "apiVersion" | "kind"))
+                && lacks.is_none_or(|(lacking, _)| lacking != key)
         };
         let found = self.fields.by_ref().find(|(key, _)| is_read(key)).map(|(key, value)| (key.as_str(), value));
         let Some((key, value)) = found.or_else(|| self.lacks.take()) else { return Ok(None) };
@@ -194,6 +199,12 @@ mod tests {
         let read: ConfigMap = unowned(&object).expect("a map");
         assert_eq!((read.metadata.managed_fields, read.metadata.name.as_deref()), (None, Some("a")));
         assert_eq!(read.data.expect("data")["managedFields"], "x");
+    }
+
+    #[test]
+    fn a_claim_template_may_call_itself_anything() {
+        let spec = json!({"volumeClaimTemplates": [{"apiVersion": "apps/v1", "kind": "Claim"}]});
+        from_value::<k8s_openapi::api::apps::v1::StatefulSetSpec>(&spec).expect("Go takes it");
     }
 
     #[test]

@@ -128,7 +128,9 @@ async fn settle(api: &Api) -> Result<(), ApiError> {
         }
         change(api, SCHEMAS, name, "status", Rules::Status, &|old| {
             let mut new = old.clone();
-            new["status"] = json!({"conditions": [condition]});
+            let others =
+                old["status"]["conditions"].as_array().into_iter().flatten().filter(|c| c["type"] != "Dangling");
+            new["status"] = json!({"conditions": others.chain([&condition]).collect::<Vec<_>>()});
             new
         })
         .await?;

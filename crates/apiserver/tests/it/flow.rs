@@ -57,4 +57,9 @@ async fn what_must_be_there_comes_back() {
     let (code, refused) = c.post(LEVELS, &json!({"metadata": {"name": "x"}, "spec": {"type": "Limited"}})).await;
     let why = "spec.limited: Required value: must not be empty when type is Limited";
     assert!(code == 422 && refused["message"].as_str().is_some_and(|m| m.contains(why)), "{refused}");
+
+    let own = json!({"status": {"conditions": [{"type": "Own", "status": "True"}]}});
+    c.patch(&format!("{path}/status"), "merge", &own).await;
+    let told = until_that(&c, &path, |_, s| s["status"]["conditions"][1]["type"] == "Dangling").await;
+    assert_eq!(told["status"]["conditions"][0]["type"], "Own");
 }
