@@ -8,6 +8,9 @@ use api::ErrorList;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+/// Three bytes of a body, `{},`, are kilobytes as a container with its defaults. No real object of 1.5 MiB has this many.
+const MAX_PARTS: usize = 100_000;
+
 /// What a strategy may know beside the objects: the request's time, whether it is the status half.
 #[derive(Clone, Debug)]
 pub struct Context {
@@ -92,6 +95,9 @@ pub trait Erased: Send + Sync {
 
 impl<S: Strategy> Erased for S {
     fn default(&self, object: &mut Value) -> Result<(), serde_json::Error> {
+        if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
+            return Err(serde::de::Error::custom(format!("it consists of more than {MAX_PARTS} objects")));
+        }
         edit::<S>(object, |typed| Strategy::default(self, typed))
     }
 
@@ -134,6 +140,15 @@ impl<S: Strategy> Erased for S {
 
     fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error> {
         Ok(Strategy::grace_period_seconds(self, &typed::<S>(object)?))
+    }
+}
+
+/// The JSON objects in a value.
+fn parts(value: &Value) -> usize {
+    match value {
+        Value::Object(members) => 1 + members.values().map(parts).sum::<usize>(),
+        Value::Array(items) => items.iter().map(parts).sum(),
+        _ => 0,
     }
 }
 

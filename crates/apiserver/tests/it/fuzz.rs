@@ -1,16 +1,19 @@
 //! Nonsense of every kind, sent to the server itself: it answers each with a Status that blames the client, and serves on.
-//! `COXSWAIN_FUZZ` says how many requests, `COXSWAIN_SEED` which.
+//! `COXSWAIN_REQUESTS` says how many requests, `COXSWAIN_SEED` which.
 
 use http::Method;
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+use crate::customs::{DEFINITIONS, definition};
 use crate::harness::{Client, Harness, config_map, deployment, pod};
 
-const REQUESTS: usize = 1_500;
+const REQUESTS: u64 = 1_500;
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -67,59 +70,119 @@ fn mutated(rng: &mut StdRng, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// A pod as a protobuf envelope.
-async fn message(c: &Client) -> Vec<u8> {
-    c.post(PODS, &pod("as-message")).await;
-    let (code, _, bytes) = crate::encodings::raw(c, &format!("{PODS}/as-message"), PROTOBUF).await;
+/// One part of a value, or itself.
+fn somewhere<'a>(rng: &mut StdRng, value: &'a mut Value) -> &'a mut Value {
+    let deeper = rng.random_ratio(9, 10) && *value != json!({}) && *value != json!([]);
+    let part = match (deeper, value) {
+        (true, Value::Object(members)) => members.values_mut().choose(rng),
+        (true, Value::Array(items)) => items.iter_mut().choose(rng),
+        (_, value) => return value,
+    };
+    somewhere(rng, part.expect("it is not empty"))
+}
+
+/// Still JSON, and so it gets past the parser: a part is replaced by another, by an odd value, or has its text broken.
+fn reshaped(rng: &mut StdRng, mut value: Value) -> Value {
+    let other = somewhere(rng, &mut value).clone();
+    let part = somewhere(rng, &mut value);
+    *part = match (rng.random_range(0..3), part.as_str()) {
+        (0, _) => other,
+        (1, Some(text)) => broken(rng, text).into(),
+        _ => serde_json::from_str(PIECES[rng.random_range(0..PIECES.len())]).unwrap_or_else(|_| json!([part, part])),
+    };
+    value
+}
+
+fn broken(rng: &mut StdRng, text: &str) -> String {
+    String::from_utf8_lossy(&mutated(rng, text.into())).into_owned()
+}
+
+/// An object as a protobuf envelope.
+async fn message(c: &Client, path: &str, object: &Value) -> Vec<u8> {
+    c.post(path, object).await;
+    let (code, _, bytes) = crate::encodings::raw(c, &format!("{path}/{}", api::meta::name(object)), PROTOBUF).await;
     assert_eq!(code, 200);
     bytes
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_nonsense_hurts() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seed = number("COXSWAIN_SEED").unwrap_or(1);
-    let mut rng = StdRng::seed_from_u64(seed);
-    let h = Harness::start().await;
-    let c = h.admin();
-    c.post(MAPS, &config_map("patched", json!({"a": "b"}))).await;
-    let applied = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "c", "d": "e"}});
-    let strategic =
-        json!({"data": {"$patch": "replace", "a": null}, "metadata": {"$deleteFromPrimitiveList/finalizers": ["a"]}});
-    let operations =
-        json!([{"op": "test", "path": "/data/a", "value": "b"}, {"op": "move", "from": "/data/a", "path": "/data/b"}]);
-    let (patched, deployments) = (format!("{MAPS}/patched"), "/apis/apps/v1/namespaces/default/deployments");
-    let text = |value: &Value| value.to_string().into_bytes();
+/// Requests that are right, to be made wrong: method, path, media type, body.
+async fn subjects(c: &Client) -> Vec<(Method, String, &'static str, Vec<u8>)> {
+    c.post(DEPLOYMENTS, &deployment("patched")).await;
+    let strategic = json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["a"]}, "spec": {
+        "strategy": {"$retainKeys": ["type"], "type": "Recreate"},
+        "template": {"spec": {"$setElementOrder/containers": [{"name": "n"}],
+            "containers": [{"name": "n", "image": "i"}, {"name": "o", "$patch": "delete"}]}}}});
+    let operations = json!([{"op": "test", "path": "/kind", "value": "Deployment"},
+        {"op": "copy", "from": "/spec/selector/matchLabels", "path": "/metadata/annotations"}]);
     let yaml =
-        b"apiVersion: v1\nkind: ConfigMap\nmetadata:\n  generateName: y-\n  labels: {a: b}\ndata:\n  a: |\n    b\n"
-            .to_vec();
-    let subjects: [(Method, &str, &str, Vec<u8>); 9] = [
-        (Method::POST, PODS, JSON, text(&pod("fuzzed"))),
-        (Method::POST, deployments, JSON, text(&deployment("fuzzed"))),
-        (Method::POST, MAPS, YAML, yaml),
-        (Method::POST, PODS, PROTOBUF, message(&c).await),
-        (Method::PATCH, &patched, "application/merge-patch+json", text(&applied)),
-        (Method::PATCH, &patched, "application/strategic-merge-patch+json", text(&strategic)),
-        (Method::PATCH, &patched, "application/json-patch+json", text(&operations)),
-        (
-            Method::PATCH,
-            &format!("{patched}?fieldManager=f&force=true"),
-            "application/apply-patch+yaml",
-            text(&applied),
-        ),
+        b"apiVersion: v1\nkind: ConfigMap\nmetadata:\n  generateName: y-\n  labels: {a: b}\ndata:\n  a: |\n    b\n";
+    let text = |value: Value| value.to_string().into_bytes();
+    let post = |path, media_type, body| (Method::POST, format!("{path}?dryRun=All"), media_type, body);
+    let patch =
+        |media_type, query, body| (Method::PATCH, format!("{DEPLOYMENTS}/patched{query}"), media_type, text(body));
+    vec![
+        post(PODS, JSON, text(pod("fuzzed"))),
+        post(DEPLOYMENTS, JSON, text(deployment("fuzzed"))),
+        post(DEFINITIONS, JSON, text(definition())),
+        post(MAPS, YAML, yaml.into()),
+        (Method::PUT, format!("{PODS}/a?dryRun=All"), PROTOBUF, message(c, PODS, &pod("a")).await),
+        post(DEFINITIONS, PROTOBUF, message(c, DEFINITIONS, &definition()).await),
+        patch("application/merge-patch+json", "", deployment("patched")),
+        patch("application/strategic-merge-patch+json", "", strategic),
+        patch("application/json-patch+json", "", operations),
+        patch("application/apply-patch+yaml", "?fieldManager=f&force=true", deployment("patched")),
         (
             Method::DELETE,
-            &format!("{MAPS}/none"),
+            format!("{MAPS}/none"),
             JSON,
-            text(&json!({"preconditions": {"uid": "a"}, "gracePeriodSeconds": 1})),
+            text(json!({"preconditions": {"uid": "a"}, "gracePeriodSeconds": 1})),
         ),
-    ];
-    for _ in 0..number("COXSWAIN_FUZZ").and_then(|n| usize::try_from(n).ok()).unwrap_or(REQUESTS) {
+    ]
+}
+
+fn chance_and_requests() -> (StdRng, u64) {
+    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    (StdRng::seed_from_u64(number("COXSWAIN_SEED").unwrap_or(1)), number("COXSWAIN_REQUESTS").unwrap_or(REQUESTS))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_body_hurts() {
+    let (h, (mut rng, requests)) = (Harness::start().await, chance_and_requests());
+    let c = h.admin();
+    let subjects = subjects(&c).await;
+    for _ in 0..requests {
         let (method, path, content_type, body) = &subjects[rng.random_range(0..subjects.len())];
-        let body = mutated(&mut rng, body.clone());
+        let body = match serde_json::from_slice(body) {
+            Ok(value) if rng.random() => reshaped(&mut rng, value).to_string().into_bytes(),
+            _ => mutated(&mut rng, body.clone()),
+        };
         ask(&c, content_type, method.clone(), path, content_type, body).await;
     }
     assert_eq!(c.get("/readyz").await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_selector_or_expression_hurts() {
+    let (h, (mut rng, requests)) = (Harness::start().await, chance_and_requests());
+    let c = h.admin();
+    let rules = [
+        "[1, 2, self].map(x, x * 1000).exists(y, y % 7 == 0) ? {'a': 1}.?b.orValue(2) > 1 : self / 1 < 99",
+        "'%d é %s'.format([self, 'abc'.substring(1, 2)]).split(' ', 3)[0].matches('^[a-z0-9]{1,20}$')",
+        "quantity('10Gi').add(self).isInteger() && duration('10h') > duration('1s') && cidr('10.0.0.0/8').containsIP('::1')",
+    ];
+    for (_, rule) in (0..requests / 3).zip(rules.iter().cycle()) {
+        for (name, selector) in
+            [("label", "a in (b,c),!d,e.io/f!=g,h>1"), ("field", r"metadata.name!=a\,b,metadata.namespace==c")]
+        {
+            let selector: String = form_urlencoded::byte_serialize(&mutated(&mut rng, selector.into())).collect();
+            ask(&c, name, Method::GET, &format!("{MAPS}?{name}Selector={selector}"), JSON, Vec::new()).await;
+        }
+        // A rule is compiled, estimated and evaluated on the default.
+        let (mut ruled, rule) = (definition(), broken(&mut rng, rule));
+        ruled["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["n"] =
+            json!({"type": "integer", "default": 1, "x-kubernetes-validations": [{"rule": rule}]});
+        ask(&c, &rule, Method::POST, &format!("{DEFINITIONS}?dryRun=All"), JSON, ruled.to_string().into_bytes()).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -140,7 +203,7 @@ async fn what_is_meant_to_hurt() {
         format!("{text}a{n}: &a{n} [{}]\n", [before.as_str(); 9].join(","))
     });
     let bomb = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: a}}\n{aliases}");
-    let message = message(&c).await;
+    let message = message(&c, PODS, &pod("a")).await;
     let cases: [(&str, &str, Vec<u8>); 6] = [
         ("deep lists", JSON, deep("[", "]").into_bytes()),
         ("deep objects", JSON, deep(r#"{"a":"#, "}").into_bytes()),
@@ -153,6 +216,8 @@ async fn what_is_meant_to_hurt() {
         let (code, answer) = c.send(Method::POST, MAPS, content_type, body).await;
         assert!((400..500).contains(&code) && answer["kind"] == "Status", "{what}: {code} {answer}");
     }
+    let hollow = json!({"metadata": {"name": "b"}, "spec": {"containers": vec![json!({}); DEEP]}});
+    assert_eq!(c.post(PODS, &hollow).await.0, 400, "it is refused before it is given defaults");
     for selector in ["a%3D%3D%3Db", "a%20in%20(", "%2C%2C", "!%21a", "a%3Eb", "%00", "a%20notin%20(b%2C"] {
         for kind in ["labelSelector", "fieldSelector"] {
             ask(&c, kind, Method::GET, &format!("{MAPS}?{kind}={selector}"), JSON, Vec::new()).await;
