@@ -4,7 +4,7 @@
 use api::{ApiError, meta};
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use serde::Deserialize as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Attributes, Authorizer, rules};
 use crate::authn::{MASTERS, User};
@@ -29,6 +29,11 @@ pub fn check(
             let asked = Attributes::resource("escalate", GROUP, resource, namespace, meta::name(object));
             if authorizer.decide(user, &asked).allowed {
                 return Ok(());
+            }
+            let aggregates = |role: &Value| role["aggregationRule"]["clusterRoleSelectors"].get(0).is_some();
+            if (aggregates(object) || old.is_some_and(aggregates)) && !may_do_everything(authorizer, user) {
+                let why = "must have cluster-admin privileges to use the aggregationRule";
+                return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), why));
             }
             rules_of(object)
         }
@@ -57,9 +62,17 @@ pub fn check(
     Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), &why))
 }
 
-/// Changes of metadata alone grant nothing.
+/// A selector may gather any role that there is or will be.
+fn may_do_everything(authorizer: &Authorizer, user: &User) -> bool {
+    let everything = json!({"rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
+        {"verbs": ["*"], "nonResourceURLs": ["*"]}]});
+    missing(&authorizer.rules_for(user, ""), &rules_of(&everything)).is_empty()
+}
+
+/// Changes of metadata grant nothing, but those of labels: by them a role is gathered into others.
 fn unchanged(old: &Value, new: &Value) -> bool {
     ["rules", "aggregationRule", "roleRef", "subjects"].iter().all(|field| old[field] == new[field])
+        && meta::labels(old) == meta::labels(new)
 }
 
 fn rules_of(role: &Value) -> Vec<PolicyRule> {
@@ -103,8 +116,6 @@ fn words(rule: &PolicyRule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -225,3 +225,18 @@ async fn a_verb_grants_no_other() {
     check(joe.put(path, &lease).await, "leases");
     assert_eq!(c.put(path, &lease).await.0, 201);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nobody_gains_rights_by_aggregation() {
+    let h = Harness::start().await;
+    let (c, joe, roles) = (h.admin(), h.user("joe", None), format!("{RBAC}/clusterroles"));
+    let rule = json!({"apiGroups": ["*"], "resources": ["clusterroles"], "verbs": ["list", "patch"]});
+    c.post(&roles, &json!({"metadata": {"name": "own"}, "rules": [rule]})).await;
+    c.post(&format!("{RBAC}/clusterrolebindings"), &binding("ClusterRoleBinding", "joe", "own", "joe")).await;
+    crate::customs::until(&joe, &roles, 200).await;
+    let gather = json!({"aggregationRule": {"clusterRoleSelectors": [{}]}});
+    let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
+    for (role, patch, code) in [("own", &gather, 403), ("cluster-admin", &label, 403), ("own", &label, 200)] {
+        assert_eq!(joe.patch(&format!("{roles}/{role}"), "merge", patch).await.0, code, "{role} {patch}");
+    }
+}
