@@ -6,7 +6,7 @@ use base64::Engine as _;
 use serde_json::{Value, json};
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::Pem;
-use x509_parser::prelude::FromDer as _;
+use x509_parser::prelude::{FromDer as _, X509Name};
 
 use super::{Attributes, Operation, Plugin};
 use crate::authn::MASTERS;
@@ -79,17 +79,24 @@ fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> R
     Err(a.refuse(meta::name(request), &why))
 }
 
+/// Whether that holds of whom a certificate is asked for.
+pub fn subject_is(
+    a: &Attributes<'_>,
+    request: &Value,
+    holds: impl Fn(&X509Name<'_>) -> bool,
+) -> Result<bool, ApiError> {
+    let encoded = request.pointer("/spec/request").and_then(Value::as_str).unwrap_or_default();
+    let pem = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
+    let block = Pem::iter_from_buffer(&pem).next().and_then(Result::ok);
+    let parsed = block.as_ref().and_then(|block| X509CertificationRequest::from_der(&block.contents).ok());
+    let (_, parsed) = parsed.ok_or_else(|| a.refuse(meta::name(request), "could not parse CSR"))?;
+    Ok(holds(&parsed.certification_request_info.subject))
+}
+
 /// Nobody becomes an administrator by a request.
 fn subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let refuse = |why: &str| Err(a.refuse(meta::name(request), why));
-    let encoded = request.pointer("/spec/request").and_then(Value::as_str).unwrap_or_default();
-    let pem = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
-    let Some(Ok(block)) = Pem::iter_from_buffer(&pem).next() else { return Ok(()) };
-    let Ok((_, parsed)) = X509CertificationRequest::from_der(&block.contents) else {
-        return refuse("could not parse CSR");
-    };
-    let mut groups = parsed.certification_request_info.subject.iter_organization();
-    if groups.any(|group| group.as_str() == Ok(MASTERS)) {
+    if subject_is(a, request, |subject| subject.iter_organization().any(|group| group.as_str() == Ok(MASTERS)))? {
         return refuse(&format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"));
     }
     Ok(())

@@ -12,6 +12,7 @@ pub mod ledger;
 mod limit_ranger;
 mod namespace_lifecycle;
 mod node_restriction;
+mod node_token;
 mod pod_security;
 mod policy_parameters;
 mod priority;
@@ -200,13 +201,20 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
 }
 
 /// What a kubelet may ask a token for.
-pub fn token(api: &Api, kind: &Kind, writer: &Writer<'_>, account: &str, token: &Value) -> Result<(), ApiError> {
+pub fn token(
+    api: &Api,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    namespace: &str,
+    account: &str,
+    token: &Value,
+) -> Result<(), ApiError> {
     let (operation, subresource) = (Operation::Create, "token");
     let attributes = Attributes { api, kind, writer, operation, subresource, old: None, options: None };
     if !attributes.is_on(Plugin::NodeRestriction) {
         return Ok(());
     }
-    node_restriction::check_token(&attributes, account, token)
+    node_token::check(&attributes, namespace, account, token)
 }
 
 /// Charges a creation or a change to the quotas of its namespace. Comes last: what is refused must not have cost.

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::{Attributes, Operation};
+use super::{Attributes, Operation, certificates};
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 const MIRROR: &str = "kubernetes.io/config.mirror";
+const SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
+/// Of a claim's status, what tells how its volume grows.
+const RESIZING: [&str; 4] = ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 /// What a kubelet says of its node, beside what is below its own domains.
 const OWN_LABELS: &[&str] = &[
     "beta.kubernetes.io/arch",
@@ -35,6 +38,13 @@ pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         ("storage.k8s.io", "csinodes", _) if meta::name(object) != node => {
             Err(a.refuse(meta::name(object), "can only access CSINode with the same name as the requesting node"))
         }
+        ("", "persistentvolumeclaims", "status") => check_claim(a, object, node),
+        ("certificates.k8s.io", "certificatesigningrequests", "") if a.old.is_none() => check_request(a, object),
+        ("resource.k8s.io", "resourceslices", _) if object["spec"]["nodeName"] != node => {
+            let verb = a.operation.name().to_lowercase();
+            let why = format!("can only {verb} ResourceSlice with the same NodeName as the requesting node");
+            Err(a.refuse(meta::name(object), &why))
+        }
         _ => Ok(()),
     }
 }
@@ -48,8 +58,11 @@ fn check_node(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiE
         return refuse_labels(a, name, &BTreeMap::new(), &meta::labels(object), "set the following labels");
     }
     let Some(old) = a.old.filter(|_| a.operation == Operation::Update) else { return Ok(()) };
-    if old["spec"]["taints"] != object["spec"]["taints"] {
-        return Err(a.refuse(name, &format!("node {node:?} is not allowed to modify taints")));
+    // With an owner that is gone a node would be collected, and could come back without its taints.
+    for (part, field) in [("spec", "taints"), ("metadata", "ownerReferences")] {
+        if old[part][field] != object[part][field] {
+            return Err(a.refuse(name, &format!("node {node:?} is not allowed to modify {field}")));
+        }
     }
     refuse_labels(a, name, &meta::labels(old), &meta::labels(object), "modify labels")
 }
@@ -152,26 +165,39 @@ fn referenced(spec: &Value) -> Option<&'static str> {
 
 fn check_status(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     check_bound(a, object, node)?;
-    if a.old.is_some_and(|old| meta::labels(old) != meta::labels(object)) {
-        return Err(a.refuse(meta::name(object), &format!("node {node:?} cannot update labels through pod status")));
+    let kept = [
+        ("metadata", "labels", "labels through pod status"),
+        ("status", "resourceClaimStatuses", "resource claim statuses"),
+        ("status", "extendedResourceClaimStatus", "extended resource claim status"),
+    ];
+    match kept.iter().find(|(part, field, _)| a.old.is_some_and(|old| old[part][field] != object[part][field])) {
+        Some((.., what)) => Err(a.refuse(meta::name(object), &format!("node {node:?} cannot update {what}"))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
-/// A token for a kubelet is one for a pod that it runs.
-pub fn check_token(a: &Attributes<'_>, account: &str, token: &Value) -> Result<(), ApiError> {
-    if a.writer.user.node_name().is_none() {
+fn check_claim(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
+    let rest = |claim: &Value| {
+        let mut claim = claim.clone();
+        meta::metadata_mut(&mut claim).remove("managedFields");
+        RESIZING.iter().for_each(|field| claim["status"][field] = Value::Null);
+        claim
+    };
+    if a.old.is_none_or(|old| rest(old) == rest(object)) {
         return Ok(());
     }
-    let reference = &token["spec"]["boundObjectRef"];
-    let text = |field: &str| reference[field].as_str().unwrap_or_default();
-    if text("apiVersion") != "v1" || text("kind") != "Pod" || text("name").is_empty() {
-        return Err(a.refuse(account, "node requested token not bound to a pod"));
+    let why = format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions");
+    Err(a.refuse(meta::name(object), &why))
+}
+
+fn check_request(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+    let user = a.writer.user.name.as_str();
+    let is_own =
+        certificates::subject_is(a, request, |of| of.iter_common_name().map(|name| name.as_str()).eq([Ok(user)]))?;
+    if is_own || SIGNERS.iter().all(|signer| request["spec"]["signerName"] != *signer) {
+        return Ok(());
     }
-    if text("uid").is_empty() {
-        return Err(a.refuse(account, "node requested token with a pod binding without a uid"));
-    }
-    Ok(())
+    Err(a.refuse(meta::name(request), &format!("can only create a node CSR with CN={user}")))
 }
 
 fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {

@@ -64,6 +64,7 @@ impl Nodes {
                 demand(sub.is_empty(), "cannot get subresource")?;
                 return self.related(node, asked);
             }
+            ("", "serviceaccounts", "") if verb == "get" => return self.related(node, asked),
             ("", "serviceaccounts", sub) => {
                 let one = verb == "create" && !asked.name.is_empty();
                 demand(one, "can only create tokens for individual service accounts")?;
@@ -101,7 +102,7 @@ impl Nodes {
             "create" => Ok(()),
             "get" | "update" | "patch" | "delete" => self.related(node, asked),
             "watch" | "list" | "deletecollection" => demand(
-                asked.selects("nodeName", node),
+                asked.selects("spec.nodeName", node),
                 "can only list/watch/deletecollection resourceslices with nodeName field selector",
             ),
             _ => Err(
@@ -340,6 +341,8 @@ mod tests {
         check(false, "get", "secrets", "a", "disk-key");
         check(true, "create", "serviceaccounts/token", "a", "own-account");
         check(false, "create", "serviceaccounts/token", "a", "other-account");
+        check(true, "get", "serviceaccounts", "a", "own-account");
+        check(false, "get", "serviceaccounts", "a", "other-account");
         check(true, "get", "pods", "a", "own");
         check(false, "get", "pods", "a", "other");
         check(true, "get", "nodes", "", "n");

@@ -35,11 +35,12 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if token["spec"]["expirationSeconds"].is_null() {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
+    meta::set_text(&mut token, "name", &info.name);
     let mut token = dynamic::ask(call, Operation::Create, token, options.dry_run).await?;
-    admission::token(api, kind, &Writer::of(request, options.dry_run), &info.name, &token)?;
+    api.caches.fresh().await?;
+    admission::token(api, kind, &Writer::of(request, options.dry_run), &info.namespace, &info.name, &token)?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
     validate(seconds)?;
-    api.caches.fresh().await?;
     let account = api
         .cached("serviceaccounts")
         .get(&kind.key(&info.namespace, &info.name))

@@ -240,3 +240,49 @@ async fn nobody_gains_rights_by_aggregation() {
         assert_eq!(joe.patch(&format!("{roles}/{role}"), "merge", patch).await.0, code, "{role} {patch}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_reaches_no_further_than_its_pods() {
+    let (h, at) = (Harness::start().await, |path: &str| format!("/api/v1/namespaces/default/{path}"));
+    let (c, n1) = (h.admin(), h.user("system:node:n1", Some("system:nodes")));
+    let mut own = pod("p");
+    own["spec"]["nodeName"] = "n1".into();
+    own["spec"]["resourceClaims"] = json!([{"name": "r", "resourceClaimTemplateName": "t"}]);
+    own["spec"]["volumes"] =
+        json!([{"name": "a", "csi": {"driver": "d"}}, {"name": "b", "persistentVolumeClaim": {"claimName": "c"}}]);
+    let driver = json!({"metadata": {"name": "d"}, "spec": {"tokenRequests": [{"audience": "disks"}]}});
+    c.post("/apis/storage.k8s.io/v1/csidrivers", &driver).await;
+    c.post("/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await;
+    c.post(&at("persistentvolumeclaims"), &crate::classes::claim("c", Value::Null)).await;
+    c.post(&at("pods"), &own).await;
+    let bound =
+        json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": c.get(&at("pods/p")).await.1["metadata"]["uid"]});
+    for (audiences, code) in
+        [(json!([]), 201), (json!(["disks"]), 201), (json!(["vault"]), 403), (json!(["disks", "vault"]), 403)]
+    {
+        let token = json!({"spec": {"audiences": audiences, "boundObjectRef": bound}});
+        assert_eq!(n1.post(&format!("{ACCOUNT}/token"), &token).await.0, code, "{audiences}");
+    }
+    let claim = at("persistentvolumeclaims/c/status");
+    for (path, patch, code) in [
+        ("/api/v1/nodes/n1", json!({"metadata": {"ownerReferences": [bound]}}), 403),
+        (
+            &at("pods/p/status"),
+            json!({"status": {"resourceClaimStatuses": [{"name": "r", "resourceClaimName": "x"}]}}),
+            403,
+        ),
+        (&claim, json!({"status": {"phase": "Lost"}}), 403),
+        (&claim, json!({"status": {"capacity": {"storage": "2Gi"}}}), 200),
+    ] {
+        assert_eq!(n1.patch(path, "merge", &patch).await.0, code, "{patch}");
+    }
+    let slices = "/apis/resource.k8s.io/v1/resourceslices";
+    for (node, codes) in [("n1", (201, 200)), ("n2", (403, 403))] {
+        let spec = json!({"driver": "d.io", "nodeName": node, "pool": {"name": "p", "resourceSliceCount": 1}});
+        let made = n1.post(slices, &json!({"metadata": {"name": node}, "spec": spec})).await.0;
+        assert_eq!((made, n1.get(&format!("{slices}?fieldSelector=spec.nodeName%3D{node}")).await.0), codes);
+    }
+    let other = crate::certificates::request("r", "kubernetes.io/kubelet-serving", "system:nodes");
+    let (_, refused) = n1.post("/apis/certificates.k8s.io/v1/certificatesigningrequests", &other).await;
+    assert!(refused.to_string().contains("can only create a node CSR with CN=system:node:n1"), "{refused}");
+}

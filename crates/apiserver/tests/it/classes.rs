@@ -19,7 +19,7 @@ fn storage_class(name: &str, default: bool) -> Value {
         "metadata": {"name": name, "annotations": annotations}, "allowVolumeExpansion": default})
 }
 
-fn claim(name: &str, class: Value) -> Value {
+pub fn claim(name: &str, class: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": {
         "accessModes": ["ReadWriteOnce"], "storageClassName": class, "resources": {"requests": {"storage": "1Gi"}}}})
 }
