@@ -170,7 +170,7 @@ impl Kind {
             Some((_, Turn::Renamed)) => {
                 let mut object = kept;
                 if let Some(custom) = &self.custom {
-                    custom.refresh(&mut object);
+                    custom.prune(&mut object);
                 }
                 meta::set_type(&mut object, &self.row);
                 object
@@ -246,21 +246,22 @@ impl Catalog {
             let kind = Kind::converted(row, kept, conversion);
             by_plural.insert(key(row), Arc::new(kind));
         }
-        let versions = versions(&by_plural);
+        let versions = versions(by_plural.values().cloned());
         Self { table, documents: Documents::default(), by_plural, versions }
     }
 
     /// The same with these custom resources.
-    pub fn with(&self, customs: &[Arc<Kind>]) -> Self {
+    pub fn with<'a>(&self, customs: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
         let rows = self.table.rows().iter().chain(customs.iter().map(|kind| &kind.row));
         let key = |row: &Resource| (row.group.to_string(), row.version.to_string(), row.plural.to_string());
         let mut by_plural = self.by_plural.clone();
         by_plural.extend(customs.iter().map(|kind| (key(&kind.row), kind.clone())));
-        let (table, versions) = (Table::from_shared(rows.cloned().collect()), versions(&by_plural));
+        let table = Table::from_shared(rows.cloned().collect());
+        let versions = versions(by_plural.values().cloned().chain(unserved.into_iter().cloned()));
         Self { table, documents: self.documents.successor(), by_plural, versions }
     }
 
-    /// Every version that the objects of a kind are served in, when there are several.
+    /// Every version of a kind, served or not, when there are several.
     pub fn versions(&self, kind: &Kind) -> &[Arc<Kind>] {
         self.versions.get(&kind.storage_path).map_or(&[], Vec::as_slice)
     }
@@ -280,10 +281,10 @@ impl Catalog {
     }
 }
 
-fn versions(kinds: &HashMap<(String, String, String), Arc<Kind>>) -> HashMap<String, Vec<Arc<Kind>>> {
+fn versions(kinds: impl Iterator<Item = Arc<Kind>>) -> HashMap<String, Vec<Arc<Kind>>> {
     let mut found: HashMap<String, Vec<Arc<Kind>>> = HashMap::new();
-    for kind in kinds.values() {
-        found.entry(kind.storage_path.clone()).or_default().push(kind.clone());
+    for kind in kinds {
+        found.entry(kind.storage_path.clone()).or_default().push(kind);
     }
     found.retain(|_, versions| versions.len() > 1);
     for versions in found.values_mut() {

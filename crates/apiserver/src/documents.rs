@@ -328,7 +328,7 @@ mod tests {
         let defined = Defined::new(&definition).expect("it can be served");
         let before = Catalog::builtin();
         let (_, old) = before.documents.openapi_v3(&before);
-        let after = before.with(&defined.served);
+        let after = before.with(&defined.served, &defined.unserved);
         let (_, new) = after.documents.openapi_v3(&after);
         assert_eq!(new.len(), old.len() + 1);
         for (path, document) in new {

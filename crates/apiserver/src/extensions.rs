@@ -137,7 +137,7 @@ impl Keeper {
         self.api.caches.serve(defined.values().map(|found| found.stored.clone()).collect()).await?;
         let mut kinds: Vec<Arc<Kind>> = defined.values().flat_map(|found| found.served.clone()).collect();
         kinds.sort_by(|a, b| kinds::order(&a.row).cmp(&kinds::order(&b.row)));
-        let catalog: Catalog = self.api.builtin.with(&kinds);
+        let catalog: Catalog = self.api.builtin.with(&kinds, defined.values().flat_map(|found| &found.unserved));
         self.api.catalogs.store(Arc::new(catalog));
         self.defined = defined;
         Ok(())

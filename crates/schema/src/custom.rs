@@ -116,8 +116,13 @@ impl Custom {
 
     /// Of an object from the store: it may have been written under another schema.
     pub fn refresh(&self, object: &mut Value) {
-        prune::prune(object, &self.root);
+        self.prune(object);
         self.default(object);
+    }
+
+    /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.
+    pub fn prune(&self, object: &mut Value) {
+        prune::prune(object, &self.root);
     }
 
     /// `old`: what the object was before, if it was there.

@@ -21,6 +21,8 @@ pub struct Defined {
     /// The version that objects are kept in, whether it is served or not.
     pub stored: Arc<Kind>,
     pub served: Vec<Arc<Kind>>,
+    /// Webhooks, policies and managers of fields may still speak of these.
+    pub unserved: Vec<Arc<Kind>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -42,12 +44,11 @@ impl Defined {
         let converter = Converter::of(definition).map_err(Unusable::Conversion)?.map(Arc::new);
         let kind = |version, kept| kind(definition, version, kept, converter.clone()).map(Arc::new);
         let stored = kind(storage, None)?;
-        let served = versions.iter().filter(|version| version.served);
-        let served = served.map(|version| match version.storage {
-            true => Ok(stored.clone()),
-            false => kind(version, Some(stored.clone())),
-        });
-        Ok(Self { served: served.collect::<Result<_, _>>()?, stored })
+        let all = |served: bool| {
+            let chosen = versions.iter().filter(move |version| version.served == served);
+            chosen.map(|version| if version.storage { Ok(stored.clone()) } else { kind(version, Some(stored.clone())) })
+        };
+        Ok(Self { served: all(true).collect::<Result<_, _>>()?, unserved: all(false).flatten().collect(), stored })
     }
 }
 

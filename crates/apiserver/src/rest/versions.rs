@@ -105,7 +105,7 @@ async fn convert(api: &Api, kind: &Kind, objects: &mut [Value]) -> Result<(), Ap
     let converted = Box::pin(converter.convert(api, &kind.row, &sent)).await?;
     for (object, mut converted) in others.into_iter().zip(converted) {
         if let Some(custom) = &kind.custom {
-            custom.refresh(&mut converted);
+            custom.prune(&mut converted);
         }
         *object = converted;
     }

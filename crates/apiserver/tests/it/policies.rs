@@ -245,3 +245,21 @@ async fn an_audit_annotation_without_a_value_is_a_failure() {
     assert_eq!(c.post(MAPS, &config_map("a", json!({"k": "v"}))).await.0, 201);
     assert_eq!(c.post(MAPS, &config_map("b", json!({}))).await.0, 422);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_holds_when_its_version_is_no_longer_served() {
+    let h = Harness::start().await;
+    let (c, beta) = (h.admin(), crate::customs::TABS.replace("/v1/", "/v1beta1/"));
+    let mut retired = definition();
+    retired["spec"]["versions"][1]["served"] = false.into();
+    assert_eq!(c.post(DEFINITIONS, &retired).await.0, 201);
+    until(&c, &beta, 200).await;
+    let rule = json!({"expression": "object.metadata.name == 'good'"});
+    validate(&c, "p", json!({"matchConstraints": about("stable.example.com", "crontabs"), "validations": [rule]}))
+        .await;
+    bind(&c, "p", "b", json!({"validationActions": ["Deny"]})).await;
+    for (name, code) in [("good", 201), ("bad", 422)] {
+        let tab = json!({"apiVersion": "stable.example.com/v1beta1", "kind": "CronTab", "metadata": {"name": name}});
+        assert_eq!(c.post(&beta, &tab).await.0, code);
+    }
+}
