@@ -7,10 +7,13 @@ use http::{HeaderValue, StatusCode, header};
 
 use super::identity;
 use super::remote::Remote;
+use crate::http::info::RequestInfo;
 use crate::http::reply::Reply;
 use crate::http::request::Request;
 use crate::proxy::{self, service};
 use crate::state::Api;
+
+const REDIRECTED: &str = "the backend attempted to redirect this request, which is not permitted";
 
 /// Upstream's words, as plain text.
 fn unavailable(why: &str) -> Reply {
@@ -24,6 +27,7 @@ fn refused(code: StatusCode, why: &str) -> Reply {
 
 /// Who asks has been authorized here, and will be there.
 pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> Result<Reply, ApiError> {
+    check_path(&request.info)?;
     let of = &remote.service;
     if !remote.known().available {
         return Ok(unavailable("service unavailable"));
@@ -45,6 +49,10 @@ pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> 
         proxy::stream(&api.backend, &to, request.method.clone(), &path, request, body).await.map(proxy::reply)
     };
     let mut reply = match answered {
+        // Clients would follow with their credentials.
+        Ok(reply) if redirects(&reply) => {
+            return Ok(refused(StatusCode::BAD_GATEWAY, REDIRECTED));
+        }
         Ok(reply) => reply,
         Err(error) if error.code() == 500 => {
             return Ok(unavailable(&format!("error trying to reach service: {}", cause(&error))));
@@ -56,7 +64,34 @@ pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> 
     Ok(reply)
 }
 
+/// The other server must not read the path otherwise than it was authorized here.
+fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
+    let named = [&info.namespace, &info.resource, &info.name, &info.subresource];
+    let mut steps = named.into_iter().chain(&info.rest).flat_map(|step| step.split('/'));
+    if named.iter().any(|step| step.contains('/')) || steps.any(|step| matches!(step, "." | "..")) {
+        return Err(ApiError::bad_request("a step of the path may not be '.' or '..', nor contain '/'"));
+    }
+    Ok(())
+}
+
+fn redirects(reply: &Reply) -> bool {
+    reply.code.is_redirection() && reply.headers.iter().any(|(name, _)| name == header::LOCATION)
+}
+
 fn cause(error: &ApiError) -> String {
     let causes = error.status().details.as_ref().and_then(|details| details.causes.as_ref());
     causes.and_then(|causes| causes.first()?.message.clone()).unwrap_or_else(|| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_leads_elsewhere_is_a_redirect() {
+        let located = |code| Reply::text(code, "").with(header::LOCATION, HeaderValue::from_static("/a"));
+        let replies =
+            [located(StatusCode::FOUND), located(StatusCode::CREATED), Reply::text(StatusCode::NOT_MODIFIED, "")];
+        assert_eq!(replies.each_ref().map(redirects), [true, false, false]);
+    }
 }

@@ -85,7 +85,8 @@ impl RequestInfo {
         if let Some(selector) = query.get("fieldSelector").filter(|_| collection) {
             self.fields = equal_fields(selector);
             let name = self.fields.iter().find(|(field, name)| field == "metadata.name" && !name.is_empty());
-            self.name = name.map(|(_, name)| name.clone()).unwrap_or_default();
+            self.name =
+                name.filter(|_| self.verb != "deletecollection").map(|(_, name)| name.clone()).unwrap_or_default();
         }
     }
 
@@ -147,6 +148,7 @@ mod tests {
         check(M::DELETE, "/apis/apps/v1/namespaces/a/deployments", "deletecollection apps/v1 a|deployments|||");
         check(M::PATCH, "/apis/apps/v1/namespaces/a/deployments/d/scale", "patch apps/v1 a|deployments|scale|d|");
         check(M::GET, "/api/v1/nodes?fieldSelector=metadata.name%3Dn1", "list v1 |nodes||n1|");
+        check(M::DELETE, "/api/v1/nodes?fieldSelector=metadata.name%3Dn1", "deletecollection v1 |nodes|||");
         check(M::GET, "/apis/apps/v1", "get /apis/apps/v1");
         check(M::GET, "/api/v1", "get /api/v1");
         check(M::GET, "/healthz", "get /healthz");

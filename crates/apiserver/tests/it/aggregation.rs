@@ -80,6 +80,9 @@ async fn another_server_serves_a_group() {
     let (code, made) = c.post(TABS, &tab("a", json!({"cron": "*"}))).await;
     assert_eq!((code, &made["spec"]["replicas"]), (201, &json!(1)), "{made}");
     assert_eq!(direct.get(&format!("{TABS}/a")).await.0, 200);
+    for odd in ["a%2Fstatus", "a/status/%2e%2e"] {
+        assert_eq!(c.get(&format!("{TABS}/{odd}")).await.0, 400);
+    }
     let event = tokio::time::timeout(PATIENCE, lines.next()).await.expect("an event").expect("a line").expect("text");
     assert!(event.contains(r#""type":"ADDED""#) && event.contains(r#""name":"a""#), "{event}");
 
