@@ -8,7 +8,6 @@ pub mod caches;
 mod customs;
 mod entry;
 mod feed;
-mod loan;
 mod message;
 mod outline;
 mod pages;
@@ -19,13 +18,13 @@ mod watcher;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 pub use caches::Caches;
 pub use entry::{Entry, Event, message_frame};
-pub use loan::{Loan, Terms};
 pub use pages::Listed;
 pub use selection::Selection;
 pub use watcher::{Start, WatchLost, Watcher};
@@ -131,6 +130,17 @@ impl Cache {
     pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
         let state = self.state.read();
         (revision >= state.ring.floor()).then(|| state.page(selection, after, limit, revision))
+    }
+
+    /// Ends when the ring no longer reaches back to a revision, which is looked at once a period. Until then a list of that
+    /// revision keeps no object alive that the cache does not.
+    pub async fn left_behind(self: Arc<Self>, revision: u64, period: Duration) {
+        loop {
+            tokio::time::sleep(period).await;
+            if self.is_retired() || self.state.read().ring.floor() > revision {
+                return;
+            }
+        }
     }
 
     /// Replaces everything, as read from the store at `revision`.

@@ -3,6 +3,7 @@ use serde_json::json;
 
 use super::*;
 use crate::catalog::Catalog;
+use crate::http::loan::Loan;
 use crate::http::query::Query;
 
 fn pods() -> Arc<Cache> {
@@ -109,10 +110,10 @@ fn a_watcher_that_is_ahead_of_the_cache_is_told_once_that_has_caught_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_keeps_a_list_only_while_the_cache_has_all_of_it() {
-    let (cache, period) = (pods(), std::time::Duration::from_secs(60));
+    let (cache, period) = (pods(), Duration::from_secs(60));
     write(&cache, "a/p", Some("x"));
     let pod = Arc::downgrade(&cache.all()[0]);
-    let loan = Terms { cache: cache.clone(), revision: 1, period }.lend(cache.all());
+    let loan = Loan::until(cache.clone().left_behind(1, period), cache.all());
     write(&cache, "a/p", None);
     tokio::time::sleep(period * 10).await;
     assert_eq!(loan.with(|list| list.len()), Ok(1));

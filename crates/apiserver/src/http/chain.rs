@@ -2,16 +2,19 @@
 //! in one place.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::ApiError;
 use daemon::trust::ClientTrust;
 use http::{HeaderValue, Response};
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 use super::accept::{Accept, Offer};
 use super::body;
 use super::info::RequestInfo;
+use super::loan::Loan;
 use super::query::Query;
 use super::reply::{Reply, Sent, respond};
 use super::request::Request;
@@ -19,9 +22,12 @@ use super::websocket;
 use crate::authn::request_header::FrontProxies;
 use crate::authn::{self, Certified, impersonation};
 use crate::authz::Attributes;
-use crate::flow::Classified;
+use crate::flow::{Classified, Seat};
 use crate::state::Api;
 use crate::{aggregation, documents, rest};
+
+/// A list of no more bytes goes into the buffers of its connection at once.
+const SHORT_LIST: u64 = 256 << 10;
 
 pub struct Chain {
     pub api: Arc<Api>,
@@ -33,14 +39,24 @@ pub struct Chain {
 
 /// The answer to HEAD: the headers of GET, its length among them, and no body (HTTP/2 takes one for a violation).
 fn without_body(response: Response<Sent>) -> Response<Sent> {
-    use http_body::Body as _;
-    use http_body_util::BodyExt;
     let (mut head, body) = response.into_parts();
     if let Some(length) = body.size_hint().exact() {
         head.headers.insert(http::header::CONTENT_LENGTH, http::HeaderValue::from(length));
     }
     let empty = http_body_util::Empty::new().map_err(|never: std::convert::Infallible| match never {});
     Response::from_parts(head, empty.boxed_unsync())
+}
+
+/// A long list keeps its seat while it is sent, and is broken off when its time is up.
+fn on_loan(list: Sent, seat: Option<Seat>, deadline: Instant) -> Sent {
+    if list.size_hint().upper().is_some_and(|length| length <= SHORT_LIST) {
+        return list;
+    }
+    let due = async move {
+        tokio::time::sleep_until(deadline.into()).await;
+        drop(seat);
+    };
+    Loan::until(due, list).boxed_unsync()
 }
 
 impl Chain {
@@ -52,6 +68,7 @@ impl Chain {
         let audit_id = audit_id(&incoming);
         let mut request = Request::new(incoming, info, query, audit_id);
         let result = self.admitted(&mut request, certificate).await;
+        let seat = request.seat.take().filter(|_| result.is_ok() && request.info.is_listing());
         if let Err(error) = &result {
             tracing::debug!(path = request.info.path, verb = request.info.verb, user = request.user.name, %error, "refused");
         }
@@ -66,6 +83,8 @@ impl Chain {
         }
         if request.method == http::Method::HEAD {
             response = without_body(response);
+        } else if request.info.is_listing() {
+            response = response.map(|list| on_loan(list, seat, started + self.timeout(&request)));
         }
         // What is not in the table gets no series of its own: names are the client's to invent.
         let known =
@@ -81,9 +100,10 @@ impl Chain {
 
     async fn admitted(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
         let _counted = self.api.metrics.inflight(&request.info);
+        let timeout = self.timeout(request);
         let handled = self.handle(request, certificate);
         // The answer of a watch or stream begins at once; its length is its own affair.
-        match tokio::time::timeout(self.api.config.request_timeout, handled).await {
+        match tokio::time::timeout(timeout, handled).await {
             Ok(result) => result,
             Err(_) => Err(ApiError::timeout("request did not complete within the allotted timeout", 0)),
         }
@@ -99,10 +119,10 @@ impl Chain {
         request.user = impersonation::apply(user, &request.headers, &api.authorizer)?;
         api.memory.check(&request.info, &request.query)?;
         let objects = self.listed(&request.info);
-        let patience = api.config.request_timeout;
+        let patience = self.timeout(request);
         let (classified, seat) = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics).await;
         request.classified = classified;
-        let _seat = seat?;
+        request.seat = seat?;
         api.authorizer.authorize(&request.user, &Attributes::from(&request.info))?;
         if let Some(remote) = api.aggregated.find(&request.info) {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
@@ -118,6 +138,14 @@ impl Chain {
             Err(error) => return Err(error),
         };
         Box::pin(rest::handle(api, request)).await
+    }
+
+    /// A client may ask for less time than the server gives.
+    fn timeout(&self, request: &Request) -> Duration {
+        let most = self.api.config.request_timeout;
+        let asked = request.query.get("timeout").filter(|_| !request.info.is_long_running());
+        let asked = asked.and_then(|text| text.parse().ok()).filter(jiff::SignedDuration::is_positive);
+        asked.map_or(most, |asked| asked.unsigned_abs().min(most))
     }
 
     fn offer(&self, info: &RequestInfo) -> Offer {

@@ -6,6 +6,7 @@ pub mod chain;
 pub mod gzip;
 mod indent;
 pub mod info;
+pub mod loan;
 pub mod parts;
 pub mod query;
 pub mod reply;

@@ -15,7 +15,6 @@ use super::gzip::GzipBody;
 use super::indent::Indent;
 use super::parts::Parts;
 use super::rope::Rope;
-use crate::cache::Terms;
 use crate::rest::yaml;
 use crate::wire;
 
@@ -44,13 +43,11 @@ pub struct Reply {
     pub content_type: HeaderValue,
     pub headers: Vec<(HeaderName, HeaderValue)>,
     pub payload: Payload,
-    /// Of the cached objects in the payload.
-    pub terms: Option<Terms>,
 }
 
 impl Reply {
     pub fn new(code: StatusCode, content_type: &'static str, payload: Payload) -> Self {
-        Self { code, content_type: HeaderValue::from_static(content_type), headers: Vec::new(), payload, terms: None }
+        Self { code, content_type: HeaderValue::from_static(content_type), headers: Vec::new(), payload }
     }
 
     /// An already encoded object.
@@ -127,10 +124,7 @@ pub fn respond(
         Encoding::Json => {}
     }
     let (body, gzipped) = body(reply.payload, accept.gzip);
-    let mut response = Response::new(match reply.terms {
-        Some(terms) => terms.lend(body).boxed_unsync(),
-        None => body,
-    });
+    let mut response = Response::new(body);
     *response.status_mut() = reply.code;
     let headers = response.headers_mut();
     if reply.code != StatusCode::SWITCHING_PROTOCOLS {

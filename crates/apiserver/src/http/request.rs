@@ -13,7 +13,7 @@ use super::body;
 use super::info::RequestInfo;
 use super::query::Query;
 use crate::authn::User;
-use crate::flow::Classified;
+use crate::flow::{Classified, Seat};
 use crate::rest::conversions::Conversions;
 
 /// More warnings than this are not sent: header space is bounded at the other end.
@@ -34,6 +34,7 @@ pub struct Request {
     pub audit_id: HeaderValue,
     /// What flow control takes it for.
     pub classified: Option<Classified>,
+    pub seat: Option<Seat>,
     pub conversions: Conversions,
     body: Mutex<Option<Incoming>>,
     upgrade: Mutex<Option<OnUpgrade>>,
@@ -55,6 +56,7 @@ impl Request {
             now: Timestamp::now(),
             audit_id,
             classified: None,
+            seat: None,
             conversions: Conversions::default(),
             body: Mutex::new(Some(body)),
             upgrade: Mutex::new(upgrade),

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::present::{self, Include};
 use super::{Call, list_options, many, versions};
-use crate::cache::{Cache, Entry, Listed, Selection, Terms};
+use crate::cache::{Cache, Entry, Listed, Selection};
 use crate::http::accept::{Encoding, Shape};
 use crate::http::query::Query;
 use crate::http::reply::{JSON, Reply, YAML};
@@ -21,8 +21,6 @@ use crate::wire;
 
 /// Objects read from the store at once for a page at an old revision.
 const STORE_PAGE: i64 = 500;
-/// A list of no more bytes goes into the buffers of its connection at once.
-const SHORT_LIST: usize = 256 << 10;
 
 pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
@@ -244,14 +242,6 @@ pub fn computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
 }
 
 pub fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
-    let mut lengths = page.items.iter().map(|item| item.body.len());
-    let is_long = lengths.try_fold(SHORT_LIST, usize::checked_sub).is_none();
-    let (revision, period) = (page.revision, call.api.config.request_timeout);
-    let terms = call.api.cache(call.kind).filter(|_| is_long).map(|cache| Terms { cache, revision, period });
-    Ok(Reply { terms, ..encoded(call, page)? })
-}
-
-fn encoded(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let mut metadata = Map::new();
     metadata.insert("resourceVersion".to_owned(), page.revision.to_string().into());

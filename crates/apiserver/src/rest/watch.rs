@@ -13,12 +13,15 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::frames::Encoder;
 use super::{Call, list_options, versions};
-use crate::cache::{Entry, Event, Loan, Selection, Start, Terms, Watcher};
+use crate::cache::{Entry, Event, Selection, Start, Watcher};
+use crate::http::loan::Loan;
 use crate::http::query::Query;
 use crate::http::reply::{BoxError, Reply};
 use crate::object::EventType;
 use crate::state::Api;
 
+/// Of the initial objects that are converted and encoded at once, but for the last.
+const BATCH_BYTES: usize = 64 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Without timeoutSeconds a watch ends after a random time between this and its double.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -103,17 +106,10 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let reached = api.caches.revision();
     match Watcher::open(&cache, start, &first) {
         Ok((watcher, initial, revision)) => {
-            // Others are turned as they are sent.
-            let initial = match kind.converter {
-                Some(_) => {
-                    let mut initial = versions::entries(api, kind, initial).await?;
-                    initial.retain(|entry| selection.matches(entry));
-                    initial
-                }
-                None => initial,
-            };
-            let terms = Terms { cache, revision: revision.max(reached), period: api.config.request_timeout };
-            let session = Session::new(api, watcher, selection, encoder, &options, initial, terms);
+            let revision = revision.max(reached);
+            let due = cache.left_behind(revision, api.config.request_timeout);
+            let initial = (!initial.is_empty()).then(|| Loan::until(due, initial.into_iter()));
+            let session = Session::new(api, watcher, selection, encoder, &options, initial, revision);
             Ok(Reply::stream(content_type, session.stream()))
         }
         Err(lost) => {
@@ -121,6 +117,19 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             Ok(Reply::stream(content_type, futures::stream::once(async move { Ok(frame) })))
         }
     }
+}
+
+type Entries = std::vec::IntoIter<Arc<Entry>>;
+
+fn first_few(entries: &mut Entries) -> Vec<Arc<Entry>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while bytes < BATCH_BYTES
+        && let Some(entry) = entries.next()
+    {
+        bytes += entry.body.len();
+        batch.push(entry);
+    }
+    batch
 }
 
 /// One watch in progress.
@@ -136,7 +145,7 @@ struct Session {
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Frames ready to be sent.
     ready: std::collections::VecDeque<Bytes>,
-    initial: Option<Loan<std::vec::IntoIter<Arc<Entry>>>>,
+    initial: Option<Loan<Entries>>,
     initial_end: Option<u64>,
     done: bool,
     _count: crate::metrics::Counted,
@@ -149,8 +158,8 @@ impl Session {
         selection: Selection,
         encoder: Encoder,
         options: &Options,
-        initial: Vec<Arc<Entry>>,
-        terms: Terms,
+        initial: Option<Loan<Entries>>,
+        revision: u64,
     ) -> Self {
         let now = Instant::now();
         Self {
@@ -163,8 +172,8 @@ impl Session {
             // One of its own: to look at a token takes its lock.
             stopped: Box::pin(api.stop.child_token().cancelled_owned()),
             ready: std::collections::VecDeque::new(),
-            initial_end: options.initial_end.then_some(terms.revision),
-            initial: (!initial.is_empty()).then(|| terms.lend(initial.into_iter())),
+            initial_end: options.initial_end.then_some(revision),
+            initial,
             done: false,
             _count: api.metrics.watcher(&encoder.kind.row),
             encoder,
@@ -183,13 +192,12 @@ impl Session {
             if let Some(frame) = self.ready.pop_front() {
                 return Some(frame);
             }
-            match self.initial.as_ref().map(|initial| initial.with(Iterator::next)) {
-                Some(Ok(Some(entry))) => return Some(self.encoder.entry(EventType::Added, &entry)),
-                Some(Err(recalled)) => {
-                    (self.initial, self.initial_end, self.done) = (None, None, true);
-                    return Some(self.encoder.error(&ApiError::expired(recalled.to_string())));
+            if let Some(initial) = self.initial.take() {
+                if let Err(error) = self.take_initial(initial).await {
+                    self.initial_end = None;
+                    self.end(self.encoder.error(&error));
                 }
-                Some(Ok(None)) | None => self.initial = None,
+                continue;
             }
             if let Some(revision) = self.initial_end.take() {
                 return Some(self.encoder.bookmark(revision, true));
@@ -199,6 +207,19 @@ impl Session {
             }
             self.wait().await;
         }
+    }
+
+    /// Makes some more of the initial events ready.
+    async fn take_initial(&mut self, initial: Loan<Entries>) -> Result<(), ApiError> {
+        let mut batch = initial.with(first_few).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
+        self.initial = (!batch.is_empty()).then_some(initial);
+        // Others are turned as they are encoded.
+        if self.encoder.kind.converter.is_some() {
+            batch = versions::entries(&self.api, &self.encoder.kind, batch).await?;
+            batch.retain(|entry| self.selection.matches(entry));
+        }
+        self.ready.extend(batch.iter().map(|entry| self.encoder.entry(EventType::Added, entry)));
+        Ok(())
     }
 
     /// Waits for something to send, or for the end.

@@ -7,7 +7,7 @@ use crate::harness::{Client, Harness, pod};
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const ACCOUNT: &str = "/api/v1/namespaces/default/serviceaccounts/default";
 
-fn binding(kind: &str, name: &str, role: &str, user: &str) -> Value {
+pub fn binding(kind: &str, name: &str, role: &str, user: &str) -> Value {
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": {"name": name},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},

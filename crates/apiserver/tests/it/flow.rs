@@ -3,8 +3,8 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::customs::until_that;
-use crate::harness::Harness;
+use crate::customs::{until, until_that};
+use crate::harness::{Harness, config_map};
 
 const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
 const LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
@@ -62,4 +62,37 @@ async fn what_must_be_there_comes_back() {
     c.patch(&format!("{path}/status"), "merge", &own).await;
     let told = until_that(&c, &path, |_, s| s["status"]["conditions"][1]["type"] == "Dangling").await;
     assert_eq!(told["status"]["conditions"][0]["type"], "Own");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_that_is_not_read_has_its_seat_until_its_time_is_up() {
+    let h = Harness::start().await;
+    let (c, maps) = (h.admin(), "/api/v1/namespaces/default/configmaps");
+    for n in 0..24 {
+        c.post(maps, &config_map(&format!("m{n}"), json!({"k": "v".repeat(1_000_000)}))).await;
+    }
+    let limited =
+        json!({"nominalConcurrencyShares": 1, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}});
+    c.post(LEVELS, &json!({"metadata": {"name": "few"}, "spec": {"type": "Limited", "limited": limited}})).await;
+    let rule = json!({"subjects": [{"kind": "User", "user": {"name": "ann"}}],
+        "resourceRules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"]}]});
+    let spec = json!({"rules": [rule], "priorityLevelConfiguration": {"name": "few"}});
+    c.post(SCHEMAS, &json!({"metadata": {"name": "few"}, "spec": spec})).await;
+    let binding = crate::access::binding("ClusterRoleBinding", "ann", "cluster-admin", "ann");
+    c.post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
+    until_that(&c, &format!("{SCHEMAS}/few"), |_, s| s["status"]["conditions"][0]["status"] == "False").await;
+
+    let mut stalled = Vec::new();
+    loop {
+        let request = http::Request::get(format!("{maps}?timeout=8s")).header("accept-encoding", "identity");
+        let answer =
+            h.user("ann", None).0.send(request.body(Vec::new().into()).expect("a request")).await.expect("a head");
+        if answer.status() == 429 {
+            break;
+        }
+        stalled.push(answer.into_body());
+        assert!(stalled.len() < 50, "the level has three seats");
+    }
+    until(&h.user("ann", None), &format!("{maps}/none"), 404).await;
+    assert!(stalled.remove(0).collect_bytes().await.is_err());
 }

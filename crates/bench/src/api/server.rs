@@ -167,6 +167,8 @@ fn flags(
         format!("--bind-address={}", address.ip()),
         format!("--secure-port={}", address.port()),
         "--authorization-mode=Node,RBAC".to_owned(),
+        // 128 lists of 100,000 pods at once take minutes.
+        "--request-timeout=10m".to_owned(),
         "--advertise-address=10.77.0.1".to_owned(),
         "--service-account-issuer=https://kubernetes.default.svc".to_owned(),
         file("--client-ca-file", "ca.crt", &ca.cert_pem)?,
