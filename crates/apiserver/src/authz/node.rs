@@ -149,7 +149,7 @@ impl Nodes {
         let pods = self.pods.in_namespace(namespace).into_iter().filter(|pod| self.runs_on(pod, node));
         // The claims of ephemeral volumes are named after the pod and the volume.
         let claims = resource == "persistentvolumeclaims";
-        pods.filter(|pod| claims || mentions(pod, name)).any(|pod| refers(&pod.value(), resource, name))
+        pods.filter(|pod| claims || pod.mentions(name)).any(|pod| refers(&pod.value(), resource, name))
     }
 
     fn is_mounted(&self, node: &str, volume: &Value) -> bool {
@@ -161,7 +161,7 @@ impl Nodes {
     /// Whether a volume that is mounted on the node is opened with the Secret.
     fn opens_volume(&self, node: &str, namespace: &str, name: &str) -> bool {
         let volumes = self.volumes.all().into_iter();
-        let named = volumes.filter(|volume| mentions(volume, name));
+        let named = volumes.filter(|volume| volume.mentions(name));
         named.map(|volume| volume.value()).any(|volume| {
             let own = volume["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default();
             let source = volume["spec"].as_object().into_iter().flatten().filter(|(field, _)| *field != "claimRef");
@@ -178,10 +178,6 @@ fn opened_with(source: &Value, own: &str, namespace: &str, name: &str) -> bool {
     references.into_iter().any(|(_, secret)| {
         secret["name"] == name && secret["namespace"].as_str().filter(|n| !n.is_empty()).unwrap_or(own) == namespace
     }) || source["secretName"] == name && source["secretNamespace"].as_str().unwrap_or(own) == namespace
-}
-
-fn mentions(entry: &Entry, name: &str) -> bool {
-    std::str::from_utf8(&entry.body).is_ok_and(|text| text.contains(name))
 }
 
 fn writes_one(verb: &str) -> bool {

@@ -77,6 +77,11 @@ impl Entry {
         self.labels.iter().find(|(k, _)| &**k == key).map(|(_, v)| &**v)
     }
 
+    /// Whether it has that text anywhere: what has not need not be decoded.
+    pub fn mentions(&self, text: &str) -> bool {
+        std::str::from_utf8(&self.body).is_ok_and(|body| body.contains(text))
+    }
+
     /// The same object, told otherwise.
     pub fn with_body(&self, body: Bytes) -> Self {
         Self {

@@ -1,6 +1,7 @@
 //! The server as a client: of kubelets over mutual TLS, of pods and services for the proxy subresource, and of
 //! other API servers.
 
+pub mod address;
 mod forward;
 mod links;
 pub mod service;

@@ -234,6 +234,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
         "services" => service_destination(call, &asked)?,
         _ => pod_destination(call, &asked)?,
     };
+    proxy::address::check(&to.host).await?;
     let path = proxied(request.uri.path(), info.rest.len());
     let path = request.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     if request.headers.contains_key(http::header::UPGRADE) {
@@ -301,7 +302,11 @@ fn pod_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, Ap
 
 fn service_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, ApiError> {
     let ready = proxy::service::ready(call.api, &call.request.info.namespace, asked.name, asked.port)?;
-    let (host, port) = ready.first().expect("a service without endpoints is an error");
+    let info = &call.request.info;
+    let is_pod = |(host, _): &&(String, u64)| proxy::address::is_of_pod(call.api, &info.namespace, host);
+    let none =
+        || ApiError::new(503, "ServiceUnavailable", format!("no endpoints available for service {:?}", info.name));
+    let (host, port) = ready.iter().find(is_pod).ok_or_else(none)?;
     destination(host, *port, asked.https)
 }
 

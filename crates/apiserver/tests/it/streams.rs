@@ -172,3 +172,19 @@ async fn logs_and_watches_over_websockets() {
     let event: serde_json::Value = serde_json::from_str(event.to_text().expect("text")).expect("JSON");
     assert_eq!((&event["type"], &event["object"]["metadata"]["name"]), (&json!("ADDED"), &json!("m")));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_proxy_leads_to_this_machine() {
+    let (h, at) = (Harness::start().await, |path: &str| format!("/api/v1/namespaces/default/{path}"));
+    let (c, port) = (h.admin(), kubelet(&h).await);
+    running_pod(&h, "p", port).await;
+    c.post(&at("services"), &json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}})).await;
+    let slice = json!({"metadata": {"name": "s", "labels": {"kubernetes.io/service-name": "s"}}, "addressType": "FQDN",
+        "endpoints": [{"addresses": ["127.0.0.1"]}], "ports": [{"port": port}]});
+    assert_eq!(c.post("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice).await.0, 201);
+    assert_eq!(c.get(&at("services/s:80/proxy/")).await.1["message"], r#"no endpoints available for service "s:80""#);
+    c.patch(&at("pods/p/status"), "merge", &json!({"status": {"podIP": "127.0.0.1"}})).await;
+    for path in [at("services/s:80/proxy/"), at("pods/p/proxy/"), "/api/v1/nodes/n1/proxy/".to_owned()] {
+        assert_eq!(c.get(&path).await.1["message"], "address not allowed", "{path}");
+    }
+}
