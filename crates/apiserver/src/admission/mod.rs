@@ -10,6 +10,7 @@ mod default_tolerations;
 pub mod dynamic;
 pub mod ledger;
 mod limit_ranger;
+mod mountable_secrets;
 mod namespace_lifecycle;
 mod node_restriction;
 mod node_token;
@@ -188,6 +189,9 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     if attributes.is_on(Plugin::Priority) {
         priority::check(attributes, object)?;
     }
+    if attributes.is_on(Plugin::ServiceAccount) {
+        mountable_secrets::check(attributes, object)?;
+    }
     privileged::check(attributes, object)?;
     if attributes.is_on(Plugin::PodSecurity) {
         pod_security::check(attributes, object)?;
@@ -232,4 +236,9 @@ pub async fn charge(
         return Ok(Charge::default());
     }
     resource_quota::charge(&attributes, object).await
+}
+
+/// Of a list that may not be there.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
 }

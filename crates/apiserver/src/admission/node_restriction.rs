@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{Attributes, Operation, certificates};
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub const MIRROR: &str = "kubernetes.io/config.mirror";
 const SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
 /// Of a claim's status, what tells how its volume grows.
 const RESIZING: [&str; 4] = ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
@@ -122,6 +122,9 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
     if owner["apiVersion"] != "v1" || owner["kind"] != "Node" || owner["name"] != node {
         return refuse("can only create pods with an owner reference set to itself");
     }
+    if a.api.cached("minions").get(node).is_some_and(|own| owner["uid"] != *own.uid) {
+        return refuse("can only create pods with an owner reference that has its UID");
+    }
     if owner["controller"] != true {
         return refuse("can only create pods with a controller owner reference set to itself");
     }
@@ -135,7 +138,7 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
 }
 
 /// What of the cluster's a pod would get to see.
-fn referenced(spec: &Value) -> Option<&'static str> {
+pub fn referenced(spec: &Value) -> Option<&'static str> {
     let all = |field: &'static str| spec[field].as_array().into_iter().flatten();
     let containers = || ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(all);
     let part = |container: &'_ Value, field: &str| container[field].as_array().cloned().unwrap_or_default();
@@ -151,12 +154,22 @@ fn referenced(spec: &Value) -> Option<&'static str> {
         })
     };
     let mounted = |source: &str| all("volumes").any(|volume| !volume[source].is_null()) || projected(source);
+    let opened = all("volumes")
+        .filter_map(Value::as_object)
+        .flat_map(|volume| volume.values())
+        .any(|source| ["secretRef", "nodePublishSecretRef", "secretName"].iter().any(|field| !source[field].is_null()));
     let named = |field: &str| spec[field].as_str().is_some_and(|name| !name.is_empty());
     [
         ("a service account", named("serviceAccountName") || projected("serviceAccountToken")),
-        ("secrets", mounted("secret") || from("secretRef", "secretKeyRef") || all("imagePullSecrets").next().is_some()),
+        (
+            "secrets",
+            opened
+                || mounted("secret")
+                || from("secretRef", "secretKeyRef")
+                || all("imagePullSecrets").next().is_some(),
+        ),
         ("configmaps", mounted("configMap") || from("configMapRef", "configMapKeyRef")),
-        ("persistentvolumeclaims", mounted("persistentVolumeClaim")),
+        ("persistentvolumeclaims", mounted("persistentVolumeClaim") || mounted("ephemeral")),
         ("resourceclaims", all("resourceClaims").next().is_some()),
     ]
     .into_iter()
@@ -255,6 +268,8 @@ mod tests {
             json!({"volumes": [{"projected": {"sources": [{"serviceAccountToken": {}}]}}]}),
             Some("a service account"),
         );
+        check(json!({"volumes": [{"csi": {"nodePublishSecretRef": {}}}]}), Some("secrets"));
+        check(json!({"volumes": [{"ephemeral": {}}]}), Some("persistentvolumeclaims"));
         check(json!({"serviceAccountName": "a"}), Some("a service account"));
     }
 }

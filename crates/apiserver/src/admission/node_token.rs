@@ -4,7 +4,7 @@
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::Attributes;
+use super::{Attributes, items};
 use crate::authz;
 use crate::state::Api;
 
@@ -60,10 +60,6 @@ fn driver(api: &Api, pod: &Value, volume: &Value) -> Value {
 /// Null when there is none.
 fn cached(api: &Api, resource: &str, key: &str) -> Value {
     api.cached(resource).get(key).map(|entry| entry.value()).unwrap_or_default()
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 fn text(value: &Value) -> &str {

@@ -173,9 +173,9 @@ impl Nodes {
 
 /// A source names Secrets in members like `secretRef` and `nodePublishSecretRef`, in its claim's namespace if in no other.
 fn opened_with(source: &Value, own: &str, namespace: &str, name: &str) -> bool {
-    let references =
-        source.as_object().into_iter().flatten().filter(|(field, _)| field.to_lowercase().ends_with("secretref"));
-    references.into_iter().any(|(_, secret)| {
+    // Those of a driver's controller are not for nodes.
+    let fields = ["secretRef", "nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
+    fields.iter().map(|field| &source[field]).any(|secret| {
         secret["name"] == name && secret["namespace"].as_str().filter(|n| !n.is_empty()).unwrap_or(own) == namespace
     }) || source["secretName"] == name && source["secretNamespace"].as_str().unwrap_or(own) == namespace
 }
@@ -288,7 +288,8 @@ mod tests {
         };
         let volume = json!({"metadata": {"name": "disk"}, "spec": {
             "claimRef": {"namespace": "a", "name": "own-claim"},
-            "csi": {"nodePublishSecretRef": {"namespace": "keys", "name": "disk-key"}}}});
+            "csi": {"controllerPublishSecretRef": {"namespace": "keys", "name": "master-key"},
+                "nodePublishSecretRef": {"namespace": "keys", "name": "disk-key"}}}});
         let foreign =
             json!({"metadata": {"name": "foreign"}, "spec": {"claimRef": {"namespace": "a", "name": "other-claim"}}});
         let mirror = json!({MIRROR: "x"});
@@ -334,6 +335,7 @@ mod tests {
         check(true, "get", "persistentvolumes", "", "gone");
         check(false, "get", "persistentvolumes", "", "foreign");
         check(true, "get", "secrets", "keys", "disk-key");
+        check(false, "get", "secrets", "keys", "master-key");
         check(false, "get", "secrets", "a", "disk-key");
         check(true, "create", "serviceaccounts/token", "a", "own-account");
         check(false, "create", "serviceaccounts/token", "a", "other-account");

@@ -286,3 +286,15 @@ async fn a_node_reaches_no_further_than_its_pods() {
     let (_, refused) = n1.post("/apis/certificates.k8s.io/v1/certificatesigningrequests", &other).await;
     assert!(refused.to_string().contains("can only create a node CSR with CN=system:node:n1"), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_keeps_its_pods_to_its_secrets() {
+    let h = Harness::start().await;
+    let (c, enforce) = (h.admin(), json!({"kubernetes.io/enforce-mountable-secrets": "true"}));
+    c.patch(ACCOUNT, "merge", &json!({"metadata": {"annotations": enforce}, "secrets": [{"name": "own"}]})).await;
+    for (secret, code) in [("own", 201), ("other", 403)] {
+        let mut pod = pod(secret);
+        pod["spec"]["containers"][0]["envFrom"] = json!([{"secretRef": {"name": secret}}]);
+        assert_eq!(c.post("/api/v1/namespaces/default/pods", &pod).await.0, code);
+    }
+}

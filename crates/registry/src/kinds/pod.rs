@@ -5,12 +5,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::defaults::{fill_text, label_keys, pod_spec as defaults};
 use crate::strategy::{Context, Strategy};
+use crate::validation::pod_annotations::MIRROR;
 use crate::validation::{
     Error, ErrorList, Path, pod_annotations, pod_claims, pod_spec, pod_update, resources, spec, text, volume,
 };
 use crate::warnings;
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 pub struct Rules;
 
@@ -87,6 +87,7 @@ impl Strategy for Rules {
 
     fn validate_update(&self, new: &Pod, old: &Pod, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
+        pod_annotations::update(&new.metadata.annotations, &old.metadata.annotations, &mut errs);
         if ctx.status {
             pod_update::status_update(new, old, &mut errs);
             return errs;
@@ -96,11 +97,6 @@ impl Strategy for Rules {
         pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
         pod_annotations::annotations(&new.metadata.annotations, pod, &Path::new("metadata.annotations"), &mut errs);
         pod_update::pod_update(new, old, &spec(), &mut errs);
-        let mirror = |pod: &Pod| pod.metadata.annotations.as_ref().and_then(|a| a.get(MIRROR).cloned());
-        if mirror(new) != mirror(old) {
-            let at = Path::new("metadata").child("annotations").key(MIRROR);
-            errs.push(Error::forbidden(&at, "may not be added, removed, or updated"));
-        }
         errs
     }
 

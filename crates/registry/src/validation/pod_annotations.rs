@@ -6,6 +6,7 @@ use super::selector::Labels;
 use super::{Error, ErrorList, Path};
 
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -28,6 +29,20 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
         } else if is_seccomp(key) && !is_profile(value) && value != "docker/default" {
             errs.push(Error::invalid(&path.child(key), value, "must be a valid seccomp profile"));
         }
+    }
+}
+
+/// A pod was admitted for what these said, so no write changes them, not one of its status either.
+pub fn update(new: &Option<Labels>, old: &Option<Labels>, errs: &mut ErrorList) {
+    let changed = old.iter().flatten().filter(|(key, value)| new.as_ref().and_then(|new| new.get(*key)) != Some(value));
+    let added = new.iter().flatten().filter(|(key, _)| old.as_ref().is_none_or(|old| !old.contains_key(*key)));
+    for (key, verb) in changed.map(|(key, _)| (key, "remove or update")).chain(added.map(|(key, _)| (key, "add"))) {
+        let what = match key.as_str() {
+            MIRROR => "mirror pod annotation",
+            key if key.starts_with(APP_ARMOR) => "AppArmor annotations",
+            _ => continue,
+        };
+        errs.push(Error::forbidden(&Path::new("metadata.annotations").key(key), &format!("may not {verb} {what}")));
     }
 }
 

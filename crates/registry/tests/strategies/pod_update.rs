@@ -100,3 +100,16 @@ fn ephemeral_containers_are_only_added() {
     let expected = "spec.ephemeralContainers: Forbidden: existing ephemeral containers \"debug\" may not be removed\n";
     assert_eq!(errors, expected);
 }
+
+#[test]
+fn annotations_that_admission_went_by_stay() {
+    for (key, what) in [
+        ("kubernetes.io/config.mirror", "mirror pod annotation"),
+        ("container.apparmor.security.beta.kubernetes.io/c", "AppArmor annotations"),
+    ] {
+        let marked = with(old(), "/metadata/annotations", json!({key: "unconfined"}));
+        let words = |verb: &str| format!("metadata.annotations[{key}]: Forbidden: may not {verb} {what}");
+        check_update("Pod", old(), marked.clone(), &words("add"));
+        check_status("Pod", marked, old(), &words("remove or update"));
+    }
+}
