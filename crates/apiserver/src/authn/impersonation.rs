@@ -6,7 +6,7 @@ use api::ApiError;
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
-use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User};
+use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User, header_text};
 use crate::authz::{Attributes, Authorizer};
 
 const USER: &str = "impersonate-user";
@@ -25,13 +25,13 @@ pub fn apply(user: User, headers: &HeaderMap, authorizer: &Authorizer) -> Result
 }
 
 fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
-    let text = |name: &str| headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default().to_owned();
-    let groups = headers.get_all(GROUP).iter().filter_map(|v| v.to_str().ok()).map(str::to_owned).collect();
+    let text = |name: &str| headers.get(name).map(header_text).unwrap_or_default();
+    let groups = headers.get_all(GROUP).iter().map(header_text).collect();
     let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, value) in headers {
-        if let (Some(key), Ok(value)) = (name.as_str().strip_prefix(EXTRA), value.to_str()) {
+        if let Some(key) = name.as_str().strip_prefix(EXTRA) {
             let key = percent_decode_str(key).decode_utf8_lossy().into_owned();
-            extra.entry(key).or_default().push(value.to_owned());
+            extra.entry(key).or_default().push(header_text(value));
         }
     }
     let user = User { name: text(USER), uid: text(UID), groups, extra };
@@ -110,5 +110,7 @@ mod tests {
         assert!(wanted(&headers).expect("none").is_none());
         headers.insert(GROUP, HeaderValue::from_static("g"));
         assert!(wanted(&headers).is_err());
+        headers.insert(USER, "jürgen".parse().expect("a value"));
+        assert_eq!(wanted(&headers).expect("a user").expect("impersonates").name, "jürgen");
     }
 }

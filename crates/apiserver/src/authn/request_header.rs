@@ -66,15 +66,19 @@ impl Rules {
     /// `None`: nobody is named, and the proxy asks for itself.
     fn named(&self, headers: &HeaderMap) -> Option<User> {
         let first = |names: &[String]| {
-            let values = names.iter().filter_map(|name| headers.get(name)?.to_str().ok());
+            let values = names.iter().filter_map(|name| str::from_utf8(headers.get(name)?.as_bytes()).ok());
             values.map(str::to_owned).find(|value| !value.is_empty())
         };
         let mut user = User { name: first(&self.user)?, uid: first(&self.uid).unwrap_or_default(), ..User::default() };
-        let groups = self.groups.iter().flat_map(|name| headers.get_all(name)).filter_map(|value| value.to_str().ok());
+        let groups = self
+            .groups
+            .iter()
+            .flat_map(|name| headers.get_all(name))
+            .filter_map(|value| str::from_utf8(value.as_bytes()).ok());
         user.groups = groups.map(str::to_owned).collect();
         for (name, value) in headers {
             let key = self.extra.iter().find_map(|prefix| name.as_str().strip_prefix(&prefix.to_lowercase()));
-            if let (Some(key), Ok(value)) = (key, value.to_str()) {
+            if let (Some(key), Ok(value)) = (key, str::from_utf8(value.as_bytes())) {
                 let key = percent_decode_str(key).decode_utf8_lossy().into_owned();
                 user.extra.entry(key).or_default().push(value.to_owned());
             }

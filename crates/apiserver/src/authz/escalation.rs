@@ -8,9 +8,13 @@ use serde_json::{Value, json};
 
 use super::{Attributes, Authorizer, rules};
 use crate::authn::{MASTERS, User};
+use crate::busy::apart;
 use crate::catalog::Kind;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
+/// So many single permissions are compared, and so many of the missing ones named.
+const MAX_COMPARED: usize = 100_000;
+const MAX_NAMED: usize = 1_000;
 
 pub fn check(
     authorizer: &Authorizer,
@@ -48,18 +52,24 @@ pub fn check(
             authorizer.role(kind, namespace, name).ok_or_else(|| ApiError::not_found(gr, name))?.to_vec()
         }
     };
-    let owned = authorizer.rules_for(user, namespace);
-    let missing = missing(&owned, &wanted);
+    held(user, &authorizer.rules_for(user, namespace), &wanted)
+        .map_err(|why| ApiError::forbidden(kind.row.group_resource(), meta::name(object), &why))
+}
+
+fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
+    if wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add) > MAX_COMPARED {
+        return Err(format!("granting more than {MAX_COMPARED} permissions takes the verb escalate or bind"));
+    }
+    let missing = apart(|| missing(owned, wanted));
     if missing.is_empty() {
         return Ok(());
     }
     let groups = user.groups.iter().map(|g| format!("{g:?}")).collect::<Vec<_>>().join(" ");
-    let why = format!(
+    Err(format!(
         "user {:?} (groups=[{groups}]) is attempting to grant RBAC permissions not currently held:\n{}",
         user.name,
         missing.join("\n")
-    );
-    Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), &why))
+    ))
 }
 
 /// A selector may gather any role that there is or will be.
@@ -83,11 +93,12 @@ fn rules_of(role: &Value) -> Vec<PolicyRule> {
 /// The wanted rules that are not covered, in words, those of one place joined.
 fn missing(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<String> {
     let uncovered: Vec<PolicyRule> =
-        wanted.iter().flat_map(rules::atoms).filter(|atom| !rules::covers(owned, atom)).collect();
+        wanted.iter().flat_map(rules::atoms).filter(|atom| !rules::covers(owned, atom)).take(MAX_NAMED).collect();
     let mut joined: Vec<PolicyRule> = Vec::new();
     for atom in uncovered {
         let same = |r: &&mut PolicyRule| {
-            PolicyRule { verbs: Vec::new(), ..(**r).clone() } == PolicyRule { verbs: Vec::new(), ..atom.clone() }
+            (&r.api_groups, &r.resources, &r.resource_names, &r.non_resource_urls)
+                == (&atom.api_groups, &atom.resources, &atom.resource_names, &atom.non_resource_urls)
         };
         match joined.iter_mut().find(same) {
             Some(rule) => rule.verbs.extend(atom.verbs),
@@ -125,5 +136,11 @@ mod tests {
         let wanted = rules(json!([{"verbs": ["get", "list", "watch"], "apiGroups": [""], "resources": ["pods"]}]));
         assert_eq!(missing(&owned, &wanted), [r#"{APIGroups:[""], Resources:["pods"], Verbs:["list" "watch"]}"#]);
         assert!(missing(&wanted, &owned).is_empty());
+        for (count, lines) in [(20, MAX_NAMED + 1), (1000, 1)] {
+            let names: Vec<String> = (0..count).map(|n| n.to_string()).collect();
+            let many =
+                rules(json!([{"verbs": ["get"], "apiGroups": names, "resources": names, "resourceNames": names}]));
+            assert_eq!(held(&User::anonymous(), &owned, &many).expect_err("not held").lines().count(), lines);
+        }
     }
 }

@@ -72,6 +72,14 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
     out
 }
 
+/// How many atoms there would be; a kilobyte of a rule can stand for millions.
+pub fn count_atoms(rule: &PolicyRule) -> usize {
+    let length = |list: &Option<Vec<String>>| some(list.as_ref()).len();
+    let factors = [length(&rule.api_groups), length(&rule.resources), length(&rule.resource_names)];
+    let places = factors.into_iter().map(|factor| factor.max(1)).fold(1, usize::saturating_mul);
+    places.saturating_add(length(&rule.non_resource_urls)).saturating_mul(rule.verbs.len())
+}
+
 /// Whether one rule of `owned` covers the whole atom.
 pub fn covers(owned: &[PolicyRule], atom: &PolicyRule) -> bool {
     owned.iter().any(|rule| {
