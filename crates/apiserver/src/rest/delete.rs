@@ -21,6 +21,8 @@ use crate::state::Api;
 
 /// Of a collection so many objects are deleted at once, and share the syncs of the store.
 const WORKERS: usize = 16;
+/// A hundred years: no clock counts to every time that a client can name.
+const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
@@ -146,7 +148,7 @@ async fn attempt(
     Ok((write::swap(api, kind, &marked, old.revision, writer.dry_run).await?, false))
 }
 
-fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
+pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
     // Here upstream names the kind.
     let (gr, name) = (GroupResource { group: "", resource: &kind.row.kind }, meta::name(object));
     if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(object)) {
@@ -179,7 +181,7 @@ fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>,
     if kind.is("", "pods") && (unscheduled || matches!(phase, "Succeeded" | "Failed")) {
         return Ok(Some(0));
     }
-    Ok(Some(if asked < 0 { 1 } else { asked }))
+    Ok(Some(if asked < 0 { 1 } else { asked.min(MAX_GRACE_SECONDS) }))
 }
 
 /// The object as it is marked for deletion.

@@ -288,11 +288,14 @@ pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
 /// The patched object, which must still be the same one.
 pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptions) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
-    let new = match patch.config() {
+    let mut new = match patch.config() {
         Some(config) => applied(call, config, Some(old), options)?,
         None => patch.checked(request, kind.form(), old, options.field_validation)?,
     };
     update::check_name(&new, meta::name(old))?;
+    if !kind.row.namespaced() {
+        meta::set_text(&mut new, "namespace", "");
+    }
     if meta::namespace(&new) != meta::namespace(old) {
         return Err(ApiError::bad_request(format!(
             "the namespace of the object ({}) does not match the namespace on the request ({})",

@@ -58,6 +58,8 @@ pub fn names_version(object: &Value) -> bool {
 }
 
 pub type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
+/// The old object with what a subresource may change of the new one, if that is valid.
+pub type Fold<'a> = &'a (dyn Fn(&Value, &Value) -> Result<Value, ApiError> + Send + Sync);
 
 /// The object after the change, as it is served.
 pub struct Updated {
@@ -120,7 +122,7 @@ pub async fn update_served(
     let updated = match kind.ruled_by() {
         Some(kept) => {
             let of_kept = Target { kind: kept, owns: Owns::Settled, ..*target };
-            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target) }).await?
+            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target), fold: None }).await?
         }
         None => update(api, writer, target, mutate).await?,
     };
@@ -134,13 +136,25 @@ pub async fn update(
     target: &Target<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
-    carry_through(api, writer, target, &Change { mutate, spoken: None }).await
+    carry_through(api, writer, target, &Change { mutate, spoken: None, fold: None }).await
+}
+
+/// The same for a subresource with rules of its own, which hold for what webhooks change as well.
+pub async fn update_part(
+    api: &Api,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    fold: Fold<'_>,
+    mutate: Mutation<'_>,
+) -> Result<Updated, ApiError> {
+    carry_through(api, writer, target, &Change { mutate, spoken: None, fold: Some(fold) }).await
 }
 
 /// What is to be changed, and as what, if the client speaks another version than the one that is kept.
 struct Change<'a> {
     mutate: Mutation<'a>,
     spoken: Option<&'a Target<'a>>,
+    fold: Option<Fold<'a>>,
 }
 
 impl Change<'_> {
@@ -211,6 +225,11 @@ async fn attempt(
     prepare(target, &mut new, &old.value, &ctx)?;
     let operation = Operation::Update;
     if admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await? {
+        if let Some(fold) = change.fold {
+            let mutated = std::mem::take(&mut new);
+            new = fold(&old.value, &mutated)?;
+            keep(meta::metadata_mut(&mut new), &mutated["metadata"], "managedFields");
+        }
         prepare(target, &mut new, &old.value, &ctx)?;
     }
     // A binding completes the spec that was asked for; it is not another one.
@@ -333,12 +352,12 @@ fn keep_metadata(new: &mut Value, old: &Value) {
     let before = old.get("metadata").unwrap_or(&Value::Null);
     let metadata = meta::metadata_mut(new);
     metadata.insert("resourceVersion".to_owned(), revision.into());
-    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
+    for field in ["uid", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         if metadata.get(field).is_none_or(Value::is_null) {
             keep(metadata, before, field);
         }
     }
-    for field in ["generation", "generateName"] {
+    for field in ["creationTimestamp", "generation", "generateName"] {
         keep(metadata, before, field);
     }
     metadata.remove("selfLink");

@@ -96,6 +96,11 @@ fn bound(pods: &Kind, pod: &Value, binding: &Value, now: &str) -> Result<Value, 
             meta::uid(pod)
         )));
     }
+    let (asked, version) = (meta::resource_version(binding), meta::resource_version(pod));
+    if !asked.is_empty() && asked != version {
+        let why = format!("ResourceVersion in precondition: {asked}, ResourceVersion in object meta: {version}");
+        return Err(conflict(format!("Precondition failed: {why}")));
+    }
     if meta::is_deleting(pod) {
         return Err(conflict(format!("pod {name} is being deleted, cannot be assigned to a host")));
     }

@@ -6,7 +6,7 @@ use http::StatusCode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::{Value, json};
 
-use crate::admission::{Operation, dynamic};
+use crate::admission::{self, Operation, dynamic};
 use crate::cache::Entry;
 use crate::form::Form;
 use crate::http::reply::Reply;
@@ -40,11 +40,18 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let writer = Writer::of(request, deletion.dry_run);
     let pod = write::live(api, kind, &info.namespace, &info.name).await?;
     let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+    // What is going to be refused spends no budget.
+    delete::check_preconditions(kind, &pod.value, &deletion)?;
+    admission::delete(api, kind, &writer, &pod.value, &deletion).await?;
     if !may_go(&pod.value) {
         let ready = is_ready(&pod.value);
         spend(call, &writer, &pod.value, ready).await?;
     }
-    mark(call, &writer).await?;
+    mark(call, &writer, &deletion).await?;
+    // It held for the mark, which has made another version.
+    if deletion.resource_version.take().is_some() {
+        deletion.uid = Some(meta::uid(&pod.value).to_owned());
+    }
     delete::one(api, kind, &writer, &info.namespace, &info.name, &deletion).await?;
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     Ok(Reply::json(StatusCode::CREATED, &status))
@@ -62,7 +69,7 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 /// Says on the pod that it does not end by itself: its Job may not want to count that.
-async fn mark(call: &Call<'_>, writer: &Writer<'_>) -> Result<(), ApiError> {
+async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion) -> Result<(), ApiError> {
     let Call { api, kind, request } = call;
     let target = Target {
         kind,
@@ -74,7 +81,8 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>) -> Result<(), ApiError> {
         owns: Owns::Changes,
     };
     let now = meta::format_time(request.now);
-    update::update(api, writer, &target, &|old| Ok(marked(old, &now))).await.map(drop)
+    let mark = |old: &Value| delete::check_preconditions(kind, old, deletion).map(|()| marked(old, &now));
+    update::update(api, writer, &target, &mark).await.map(drop)
 }
 
 fn marked(pod: &Value, now: &str) -> Value {

@@ -5,10 +5,19 @@ use serde_json::Value;
 
 use super::status;
 use crate::http::reply::Reply;
-use crate::rest::Call;
+use crate::rest::update::Rules;
+use crate::rest::write::{self, Writer};
+use crate::rest::{Call, decode};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
-    status::change(call, |old, new| Ok(finalized(old, new))).await
+    status::change(call, |old, new| {
+        let (kind, new) = (call.kind, finalized(old, new));
+        // All that is asked of a new Namespace is about these finalizers.
+        let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
+        let errors = kind.strategy.validate_create(&new, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;
+        write::refuse(kind, &new, &errors).map(|()| new)
+    })
+    .await
 }
 
 fn finalized(old: &Value, new: &Value) -> Value {

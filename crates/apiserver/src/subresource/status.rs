@@ -85,13 +85,15 @@ pub async fn change(
         update::check_name(&put, &info.name)?;
         let put = defaulted(put)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update(api, &writer, &target(update::names_version(&put), Owns::Changes), &|old| fold(old, &put))
-            .await?
+        update::update_part(api, &writer, &target(update::names_version(&put), Owns::Changes), &fold, &|old| {
+            fold(old, &put)
+        })
+        .await?
     } else {
         let patch = patch::read(call).await?;
         let options = patch.options(&request.query)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update(api, &writer, &target(patch.names_version(), patch.owns()), &|old| {
+        update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), &fold, &|old| {
             let new = defaulted(patch::patched(call, &patch, old, &options)?)?;
             let mut folded = fold(old, &new)?;
             if patch.owns() == Owns::Settled {

@@ -344,3 +344,14 @@ async fn what_a_mutating_webhook_is_shown() {
     let credential = token["userInfo"]["extra"]["authentication.kubernetes.io/credential-id"][0].as_str();
     assert!(credential.is_some_and(|id| id.starts_with("X509SHA256=")), "{token}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_webhook_changes_no_more_than_its_subresource_may() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    c.post(PODS, &pod("p")).await;
+    register(&c, MUTATING, "sidecar", &[hooks.hook("sidecar", "/sidecar", json!(["pods/ephemeralcontainers"]))]).await;
+    let debug = json!({"spec": {"ephemeralContainers": [{"name": "d", "image": "i"}]}});
+    let (code, pod) = c.patch(&format!("{PODS}/p/ephemeralcontainers"), "merge", &debug).await;
+    assert_eq!((code, pod["spec"].get("initContainers"), hooks.take().len()), (200, None, 1), "{pod}");
+}

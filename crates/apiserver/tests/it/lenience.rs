@@ -25,6 +25,7 @@ async fn patches() {
         ("strategic-merge", json!({"spec": {"replicas": 3.0}}), 200, "/spec/replicas", json!(3)),
         ("strategic-merge", json!({"apiVersion": "apps/v1beta1"}), 200, "/apiVersion", json!("apps/v1")),
         ("strategic-merge", Value::Null, 200, "/spec/replicas", json!(3)),
+        ("merge", json!({"metadata": {"creationTimestamp": "2001-01-01T00:00:00Z"}}), 200, "/spec/replicas", json!(3)),
         ("json", Value::Null, 200, "/spec/replicas", json!(3)),
         ("merge", json!({"metadata": {"uid": "x"}}), 422, "/details/causes/0/field", json!("metadata.uid")),
         ("merge", json!({"metadata": {"uid": "x", "resourceVersion": "1"}}), 409, "/reason", json!("Conflict")),
@@ -57,6 +58,8 @@ async fn bodies() {
     let keys = (0..4000).map(|n| (format!("{n:0200}"), json!(""))).collect();
     let (code, large) = c.post(MAPS, &config_map("large", Value::Object(keys))).await;
     assert_eq!((code, large["metadata"].get("managedFields")), (201, None), "it fits without its owners");
+    let placed = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "namespace": "a"}});
+    assert_eq!(apply(&c, "/api/v1/namespaces/default", &placed).await.0, 200);
     let lease = json!({"metadata": {"name": "gone", "resourceVersion": "5"}});
     assert_eq!(c.put("/apis/coordination.k8s.io/v1/namespaces/default/leases/gone", &lease).await.0, 201);
 }

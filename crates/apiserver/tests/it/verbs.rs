@@ -385,3 +385,21 @@ async fn a_collection_is_deleted_page_by_page() {
         assert!(metrics.lines().any(|found| found == line), "{line}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subresources_check_before_they_write() {
+    let h = Harness::start().await;
+    let (c, path) = (h.admin(), "/api/v1/namespaces/default/pods/p");
+    c.post("/api/v1/namespaces/default/pods", &pod("p")).await;
+    for (version, code) in [("1", 409), ("", 201)] {
+        let binding = json!({"metadata": {"name": "p", "resourceVersion": version}, "target": {"name": "n"}});
+        assert_eq!(c.post(&format!("{path}/binding"), &binding).await.0, code);
+    }
+    let version = &c.get(path).await.1["metadata"]["resourceVersion"];
+    for (preconditions, code) in [(json!({"uid": "other"}), 409), (json!({"resourceVersion": version}), 201)] {
+        let eviction = json!({"deleteOptions": {"preconditions": preconditions, "gracePeriodSeconds": i64::MAX}});
+        assert_eq!(c.post(&format!("{path}/eviction"), &eviction).await.0, code);
+    }
+    let namespace = json!({"metadata": {"name": "default"}, "spec": {"finalizers": ["bad one!"]}});
+    assert_eq!(c.put("/api/v1/namespaces/default/finalize", &namespace).await.0, 422);
+}
