@@ -193,6 +193,12 @@ async fn defaults_come_to_objects_that_were_there_before() {
     let (code, changed) = c.patch(&path, "json", &json!(changes)).await;
     assert_eq!(code, 200, "{changed}");
     until_that(&c, &format!("{TABS}/a"), |_, found| found["spec"]["zone"] == "UTC").await;
+    // The documents follow the cache.
+    until_that(&c, "/openapi/v3/apis/stable.example.com/v1", |_, found| {
+        found["components"]["schemas"]["com.example.stable.v1.CronTab"]["properties"]["spec"]["properties"]["zone"]
+            == zone
+    })
+    .await;
     let (_, document) = c.get("/openapi/v2").await;
     let published = &document["definitions"]["com.example.stable.v1.CronTab"]["properties"]["spec"]["properties"];
     assert_eq!(published["zone"], zone);
