@@ -5,6 +5,7 @@ pub mod admission;
 pub mod aggregation;
 pub mod autoscaling;
 pub mod batch;
+mod cell;
 pub mod certificates;
 pub mod config;
 pub mod custom;
@@ -21,14 +22,14 @@ pub mod workload;
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::meta;
 use crate::selector::Selector;
 use crate::table::{CellMaker, Cells, Column, Printer};
-use crate::{duration, meta};
+pub use cell::{Cell, Line};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
@@ -49,7 +50,7 @@ pub(crate) fn default_columns() -> Vec<Column> {
     vec![name_column(), column("Created At", "date", AGE_WORDS)]
 }
 
-pub(crate) fn default_cells(object: &Value, _now: Timestamp) -> Vec<Value> {
+pub(crate) fn default_cells(object: &Value) -> Vec<Cell> {
     vec![meta::name(object).into(), meta::text(object, "creationTimestamp").into()]
 }
 
@@ -77,13 +78,13 @@ fn age_column() -> Column {
 }
 
 /// The age of the object.
-fn age(object: &Value, now: Timestamp) -> Value {
-    since(meta::text(object, "creationTimestamp"), now).into()
+fn age(object: &Value) -> Cell {
+    since(meta::text(object, "creationTimestamp"))
 }
 
 /// How long ago a time was that is written so; nothing is `<unknown>`.
-fn since(time: &str, now: Timestamp) -> String {
-    meta::time(time).map_or_else(|| UNKNOWN.to_owned(), |then| duration::since(then, now))
+fn since(time: &str) -> Cell {
+    meta::time(time).map_or_else(|| UNKNOWN.into(), Cell::Age)
 }
 
 fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
@@ -146,7 +147,7 @@ fn label_selector(object: &Value, pointer: &str) -> String {
 }
 
 /// Names and images of the containers of a pod spec, as two cells.
-fn containers(object: &Value, pod_spec: &str) -> [Value; 2] {
+fn containers(object: &Value, pod_spec: &str) -> [Cell; 2] {
     let containers = list(object, &format!("{pod_spec}/containers"));
     ["/name", "/image"].map(|field| containers.iter().map(|c| text(c, field)).collect::<Vec<_>>().join(",").into())
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::conversion::Conversion;
 use crate::jsonpath::JsonPath;
 use crate::names::NameRule;
+use crate::printers::{Cell, Line};
 use crate::status::GroupResource;
 
 /// Text of a row: static for built-in kinds, owned for kinds that are defined at run time.
@@ -133,8 +134,8 @@ pub struct Column {
     pub priority: i32,
 }
 
-/// Makes the cells of one object; `now` is needed for ages.
-pub type CellMaker = fn(object: &Value, now: jiff::Timestamp) -> Vec<Value>;
+/// Makes the cells of one object.
+pub type CellMaker = fn(object: &Value) -> Vec<Cell>;
 
 #[derive(Clone, Debug)]
 pub enum Cells {
@@ -151,10 +152,10 @@ pub struct CellPath {
 }
 
 impl Cells {
-    pub fn of(&self, object: &Value, now: jiff::Timestamp) -> Vec<Value> {
+    pub fn of(&self, object: &Value) -> Vec<Cell> {
         match self {
-            Self::Builtin(cells) => cells(object, now),
-            Self::Paths(paths) => crate::printers::custom::cells(paths, object, now),
+            Self::Builtin(cells) => cells(object),
+            Self::Paths(paths) => crate::printers::custom::cells(paths, object),
         }
     }
 }
@@ -266,11 +267,11 @@ impl Resource {
         self.printer.as_ref().map_or_else(crate::printers::default_columns, |p| p.columns.clone())
     }
 
-    pub fn cells(&self, object: &Value, now: jiff::Timestamp) -> Vec<Value> {
-        match &self.printer {
-            Some(printer) => printer.cells.of(object, now),
-            None => crate::printers::default_cells(object, now),
-        }
+    pub fn line(&self, object: &Value) -> Line {
+        Line::new(&match &self.printer {
+            Some(printer) => printer.cells.of(object),
+            None => crate::printers::default_cells(object),
+        })
     }
 
     /// Reads a selectable field; `None` when the kind cannot be selected by it.

@@ -198,8 +198,7 @@ impl Kind {
             return kept.clone();
         }
         let value: Value = serde_json::from_slice(kept).unwrap_or_default();
-        let revision = meta::resource_version(&value).parse().unwrap_or_default();
-        object::with_revision(&object::encode(&self.served(value)), revision)
+        object::served(&self.served(value))
     }
 
     pub fn is(&self, group: &str, plural: &str) -> bool {

@@ -100,6 +100,9 @@ pub struct Flags {
     /// Above so much memory lists are put off; nine tenths of what the control group may have when not given
     #[arg(long, value_name = "MIB")]
     pub memory_ceiling_mib: Option<u64>,
+    /// Memory for keeping cached objects as protobuf and in other versions, too; the rest is encoded for each request
+    #[arg(long, value_name = "MIB", default_value_t = crate::cache::forms::DEFAULT_BUDGET_MIB)]
+    pub watch_cache_encodings_mib: u32,
     /// How long a request may take, watches and streams excepted
     #[arg(long, default_value = "1m", value_parser = duration)]
     pub request_timeout: Duration,

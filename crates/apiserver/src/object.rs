@@ -4,6 +4,8 @@
 //! spliced in as the first member of `metadata`. Kind and apiVersion hold no quotes, so the first `"metadata":{` of a
 //! canonical encoding is the object's own, and splicing needs no parser.
 
+use std::ops::Range;
+
 use api::table::Resource;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::value::RawValue;
@@ -75,11 +77,20 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
     (before.iter().filter(|b| **b == b':').count() == 2).then_some(at + METADATA.len())
 }
 
-/// That part of a served object.
-pub fn metadata(served: &[u8]) -> &RawValue {
+/// Where that part of a served object is.
+pub fn metadata(served: &[u8]) -> Range<usize> {
     let brace = splice_point(served).expect("what is served is in the canonical order") - 1;
     let mut rest = serde_json::Deserializer::from_slice(&served[brace..]);
-    serde::Deserialize::deserialize(&mut rest).expect("what is served is JSON")
+    let metadata: &RawValue = serde::Deserialize::deserialize(&mut rest).expect("what is served is JSON");
+    brace..brace + metadata.get().len()
+}
+
+/// The served bytes of a decoded object. One that a dry run made has no resourceVersion.
+pub fn served(object: &Value) -> Bytes {
+    match api::meta::resource_version(object).parse() {
+        Ok(revision) => with_revision(&encode(object), revision),
+        Err(_) => encode(object).into(),
+    }
 }
 
 /// The served bytes of a stored object.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use schema::{Gvk, Node, Schemas, Shape};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::busy;
 use crate::cache::Entry;
@@ -56,18 +55,17 @@ pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &[Arc<Entry>]) -> Option<
     enveloped(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
 }
 
-/// A `PartialObjectMetadataList`. Each message is made twice, so that none is held until all are measured.
+/// A `PartialObjectMetadataList`.
 pub fn metadata_list(version: &str, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
-    let message = |entry: &Entry| Bytes::from(partial(entry.metadata()));
-    let length = items_length(items, |entry| message(entry).len());
-    let messages = Vec::from(items).into_iter().map(move |entry| message(&entry));
+    let length = items_length(items, Entry::partial_message_length);
+    let messages = Vec::from(items).into_iter().map(|entry| entry.partial_message());
     enveloped(version, "PartialObjectMetadataList", metadata, length, messages)
 }
 
 /// The message of a `PartialObjectMetadata`.
-pub fn partial(metadata: &RawValue) -> Vec<u8> {
+pub fn partial(metadata: &[u8]) -> Vec<u8> {
     let node = named(OBJECT_META).expect("it is built in");
-    protobuf::field(METADATA, &protobuf::encode(metadata.get().as_bytes(), &node).expect("it is a JSON object"))
+    protobuf::field(METADATA, &protobuf::encode(metadata, &node).expect("it is a JSON object"))
 }
 
 /// What stands before an item of this length.

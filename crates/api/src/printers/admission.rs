@@ -2,30 +2,28 @@
 
 use serde_json::Value;
 
-use super::{UNSET, age, age_column, column, label_selector, list, printer, text};
+use super::{Cell, UNSET, age, age_column, column, label_selector, list, printer, text};
 use crate::meta;
 use crate::table::{Column, Printer};
 
 pub fn webhook_configuration() -> Printer {
     let columns = vec![column("Webhooks", "integer", "How many webhooks the configuration has."), age_column()];
-    printer(columns, |object, now| {
-        vec![meta::name(object).into(), list(object, "/webhooks").len().into(), age(object, now)]
-    })
+    printer(columns, |object| vec![meta::name(object).into(), list(object, "/webhooks").len().into(), age(object)])
 }
 
 pub fn validating_policy() -> Printer {
     let rules = column("Validations", "integer", "How many expressions an object must fulfil.");
-    printer(policy_columns(rules), |object, now| {
+    printer(policy_columns(rules), |object| {
         let rules = list(object, "/spec/validations").len();
-        vec![meta::name(object).into(), rules.into(), param_kind(object), age(object, now)]
+        vec![meta::name(object).into(), rules.into(), param_kind(object), age(object)]
     })
 }
 
 pub fn mutating_policy() -> Printer {
     let rules = column("Mutations", "integer", "How many expressions change an object.");
-    printer(policy_columns(rules), |object, now| {
+    printer(policy_columns(rules), |object| {
         let rules = list(object, "/spec/mutations").len();
-        vec![meta::name(object).into(), rules.into(), param_kind(object), age(object, now)]
+        vec![meta::name(object).into(), rules.into(), param_kind(object), age(object)]
     })
 }
 
@@ -33,7 +31,7 @@ fn policy_columns(rules: Column) -> Vec<Column> {
     vec![rules, column("ParamKind", "string", "The kind of the policy's parameters."), age_column()]
 }
 
-fn param_kind(object: &Value) -> Value {
+fn param_kind(object: &Value) -> Cell {
     match text(object, "/spec/paramKind/kind") {
         "" => UNSET.into(),
         kind => format!("{}/{kind}", text(object, "/spec/paramKind/apiVersion")).into(),
@@ -46,13 +44,8 @@ pub fn policy_binding() -> Printer {
         column("ParamRef", "string", "The parameters that the policy is used with."),
         age_column(),
     ];
-    printer(columns, |object, now| {
-        vec![
-            meta::name(object).into(),
-            text(object, "/spec/policyName").into(),
-            param_ref(object).into(),
-            age(object, now),
-        ]
+    printer(columns, |object| {
+        vec![meta::name(object).into(), text(object, "/spec/policyName").into(), param_ref(object).into(), age(object)]
     })
 }
 

@@ -12,8 +12,8 @@ pub fn api_service() -> Printer {
         column("Available", "string", "Whether this service is available."),
         age_column(),
     ];
-    printer(columns, |object, now| {
-        vec![meta::name(object).into(), service(object).into(), available(object).into(), age(object, now)]
+    printer(columns, |object| {
+        vec![meta::name(object).into(), service(object).into(), available(object).into(), age(object)]
     })
 }
 

@@ -19,7 +19,7 @@ pub fn horizontal_pod_autoscaler() -> Printer {
         column("Replicas", "integer", "The current number of replicas."),
         age_column(),
     ];
-    printer(columns, |scaler, now| {
+    printer(columns, |scaler| {
         let target = |field: &str| text(scaler, &format!("/spec/scaleTargetRef/{field}"));
         vec![
             meta::name(scaler).into(),
@@ -28,7 +28,7 @@ pub fn horizontal_pod_autoscaler() -> Printer {
             either(scaler, "/spec/minReplicas", UNSET).into(),
             number(scaler, "/spec/maxReplicas").into(),
             number(scaler, "/status/currentReplicas").into(),
-            age(scaler, now),
+            age(scaler),
         ]
     })
 }
@@ -36,7 +36,7 @@ pub fn horizontal_pod_autoscaler() -> Printer {
 /// Of `autoscaling/v1`, which shows the same.
 pub fn first_version() -> Printer {
     let second = horizontal_pod_autoscaler();
-    let cells = Cells::Builtin(|scaler, now| horizontal_pod_autoscaler().cells.of(&to_kept(scaler.clone()), now));
+    let cells = Cells::Builtin(|scaler| horizontal_pod_autoscaler().cells.of(&to_kept(scaler.clone())));
     Printer { cells, ..second }
 }
 

@@ -1,10 +1,9 @@
 //! Jobs and CronJobs.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    NONE, UNSET, age, age_column, column, condition_is_true, container_columns, containers, label_selector, list,
+    Cell, NONE, UNSET, age, age_column, column, condition_is_true, container_columns, containers, label_selector, list,
     number, printer, selector_column, since, text, text_or,
 };
 use crate::table::Printer;
@@ -19,14 +18,9 @@ pub fn job() -> Printer {
     ];
     columns.extend(container_columns());
     columns.push(selector_column());
-    printer(columns, |job, now| {
-        let mut cells = vec![
-            meta::name(job).into(),
-            job_status(job).into(),
-            completions(job).into(),
-            job_duration(job, now).into(),
-            age(job, now),
-        ];
+    printer(columns, |job| {
+        let mut cells =
+            vec![meta::name(job).into(), job_status(job).into(), completions(job).into(), job_duration(job), age(job)];
         cells.extend(containers(job, "/spec/template/spec"));
         cells.push(label_selector(job, "/spec/selector").into());
         cells
@@ -56,9 +50,9 @@ fn completions(job: &Value) -> String {
     }
 }
 
-fn job_duration(job: &Value, now: Timestamp) -> String {
-    let Some(start) = meta::time(text(job, "/status/startTime")) else { return String::new() };
-    duration::since(start, meta::time(text(job, "/status/completionTime")).unwrap_or(now))
+fn job_duration(job: &Value) -> Cell {
+    let Some(start) = meta::time(text(job, "/status/startTime")) else { return "".into() };
+    meta::time(text(job, "/status/completionTime")).map_or(Cell::Age(start), |end| duration::since(start, end).into())
 }
 
 pub fn cron_job() -> Printer {
@@ -72,7 +66,7 @@ pub fn cron_job() -> Printer {
     ];
     columns.extend(container_columns());
     columns.push(selector_column());
-    printer(columns, |cron, now| {
+    printer(columns, |cron| {
         let last = text(cron, "/status/lastScheduleTime");
         let suspend = match cron.pointer("/spec/suspend").and_then(Value::as_bool) {
             Some(true) => "True",
@@ -85,8 +79,8 @@ pub fn cron_job() -> Printer {
             text_or(cron, "/spec/timeZone", NONE).into(),
             suspend.into(),
             list(cron, "/status/active").len().into(),
-            if last.is_empty() { NONE.to_owned() } else { since(last, now) }.into(),
-            age(cron, now),
+            if last.is_empty() { NONE.into() } else { since(last) },
+            age(cron),
         ];
         cells.extend(containers(cron, "/spec/jobTemplate/spec/template/spec"));
         cells.push(label_selector(cron, "/spec/jobTemplate/spec/selector").into());

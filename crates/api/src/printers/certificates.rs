@@ -15,12 +15,12 @@ pub fn certificate_signing_request() -> Printer {
         column("RequestedDuration", "string", "How long the certificate is to be valid."),
         column("Condition", "string", "What has become of the request."),
     ];
-    printer(columns, |request, now| {
+    printer(columns, |request| {
         let asked = request.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
         let asked = asked.map_or_else(|| NONE.to_owned(), |s| duration::human(SignedDuration::from_secs(s)));
         vec![
             meta::name(request).into(),
-            age(request, now),
+            age(request),
             text_or(request, "/spec/signerName", NONE).into(),
             text(request, "/spec/username").into(),
             asked.into(),

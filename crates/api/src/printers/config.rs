@@ -11,9 +11,7 @@ use crate::table::Printer;
 
 pub fn namespace() -> Printer {
     let columns = vec![column("Status", "string", "The status of the namespace"), age_column()];
-    printer(columns, |object, now| {
-        vec![meta::name(object).into(), text(object, "/status/phase").into(), age(object, now)]
-    })
+    printer(columns, |object| vec![meta::name(object).into(), text(object, "/status/phase").into(), age(object)])
 }
 
 pub fn component_status() -> Printer {
@@ -22,7 +20,7 @@ pub fn component_status() -> Printer {
         column("Message", "string", "What the component said of itself."),
         column("Error", "string", "Why it is not healthy."),
     ];
-    printer(columns, |component, _| {
+    printer(columns, |component| {
         let healthy = list(component, "/conditions").iter().find(|condition| condition["type"] == "Healthy");
         let of = |field: &str| healthy.and_then(|condition| condition[field].as_str()).unwrap_or_default().to_owned();
         let status = match of("status").as_str() {
@@ -35,9 +33,9 @@ pub fn component_status() -> Printer {
 }
 
 pub fn config_map() -> Printer {
-    printer(vec![column("Data", "string", "The number of entries."), age_column()], |object, now| {
+    printer(vec![column("Data", "string", "The number of entries."), age_column()], |object| {
         let entries = size(object, "/data") + size(object, "/binaryData");
-        vec![meta::name(object).into(), entries.into(), age(object, now)]
+        vec![meta::name(object).into(), entries.into(), age(object)]
     })
 }
 
@@ -47,16 +45,14 @@ pub fn secret() -> Printer {
         column("Data", "string", "The number of entries."),
         age_column(),
     ];
-    printer(columns, |object, now| {
-        vec![meta::name(object).into(), text(object, "/type").into(), size(object, "/data").into(), age(object, now)]
+    printer(columns, |object| {
+        vec![meta::name(object).into(), text(object, "/type").into(), size(object, "/data").into(), age(object)]
     })
 }
 
 pub fn service_account() -> Printer {
     let columns = vec![column("Secrets", "string", "The number of secrets of the account."), age_column()];
-    printer(columns, |object, now| {
-        vec![meta::name(object).into(), list(object, "/secrets").len().into(), age(object, now)]
-    })
+    printer(columns, |object| vec![meta::name(object).into(), list(object, "/secrets").len().into(), age(object)])
 }
 
 pub fn resource_quota() -> Printer {
@@ -65,7 +61,7 @@ pub fn resource_quota() -> Printer {
         column("Limit", "string", "Limits control the maximum amount of cpu/memory that a container may use."),
         age_column(),
     ];
-    printer(columns, |object, now| {
+    printer(columns, |object| {
         let (limits, requests): (BTreeMap<&String, &Value>, BTreeMap<_, _>) =
             map(object, "/status/hard").into_iter().flatten().partition(|(name, _)| name.starts_with("limits"));
         let used = |name: &str| map(object, "/status/used").and_then(|used| used.get(name));
@@ -74,7 +70,7 @@ pub fn resource_quota() -> Printer {
                 hard.into_iter().map(|(name, hard)| format!("{name}: {}/{}", amount(used(name)), amount(Some(hard))));
             parts.collect::<Vec<_>>().join(", ")
         };
-        vec![meta::name(object).into(), line(requests).into(), line(limits).into(), age(object, now)]
+        vec![meta::name(object).into(), line(requests).into(), line(limits).into(), age(object)]
     })
 }
 

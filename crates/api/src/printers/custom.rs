@@ -1,10 +1,9 @@
 //! Custom resources: the columns that their CustomResourceDefinition asks for.
 
-use jiff::Timestamp;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceColumnDefinition;
 use serde_json::Value;
 
-use super::{AGE_WORDS, name_column, since};
+use super::{AGE_WORDS, Cell, name_column, since};
 use crate::meta;
 use crate::table::{CellPath, Cells, Column, Printer};
 
@@ -38,27 +37,27 @@ pub fn printer_of(columns: &[CustomResourceColumnDefinition]) -> Printer {
     }
 }
 
-pub(crate) fn cells(paths: &[CellPath], object: &Value, now: Timestamp) -> Vec<Value> {
+pub(crate) fn cells(paths: &[CellPath], object: &Value) -> Vec<Cell> {
     let cell = |cell: &CellPath| {
         let found = cell.path.as_ref().and_then(|path| path.first(object));
-        found.and_then(|value| typed(value, &cell.kind, now)).unwrap_or(Value::Null)
+        found.and_then(|value| typed(value, &cell.kind)).unwrap_or(Cell::Fixed(Value::Null))
     };
     std::iter::once(meta::name(object).into()).chain(paths.iter().map(cell)).collect()
 }
 
 /// A value as a column of that type shows it; nothing where it is of another.
-fn typed(value: &Value, kind: &str, now: Timestamp) -> Option<Value> {
+fn typed(value: &Value, kind: &str) -> Option<Cell> {
     match (kind, value) {
         ("integer", Value::Number(number)) => {
             // Whole numbers only, as Go cuts the rest off.
             #[expect(clippy::cast_possible_truncation, reason = "saturates, and nobody shows such numbers")]
             let cut = || number.as_f64().map(|n| n.trunc() as i64);
-            number.as_i64().or_else(cut).map(Value::from)
+            number.as_i64().or_else(cut).map(Cell::from)
         }
-        ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => Some(value.clone()),
+        ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => Some(value.clone().into()),
         ("string", Value::Null) => None,
         ("string", _) => Some(text(value).into()),
-        ("date", Value::String(time)) => Some(since(time, now).into()),
+        ("date", Value::String(time)) => Some(since(time)),
         _ => None,
     }
 }
@@ -96,7 +95,11 @@ mod tests {
         let now = "2026-01-01T00:01:00Z".parse().expect("a time");
         let check = |kind: &str, path: &str, expected: Value| {
             let printer = printer_of(&[column("C", kind, path)]);
-            assert_eq!(printer.cells.of(&object, now), [json!("a"), expected], "{kind} {path}");
+            assert_eq!(
+                crate::printers::Line::new(&printer.cells.of(&object)).at(now),
+                [json!("a"), expected],
+                "{kind} {path}"
+            );
         };
         check("integer", ".spec.n", json!(3));
         check("integer", ".spec.f", json!(2));

@@ -7,7 +7,7 @@ use crate::meta;
 use crate::table::Printer;
 
 pub fn named() -> Printer {
-    printer(vec![age_column()], |object, now| vec![meta::name(object).into(), age(object, now)])
+    printer(vec![age_column()], |object| vec![meta::name(object).into(), age(object)])
 }
 
 pub fn resource_claim() -> Printer {
@@ -15,7 +15,7 @@ pub fn resource_claim() -> Printer {
         column("State", "string", "A summary of the current state (allocated, pending, reserved, etc.)."),
         age_column(),
     ];
-    printer(columns, |claim, now| vec![meta::name(claim).into(), state(claim).into(), age(claim, now)])
+    printer(columns, |claim| vec![meta::name(claim).into(), state(claim).into(), age(claim)])
 }
 
 fn state(claim: &Value) -> String {
@@ -34,13 +34,13 @@ pub fn resource_slice() -> Printer {
         column("Pool", "string", "The pool that the devices are a part of."),
         age_column(),
     ];
-    printer(columns, |slice, now| {
+    printer(columns, |slice| {
         vec![
             meta::name(slice).into(),
-            slice.pointer("/spec/nodeName").cloned().unwrap_or_default(),
+            slice.pointer("/spec/nodeName").cloned().unwrap_or_default().into(),
             text(slice, "/spec/driver").into(),
             text(slice, "/spec/pool/name").into(),
-            age(slice, now),
+            age(slice),
         ]
     })
 }

@@ -1,9 +1,8 @@
 //! Events.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{UNKNOWN, column, name_column, number, since, text, text_or, wide};
+use super::{Cell, column, name_column, number, since, text, text_or, wide};
 use crate::table::{Cells, Printer};
 use crate::{conversion, meta};
 
@@ -25,35 +24,30 @@ pub fn event() -> Printer {
 
 /// The same for an event of `events.k8s.io`.
 pub fn events_event() -> Printer {
-    let cells = Cells::Builtin(|served, now| cells(&conversion::events::to_kept(served.clone()), now));
+    let cells = Cells::Builtin(|served| cells(&conversion::events::to_kept(served.clone())));
     Printer { cells, ..event() }
 }
 
-fn cells(event: &Value, now: Timestamp) -> Vec<Value> {
-    let seen = |pointer: &str| since(text(event, pointer), now);
-    let first = match seen("/firstTimestamp") {
-        unknown if unknown == UNKNOWN => seen("/eventTime"),
-        first => first,
-    };
+fn cells(event: &Value) -> Vec<Cell> {
+    let first = text_or(event, "/firstTimestamp", text(event, "/eventTime"));
     let series = event.get("series").is_some_and(Value::is_object);
     let (last, count) = if series {
-        (seen("/series/lastObservedTime"), number(event, "/series/count"))
+        (text(event, "/series/lastObservedTime"), number(event, "/series/count"))
     } else {
-        let last = seen("/lastTimestamp");
-        (if last == UNKNOWN { first.clone() } else { last }, number(event, "/count").max(1))
+        (text_or(event, "/lastTimestamp", first), number(event, "/count").max(1))
     };
     let kind = text(event, "/involvedObject/kind").to_lowercase();
     let name = text(event, "/involvedObject/name");
     let object = if name.is_empty() { kind } else { format!("{kind}/{name}") };
     vec![
-        last.into(),
+        since(last),
         text(event, "/type").into(),
         text(event, "/reason").into(),
         object.into(),
         text(event, "/involvedObject/fieldPath").into(),
         source(event).into(),
         text(event, "/message").trim().into(),
-        first.into(),
+        since(first),
         count.into(),
         meta::name(event).into(),
     ]

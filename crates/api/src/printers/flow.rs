@@ -1,6 +1,6 @@
 //! `flowcontrol.apiserver.k8s.io`.
 
-use super::{NONE, age, age_column, column, condition, number, printer, text, text_or};
+use super::{Cell, NONE, age, age_column, column, condition, number, printer, text, text_or};
 use crate::meta;
 use crate::table::Printer;
 
@@ -12,14 +12,14 @@ pub fn flow_schema() -> Printer {
         age_column(),
         column("MissingPL", "string", "Whether the priority level is missing."),
     ];
-    printer(columns, |schema, now| {
+    printer(columns, |schema| {
         let missing = condition(schema, "Dangling").map_or("?", |condition| text(condition, "/status"));
         vec![
             meta::name(schema).into(),
             text(schema, "/spec/priorityLevelConfiguration/name").into(),
             number(schema, "/spec/matchingPrecedence").into(),
             text_or(schema, "/spec/distinguisherMethod/type", NONE).into(),
-            age(schema, now),
+            age(schema),
             missing.into(),
         ]
     })
@@ -34,8 +34,9 @@ pub fn priority_level_configuration() -> Printer {
         column("QueueLengthLimit", "string", "How many requests wait in one."),
         age_column(),
     ];
-    printer(columns, |level, now| {
-        let of = |field: &str| level.pointer(&format!("/spec/limited/{field}")).cloned().unwrap_or(NONE.into());
+    printer(columns, |level| {
+        let of =
+            |field: &str| level.pointer(&format!("/spec/limited/{field}")).cloned().map_or(NONE.into(), Cell::Fixed);
         vec![
             meta::name(level).into(),
             text(level, "/spec/type").into(),
@@ -43,7 +44,7 @@ pub fn priority_level_configuration() -> Printer {
             of("limitResponse/queuing/queues"),
             of("limitResponse/queuing/handSize"),
             of("limitResponse/queuing/queueLengthLimit"),
-            age(level, now),
+            age(level),
         ]
     })
 }

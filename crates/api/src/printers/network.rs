@@ -20,21 +20,21 @@ pub fn service() -> Printer {
         age_column(),
         wide("Selector", "string", "Route service traffic to pods with labels matching this selector."),
     ];
-    printer(columns, |service, now| {
+    printer(columns, |service| {
         vec![
             meta::name(service).into(),
             text(service, "/spec/type").into(),
             text_or(service, "/spec/clusterIPs/0", text_or(service, "/spec/clusterIP", NONE)).into(),
             external_ip(service).into(),
             service_ports(service).into(),
-            age(service, now),
+            age(service),
             labels(service, "/spec/selector").into(),
         ]
     })
 }
 
 pub fn ip_address() -> Printer {
-    printer(vec![column("ParentRef", "string", "The object that has the address.")], |address, _now| {
+    printer(vec![column("ParentRef", "string", "The object that has the address.")], |address| {
         let part = |field: &str| text(address, &format!("/spec/parentRef/{field}")).to_owned();
         let resource = match (part("resource"), part("group")) {
             (resource, group) if group.is_empty() => resource,
@@ -48,9 +48,9 @@ pub fn ip_address() -> Printer {
 
 pub fn service_cidr() -> Printer {
     let columns = vec![column("CIDRs", "string", "The ranges, one of each family at most."), age_column()];
-    printer(columns, |range, now| {
+    printer(columns, |range| {
         let ranges: Vec<&str> = list(range, "/spec/cidrs").iter().filter_map(Value::as_str).collect();
-        vec![meta::name(range).into(), ranges.join(",").into(), age(range, now)]
+        vec![meta::name(range).into(), ranges.join(",").into(), age(range)]
     })
 }
 
@@ -91,7 +91,7 @@ fn service_ports(service: &Value) -> String {
 
 pub fn endpoints() -> Printer {
     let columns = vec![column("Endpoints", "string", "The addresses and ports behind the service."), age_column()];
-    printer(columns, |object, now| vec![meta::name(object).into(), subsets(object).into(), age(object, now)])
+    printer(columns, |object| vec![meta::name(object).into(), subsets(object).into(), age(object)])
 }
 
 fn subsets(endpoints: &Value) -> String {
@@ -124,7 +124,7 @@ pub fn endpoint_slice() -> Printer {
         column("Endpoints", "string", "The addresses of the endpoints in this slice."),
         age_column(),
     ];
-    printer(columns, |slice, now| {
+    printer(columns, |slice| {
         let ports = list(slice, "/ports").iter().map(|port| match number(port, "/port") {
             0 => "*".to_owned(),
             port => port.to_string(),
@@ -136,7 +136,7 @@ pub fn endpoint_slice() -> Printer {
             text(slice, "/addressType").into(),
             unset_if_empty(ports.collect()).into(),
             unset_if_empty(addresses.collect()).into(),
-            age(slice, now),
+            age(slice),
         ]
     })
 }
@@ -153,7 +153,7 @@ pub fn ingress() -> Printer {
         column("Ports", "string", "Ports of TLS configurations that open"),
         age_column(),
     ];
-    printer(columns, |ingress, now| {
+    printer(columns, |ingress| {
         let hosts: Vec<String> = list(ingress, "/spec/rules").iter().map(|r| text(r, "/host").to_owned()).collect();
         let hosts: Vec<String> = hosts.into_iter().filter(|host| !host.is_empty()).collect();
         let ports = if list(ingress, "/spec/tls").is_empty() { "80" } else { "80, 443" };
@@ -163,7 +163,7 @@ pub fn ingress() -> Printer {
             if hosts.is_empty() { "*".to_owned() } else { at_most_three(&hosts) }.into(),
             balancers(ingress).into(),
             ports.into(),
-            age(ingress, now),
+            age(ingress),
         ]
     })
 }
@@ -174,7 +174,7 @@ pub fn ingress_class() -> Printer {
         column("Parameters", "string", "A reference to a resource with additional parameters"),
         age_column(),
     ];
-    printer(columns, |class, now| {
+    printer(columns, |class| {
         let parameters = match class.pointer("/spec/parameters") {
             Some(parameters) => {
                 let group = text(parameters, "/apiGroup");
@@ -183,13 +183,13 @@ pub fn ingress_class() -> Printer {
             }
             None => NONE.to_owned(),
         };
-        vec![meta::name(class).into(), text(class, "/spec/controller").into(), parameters.into(), age(class, now)]
+        vec![meta::name(class).into(), text(class, "/spec/controller").into(), parameters.into(), age(class)]
     })
 }
 
 pub fn network_policy() -> Printer {
     let columns = vec![column("Pod-Selector", "string", "The pods to which this policy applies."), age_column()];
-    printer(columns, |policy, now| {
-        vec![meta::name(policy).into(), label_selector(policy, "/spec/podSelector").into(), age(policy, now)]
+    printer(columns, |policy| {
+        vec![meta::name(policy).into(), label_selector(policy, "/spec/podSelector").into(), age(policy)]
     })
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{NONE, UNKNOWN, age, age_column, boolean, column, condition, list, map, printer, text, text_or, wide};
+use super::{
+    Cell, NONE, UNKNOWN, age, age_column, boolean, column, condition, list, map, printer, text, text_or, wide,
+};
 use crate::meta;
 use crate::table::Printer;
 
@@ -27,13 +28,13 @@ pub fn node() -> Printer {
     printer(columns, cells)
 }
 
-fn cells(node: &Value, now: Timestamp) -> Vec<Value> {
+fn cells(node: &Value) -> Vec<Cell> {
     let info = |field: &str| text_or(node, &format!("/status/nodeInfo/{field}"), UNKNOWN).into();
     vec![
         meta::name(node).into(),
         status(node).into(),
         roles(node).into(),
-        age(node, now),
+        age(node),
         text(node, "/status/nodeInfo/kubeletVersion").into(),
         address(node, "InternalIP").into(),
         address(node, "ExternalIP").into(),
@@ -70,12 +71,10 @@ fn address<'a>(node: &'a Value, kind: &str) -> &'a str {
 
 pub fn lease() -> Printer {
     let columns = vec![column("Holder", "string", "The identity of the holder of a current lease."), age_column()];
-    printer(columns, |lease, now| {
-        vec![meta::name(lease).into(), text(lease, "/spec/holderIdentity").into(), age(lease, now)]
-    })
+    printer(columns, |lease| vec![meta::name(lease).into(), text(lease, "/spec/holderIdentity").into(), age(lease)])
 }
 
 pub fn runtime_class() -> Printer {
     let columns = vec![column("Handler", "string", "The underlying runtime and configuration."), age_column()];
-    printer(columns, |class, now| vec![meta::name(class).into(), text(class, "/handler").into(), age(class, now)])
+    printer(columns, |class| vec![meta::name(class).into(), text(class, "/handler").into(), age(class)])
 }

@@ -6,10 +6,11 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    NONE, age, age_column, boolean, column, condition, condition_is_true, list, number, printer, text, text_or, wide,
+    Cell, NONE, age, age_column, boolean, column, condition, condition_is_true, list, number, printer, text, text_or,
+    wide,
 };
+use crate::meta;
 use crate::table::Printer;
-use crate::{duration, meta};
 
 pub fn pod() -> Printer {
     let columns = vec![
@@ -30,18 +31,18 @@ pub fn pod() -> Printer {
     printer(columns, cells)
 }
 
-fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
+fn cells(pod: &Value) -> Vec<Cell> {
     let summary = Summary::of(pod);
     let restarts = match summary.last_restart {
-        Some(last) if summary.restarts != 0 => format!("{} ({} ago)", summary.restarts, duration::since(last, now)),
-        _ => summary.restarts.to_string(),
+        Some(last) if summary.restarts != 0 => Cell::Times(summary.restarts, last),
+        _ => summary.restarts.to_string().into(),
     };
     vec![
         meta::name(pod).into(),
         format!("{}/{}", summary.ready, summary.total).into(),
         summary.reason.into(),
-        restarts.into(),
-        age(pod, now),
+        restarts,
+        age(pod),
         text_or(pod, "/status/podIPs/0/ip", NONE).into(),
         text_or(pod, "/spec/nodeName", NONE).into(),
         text_or(pod, "/status/nominatedNodeName", NONE).into(),

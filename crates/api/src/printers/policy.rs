@@ -11,13 +11,13 @@ pub fn pod_disruption_budget() -> Printer {
         column("Allowed Disruptions", "integer", "Calculated number of pods that may be disrupted at this time."),
         age_column(),
     ];
-    printer(columns, |budget, now| {
+    printer(columns, |budget| {
         vec![
             meta::name(budget).into(),
             either(budget, "/spec/minAvailable", "N/A").into(),
             either(budget, "/spec/maxUnavailable", "N/A").into(),
             number(budget, "/status/disruptionsAllowed").into(),
-            age(budget, now),
+            age(budget),
         ]
     })
 }
@@ -29,12 +29,12 @@ pub fn priority_class() -> Printer {
         age_column(),
         column("PreemptionPolicy", "string", "The policy for preempting pods with lower priority."),
     ];
-    printer(columns, |class, now| {
+    printer(columns, |class| {
         vec![
             meta::name(class).into(),
             number(class, "/value").into(),
             boolean(class, "/globalDefault").into(),
-            age(class, now),
+            age(class),
             text(class, "/preemptionPolicy").into(),
         ]
     })

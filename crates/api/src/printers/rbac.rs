@@ -14,11 +14,11 @@ pub fn binding() -> Printer {
         wide("Groups", "string", "Groups in the binding"),
         wide("ServiceAccounts", "string", "ServiceAccounts in the binding"),
     ];
-    printer(columns, |binding, now| {
+    printer(columns, |binding| {
         vec![
             meta::name(binding).into(),
             format!("{}/{}", text(binding, "/roleRef/kind"), text(binding, "/roleRef/name")).into(),
-            age(binding, now),
+            age(binding),
             subjects(binding, "User").into(),
             subjects(binding, "Group").into(),
             subjects(binding, "ServiceAccount").into(),

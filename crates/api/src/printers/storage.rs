@@ -23,7 +23,7 @@ pub fn persistent_volume() -> Printer {
         age_column(),
         wide("VolumeMode", "string", "Whether the volume has a file system or is a raw block device."),
     ];
-    printer(columns, |volume, now| {
+    printer(columns, |volume| {
         let claim = match volume.pointer("/spec/claimRef") {
             Some(claim) => format!("{}/{}", text(claim, "/namespace"), text(claim, "/name")),
             None => String::new(),
@@ -38,7 +38,7 @@ pub fn persistent_volume() -> Printer {
             text(volume, "/spec/storageClassName").into(),
             text_or(volume, "/spec/volumeAttributesClassName", UNSET).into(),
             text(volume, "/status/reason").into(),
-            age(volume, now),
+            age(volume),
             text_or(volume, "/spec/volumeMode", UNSET).into(),
         ]
     })
@@ -55,7 +55,7 @@ pub fn persistent_volume_claim() -> Printer {
         age_column(),
         wide("VolumeMode", "string", "Whether the claim needs a file system or a raw block device."),
     ];
-    printer(columns, |claim, now| {
+    printer(columns, |claim| {
         let volume = text(claim, "/spec/volumeName");
         let bound = !volume.is_empty();
         let modes = if bound { access_modes(list(claim, "/status/accessModes")) } else { String::new() };
@@ -67,7 +67,7 @@ pub fn persistent_volume_claim() -> Printer {
             modes.into(),
             text(claim, "/spec/storageClassName").into(),
             text_or(claim, "/spec/volumeAttributesClassName", UNSET).into(),
-            age(claim, now),
+            age(claim),
             text_or(claim, "/spec/volumeMode", UNSET).into(),
         ]
     })
@@ -93,7 +93,7 @@ pub fn storage_class() -> Printer {
         column("AllowVolumeExpansion", "string", "Whether volumes of this class can be expanded."),
         age_column(),
     ];
-    printer(columns, |class, now| {
+    printer(columns, |class| {
         let marked = |annotation| meta::annotation(class, annotation) == Some("true");
         let default = if marked(DEFAULT_CLASS) || marked(BETA_DEFAULT_CLASS) { " (default)" } else { "" };
         vec![
@@ -102,16 +102,14 @@ pub fn storage_class() -> Printer {
             text_or(class, "/reclaimPolicy", "Delete").into(),
             text_or(class, "/volumeBindingMode", "Immediate").into(),
             boolean(class, "/allowVolumeExpansion").into(),
-            age(class, now),
+            age(class),
         ]
     })
 }
 
 pub fn csi_node() -> Printer {
     let columns = vec![column("Drivers", "integer", "The number of drivers on the node."), age_column()];
-    printer(columns, |node, now| {
-        vec![meta::name(node).into(), list(node, "/spec/drivers").len().into(), age(node, now)]
-    })
+    printer(columns, |node| vec![meta::name(node).into(), list(node, "/spec/drivers").len().into(), age(node)])
 }
 
 pub fn csi_driver() -> Printer {
@@ -124,7 +122,7 @@ pub fn csi_driver() -> Printer {
         column("Modes", "string", "How long volumes of the driver live."),
         age_column(),
     ];
-    printer(columns, |driver, now| {
+    printer(columns, |driver| {
         let audiences = list(driver, "/spec/tokenRequests").iter().map(|request| text(request, "/audience"));
         let audiences = audiences.collect::<Vec<_>>().join(",");
         let modes = list(driver, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str);
@@ -138,7 +136,7 @@ pub fn csi_driver() -> Printer {
             if audiences.is_empty() { UNSET } else { &audiences }.into(),
             boolean(driver, "/spec/requiresRepublish").into(),
             if modes.is_empty() { NONE } else { &modes }.into(),
-            age(driver, now),
+            age(driver),
         ]
     })
 }
@@ -148,7 +146,7 @@ pub fn csi_storage_capacity() -> Printer {
         column("StorageClassName", "string", "The class that the room is of."),
         column("Capacity", "string", "How much room there is."),
     ];
-    printer(columns, |capacity, _| {
+    printer(columns, |capacity| {
         vec![
             meta::name(capacity).into(),
             text(capacity, "/storageClassName").into(),
@@ -165,19 +163,19 @@ pub fn volume_attachment() -> Printer {
         column("Attached", "boolean", "Whether the volume is attached."),
         age_column(),
     ];
-    printer(columns, |attachment, now| {
+    printer(columns, |attachment| {
         vec![
             meta::name(attachment).into(),
             text(attachment, "/spec/attacher").into(),
             text(attachment, "/spec/source/persistentVolumeName").into(),
             text(attachment, "/spec/nodeName").into(),
             boolean(attachment, "/status/attached").into(),
-            age(attachment, now),
+            age(attachment),
         ]
     })
 }
 
 pub fn volume_attributes_class() -> Printer {
     let columns = vec![column("DriverName", "string", "The driver that the attributes are for."), age_column()];
-    printer(columns, |class, now| vec![meta::name(class).into(), text(class, "/driverName").into(), age(class, now)])
+    printer(columns, |class| vec![meta::name(class).into(), text(class, "/driverName").into(), age(class)])
 }

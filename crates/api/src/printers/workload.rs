@@ -1,10 +1,9 @@
 //! What makes pods: Deployment, ReplicaSet, ReplicationController, DaemonSet, StatefulSet and their bookkeeping.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    NONE, age, age_column, column, container_columns, containers, label_selector, labels, list, number, printer,
+    Cell, NONE, age, age_column, column, container_columns, containers, label_selector, labels, list, number, printer,
     selector_column, text,
 };
 use crate::meta;
@@ -30,13 +29,13 @@ pub fn deployment() -> Printer {
         column("Available", "string", "Total number of available pods targeted by this deployment."),
         age_column(),
     ];
-    printer(with_selector(columns), |object, now| {
+    printer(with_selector(columns), |object| {
         let mut cells = vec![
             meta::name(object).into(),
             ready_of(object),
             number(object, "/status/updatedReplicas").into(),
             number(object, "/status/availableReplicas").into(),
-            age(object, now),
+            age(object),
         ];
         cells.extend(containers(object, POD_SPEC));
         cells.push(label_selector(object, "/spec/selector").into());
@@ -45,18 +44,18 @@ pub fn deployment() -> Printer {
 }
 
 /// `2/3`
-fn ready_of(object: &Value) -> Value {
+fn ready_of(object: &Value) -> Cell {
     let (ready, desired) = (number(object, "/status/readyReplicas"), number(object, "/spec/replicas"));
     format!("{ready}/{desired}").into()
 }
 
 pub fn replica_set() -> Printer {
-    printer(replica_columns(), |object, now| replica_cells(object, now, label_selector(object, "/spec/selector")))
+    printer(replica_columns(), |object| replica_cells(object, label_selector(object, "/spec/selector")))
 }
 
 /// Its selector is a plain set of labels.
 pub fn replication_controller() -> Printer {
-    printer(replica_columns(), |object, now| replica_cells(object, now, labels(object, "/spec/selector")))
+    printer(replica_columns(), |object| replica_cells(object, labels(object, "/spec/selector")))
 }
 
 fn replica_columns() -> Vec<Column> {
@@ -68,13 +67,13 @@ fn replica_columns() -> Vec<Column> {
     ])
 }
 
-fn replica_cells(object: &Value, now: Timestamp, selector: String) -> Vec<Value> {
+fn replica_cells(object: &Value, selector: String) -> Vec<Cell> {
     let mut cells = vec![
         meta::name(object).into(),
         number(object, "/spec/replicas").into(),
         number(object, "/status/replicas").into(),
         number(object, "/status/readyReplicas").into(),
-        age(object, now),
+        age(object),
     ];
     cells.extend(containers(object, POD_SPEC));
     cells.push(selector.into());
@@ -91,7 +90,7 @@ pub fn daemon_set() -> Printer {
         column("Node Selector", "string", "The labels that a node must have to run the daemon pod."),
         age_column(),
     ];
-    printer(with_selector(columns), |object, now| {
+    printer(with_selector(columns), |object| {
         let mut cells = vec![
             meta::name(object).into(),
             number(object, "/status/desiredNumberScheduled").into(),
@@ -100,7 +99,7 @@ pub fn daemon_set() -> Printer {
             number(object, "/status/updatedNumberScheduled").into(),
             number(object, "/status/numberAvailable").into(),
             labels(object, "/spec/template/spec/nodeSelector").into(),
-            age(object, now),
+            age(object),
         ];
         cells.extend(containers(object, POD_SPEC));
         cells.push(label_selector(object, "/spec/selector").into());
@@ -110,8 +109,8 @@ pub fn daemon_set() -> Printer {
 
 pub fn stateful_set() -> Printer {
     let columns = vec![column("Ready", "string", "Number of the pod with ready state"), age_column()];
-    printer(with_template(columns), |object, now| {
-        let mut cells = vec![meta::name(object).into(), ready_of(object), age(object, now)];
+    printer(with_template(columns), |object| {
+        let mut cells = vec![meta::name(object).into(), ready_of(object), age(object)];
         cells.extend(containers(object, POD_SPEC));
         cells
     })
@@ -123,7 +122,7 @@ pub fn controller_revision() -> Printer {
         column("Revision", "string", "Revision indicates the revision of the state represented by Data."),
         age_column(),
     ];
-    printer(columns, |object, now: Timestamp| {
+    printer(columns, |object| {
         let controller = match meta::controller(object) {
             Some(owner) => {
                 let group = text(owner, "/apiVersion").rsplit_once('/').map_or("", |(group, _)| group);
@@ -133,7 +132,7 @@ pub fn controller_revision() -> Printer {
             }
             None => NONE.to_owned(),
         };
-        vec![meta::name(object).into(), controller.into(), number(object, "/revision").into(), age(object, now)]
+        vec![meta::name(object).into(), controller.into(), number(object, "/revision").into(), age(object)]
     })
 }
 
@@ -143,7 +142,7 @@ pub fn pod_template() -> Printer {
         column("Images", "string", "Images referenced by each container in the template."),
         column("Pod Labels", "string", "The labels for the pod template."),
     ];
-    printer(columns, |object, _now| {
+    printer(columns, |object| {
         let containers = list(object, "/template/spec/containers");
         let join = |field: &str| containers.iter().map(|c| text(c, field)).collect::<Vec<_>>().join(",");
         vec![

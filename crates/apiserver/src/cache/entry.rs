@@ -1,19 +1,21 @@
 //! One cached object: its bytes and what selectors, authorizers and keys need of it, parsed once.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
+use api::printers::Line;
 use api::table::Resource;
 use bytes::Bytes;
 use schema::Node;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
-use super::message::Message;
+use super::forms::{Message, OfRow, Share};
 use super::outline;
 use crate::catalog::Kind;
 use crate::object::{self, EventType};
+use crate::wire;
 
 type Text = Box<str>;
 
@@ -32,7 +34,17 @@ pub struct Entry {
     pub body: Bytes,
     /// It would be stored otherwise today: its definition has changed since.
     pub renewed: bool,
+    forms: Forms,
+}
+
+#[derive(Debug, Default)]
+struct Forms {
+    /// Where in the body.
+    metadata: OnceLock<Range<usize>>,
     message: Message,
+    partial_message: Message,
+    line: OfRow<Line>,
+    turned: OfRow<(Arc<Entry>, Share)>,
 }
 
 impl Entry {
@@ -60,7 +72,7 @@ impl Entry {
             fields: kind.row.selectable.iter().map(|(_, field)| field.read(&parsed).into_boxed_str()).collect(),
             body,
             renewed,
-            message: Message::default(),
+            forms: Forms::default(),
         };
         Ok((entry, frame))
     }
@@ -92,28 +104,67 @@ impl Entry {
             fields: self.fields.clone(),
             body,
             renewed: self.renewed,
-            message: Message::default(),
+            forms: Forms::default(),
         }
     }
 
-    /// The same object in another version, in which its fields may be others.
-    pub fn turned(&self, row: &Resource, value: &Value, body: Bytes) -> Self {
+    /// The same object in another version, if that was kept.
+    pub fn turned(&self, row: &Arc<Resource>) -> Option<Arc<Self>> {
+        self.forms.turned.get(row).map(|(entry, _)| entry.clone())
+    }
+
+    /// Makes it from `value`, which is the object in that version. Its selectable fields may be others there.
+    pub fn turn(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
         let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
-        Self { fields, ..self.with_body(body) }
+        let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
+        if let Some(share) = Share::take(entry.body.len() + size_of::<Self>()) {
+            self.forms.turned.offer(row, (entry.clone(), share));
+        }
+        entry
+    }
+
+    /// In the version of a kind, as far as no webhook has to be asked.
+    pub fn served_as(self: &Arc<Self>, kind: &Kind) -> Arc<Self> {
+        if !kind.turns() {
+            return self.clone();
+        }
+        self.turned(&kind.row).unwrap_or_else(|| self.turn(&kind.row, &kind.served(self.value())))
+    }
+
+    /// Its cells in a table.
+    pub fn line(&self, row: &Arc<Resource>) -> Cow<'_, Line> {
+        if let Some(line) = self.forms.line.get(row) {
+            return Cow::Borrowed(line);
+        }
+        let line = row.line(&self.value());
+        // The columns of a custom resource may show all of it, many times over.
+        if line.size() < self.body.len() {
+            self.forms.line.offer(row, line.clone());
+        }
+        Cow::Owned(line)
     }
 
     /// The object as a protobuf message, of the kind that `node` models.
     pub fn message(&self, node: &Node) -> Bytes {
-        self.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
+        self.forms.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
     }
 
     pub fn message_length(&self, node: &Node) -> usize {
-        self.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
+        self.forms.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
+    }
+
+    /// The message of a `PartialObjectMetadata`.
+    pub fn partial_message(&self) -> Bytes {
+        self.forms.partial_message.get(|| wire::partial(&self.metadata()))
+    }
+
+    pub fn partial_message_length(&self) -> usize {
+        self.forms.partial_message.length(|| wire::partial(&self.metadata()))
     }
 
     /// That part of the body.
-    pub fn metadata(&self) -> &RawValue {
-        object::metadata(&self.body)
+    pub fn metadata(&self) -> Bytes {
+        self.body.slice(self.forms.metadata.get_or_init(|| object::metadata(&self.body)).clone())
     }
 
     /// The object, decoded anew.

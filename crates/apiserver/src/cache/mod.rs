@@ -8,7 +8,7 @@ pub mod caches;
 mod customs;
 mod entry;
 mod feed;
-mod message;
+pub mod forms;
 mod outline;
 mod pages;
 mod ring;

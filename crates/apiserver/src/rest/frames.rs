@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use schema::Node;
 use serde_json::{Value, json};
 
-use super::many::Partial;
+use super::many::partial_head;
 use super::present::{self, Include, Table};
 use crate::cache::{Entry, Event, Selection, WatchLost, message_frame};
 use crate::catalog::Kind;
@@ -48,7 +48,7 @@ impl Encoder {
 
     /// The model of the message, for whole objects as protobuf.
     fn node(&self) -> Option<&Node> {
-        let whole = self.protobuf && self.shape == Shape::Object && !self.kind.turns();
+        let whole = self.protobuf && self.shape == Shape::Object;
         self.kind.message.as_ref().filter(|_| whole)
     }
 
@@ -64,53 +64,45 @@ impl Encoder {
             (_, true, false) => {
                 let previous = event.previous.as_ref()?;
                 let body = object::at_revision(&previous.body, event.revision);
-                return Some(self.body(EventType::Deleted, &body));
+                return Some(self.entry(EventType::Deleted, &Arc::new(previous.with_body(body))));
             }
         };
-        if kind != event.event_type {
+        if kind != event.event_type || self.kind.turns() {
             return Some(self.entry(kind, &event.entry));
         }
         match self.node() {
             Some(node) => Some(event.message_frame(&self.kind, node).clone()),
             None if self.is_plain() => Some(event.frame.clone()),
-            None => Some(self.body(kind, &event.entry.body)),
+            None => Some(self.entry(kind, &event.entry)),
         }
     }
 
-    pub fn entry(&mut self, kind: EventType, entry: &Entry) -> Bytes {
-        match self.node() {
-            Some(node) => message_frame(kind, entry, &self.kind, node),
-            None => self.body(kind, &entry.body),
+    pub fn entry(&mut self, kind: EventType, entry: &Arc<Entry>) -> Bytes {
+        let entry = entry.served_as(&self.kind);
+        match (self.shape, self.node()) {
+            (Shape::Object, Some(node)) => message_frame(kind, &entry, &self.kind, node),
+            (Shape::Object, None) => object::reframe(kind, &entry.body),
+            (Shape::Metadata(version) | Shape::MetadataList(version), _) => self.metadata(kind, &entry, version),
+            (Shape::Table(version), _) => {
+                let table = self.table(&entry.value(), version);
+                self.frame(kind.name(), &table)
+            }
         }
-    }
-
-    fn body(&mut self, kind: EventType, body: &Bytes) -> Bytes {
-        if self.is_plain() {
-            return object::reframe(kind, body);
-        }
-        let value = || self.kind.served(serde_json::from_slice(body).unwrap_or_default());
-        let shaped = match self.shape {
-            Shape::Object => value(),
-            Shape::Metadata(version) | Shape::MetadataList(version) => return self.metadata(kind, body, version),
-            Shape::Table(version) => self.table(&value(), version),
-        };
-        self.frame(kind.name(), &shaped)
     }
 
     /// Nothing is decoded for it: the garbage collector watches everything this way.
-    fn metadata(&self, kind: EventType, body: &Bytes, api_version: &'static str) -> Bytes {
-        let body = self.kind.served_bytes(body);
-        let metadata = object::metadata(&body);
+    fn metadata(&self, kind: EventType, entry: &Entry, api_version: &'static str) -> Bytes {
         if self.protobuf {
-            let object = protobuf::wrap(api_version, "PartialObjectMetadata", &wire::partial(metadata));
+            let object = protobuf::wrap(api_version, "PartialObjectMetadata", &entry.partial_message());
             return protobuf::watch_frame(kind.name(), &object).into();
         }
-        object::reframe(kind, &serde_json::to_vec(&Partial::new(metadata, api_version)).expect("it is JSON already"))
+        let head = partial_head(api_version).concat();
+        [kind.head(), head.as_bytes(), &entry.metadata(), b"}", object::FRAME_TAIL].concat().into()
     }
 
     /// Whether objects are sent as they are kept.
     fn is_plain(&self) -> bool {
-        self.shape == Shape::Object && !self.protobuf && !self.kind.turns()
+        self.shape == Shape::Object && !self.protobuf
     }
 
     fn frame(&self, event_type: &str, object: &Value) -> Bytes {

@@ -1,14 +1,11 @@
 //! Lists, written while they are sent, an object at a time: what goes out as it is kept is shared, what is printed is made
 //! just then. However long a list is, it takes no memory of its own.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::table::{Cells, Resource};
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Serialize;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::present::{Include, Table};
@@ -83,97 +80,88 @@ fn around(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> impl
     std::iter::once(head).chain(pieces).chain(std::iter::once(tail))
 }
 
-/// Items that are written when it is their turn.
+/// Items that are put together when it is their turn: some text of their own, a part of their object, closing braces.
 fn written(
     empty: &impl Serialize,
     items: Vec<Arc<Entry>>,
-    mut write: impl FnMut(&Entry, &mut Vec<u8>) + Send + 'static,
+    write: impl Fn(&Entry, &mut String) -> (Bytes, &'static str) + Send + 'static,
 ) -> Payload {
     let (head, tail) = ends(empty);
-    let pieces = items.into_iter().enumerate().map(move |(at, item)| {
-        let mut out = if at == 0 { Vec::new() } else { vec![b','] };
-        write(&item, &mut out);
-        Bytes::from(out)
+    let pieces = items.into_iter().enumerate().flat_map(move |(at, item)| {
+        let mut text = String::with_capacity(256);
+        text.extend((at > 0).then_some(','));
+        let (shared, end) = write(&item, &mut text);
+        [text.into(), shared, end.into()]
     });
     Parts::written(around(head, pieces, tail))
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Partial<'a> {
-    kind: &'static str,
-    api_version: &'static str,
-    metadata: &'a RawValue,
-}
-
-impl<'a> Partial<'a> {
-    pub fn new(metadata: &'a RawValue, api_version: &'static str) -> Self {
-        Self { kind: "PartialObjectMetadata", api_version, metadata }
-    }
+/// A `PartialObjectMetadata` up to its metadata.
+pub fn partial_head(api_version: &str) -> [&str; 3] {
+    [r#"{"kind":"PartialObjectMetadata","apiVersion":""#, api_version, r#"","metadata":"#]
 }
 
 /// A `PartialObjectMetadataList`.
 pub fn metadata(api_version: &'static str, list: &Value, items: Vec<Arc<Entry>>) -> Payload {
-    let list = List::new("PartialObjectMetadataList", api_version, list);
-    written(&list, items, move |entry, out| {
-        serde_json::to_writer(out, &Partial::new(entry.metadata(), api_version)).expect(ENCODES)
+    written(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
+        text.extend(partial_head(api_version));
+        (entry.metadata(), "}")
     })
 }
 
-#[derive(Serialize)]
-struct Row<'a> {
-    cells: Vec<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    object: Option<Shown<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Shown<'a> {
-    Metadata(Partial<'a>),
-    Object(&'a RawValue),
-}
-
-/// The members of an object, none of them decoded.
-type Members<'a> = BTreeMap<String, &'a RawValue>;
-
 pub fn table(
-    kind: &Arc<Kind>,
+    kind: &Kind,
     api_version: &'static str,
     list: Value,
     items: Vec<Arc<Entry>>,
     now: Timestamp,
     include: Include,
 ) -> Payload {
-    let empty = Table::new(&kind.row, api_version, list, Vec::<()>::new());
-    let kind = kind.clone();
-    written(&empty, items, move |entry, out| {
-        let members: Members = serde_json::from_slice(&entry.body).expect(KEPT);
-        let object = match include {
-            Include::None => None,
+    let row = kind.row.clone();
+    written(&Table::new(&row, api_version, list, [(); 0]), items, move |entry, text| {
+        text.push_str(r#"{"cells":"#);
+        entry.line(&row).write(now, text);
+        text.push_str(r#","object":"#);
+        match include {
+            Include::None => (Bytes::new(), "null}"),
+            Include::Object => (entry.body.clone(), "}"),
             Include::Metadata => {
-                members.get("metadata").map(|metadata| Shown::Metadata(Partial::new(metadata, api_version)))
+                text.extend(partial_head(api_version));
+                (entry.metadata(), "}}")
             }
-            Include::Object => Some(Shown::Object(serde_json::from_slice(&entry.body).expect(KEPT))),
-        };
-        let row = Row { cells: kind.row.cells(&printed(&kind.row, members), now), object };
-        serde_json::to_writer(out, &row).expect(ENCODES);
+        }
     })
 }
 
-/// What printers read of an object. Who owns which field takes as long to decode as all the rest, and no printer of ours
-/// looks at it.
-fn printed(row: &Resource, members: Members) -> Value {
-    let anything = row.printer.as_ref().is_some_and(|printer| matches!(printer.cells, Cells::Paths(_)));
-    let decode = |raw: &RawValue| serde_json::from_str::<Value>(raw.get()).expect(KEPT);
-    let metadata = |raw: &RawValue| {
-        let fields: Members = serde_json::from_str(raw.get()).expect(KEPT);
-        let fields = fields.into_iter().filter(|(name, _)| *name != "managedFields");
-        fields.map(|(name, raw)| (name, decode(raw))).collect()
-    };
-    let member = |(name, raw): (String, &RawValue)| {
-        let value = if name == "metadata" && !anything { metadata(raw) } else { decode(raw) };
-        (name, value)
-    };
-    members.into_iter().map(member).collect()
+#[cfg(test)]
+mod tests {
+    use std::borrow::Cow;
+
+    use super::*;
+    use crate::catalog::Catalog;
+    use crate::http::accept::META_V1;
+    use crate::object::EventType;
+
+    #[test]
+    fn lists_send_the_memory_of_the_cache() {
+        const ITEMS: usize = 5000;
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("", "v1", "events").expect("built in");
+        let stored =
+            object::encode(&json!({"kind": "Event", "apiVersion": "v1", "metadata": {"name": "a", "uid": "u"}}));
+        let entry = Arc::new(Entry::decode(kind, EventType::Added, "n/a", &stored, 1).expect("an event").0);
+        let items = || vec![entry.clone(); ITEMS];
+        let table = |include| table(kind, META_V1, json!({}), items(), Timestamp::UNIX_EPOCH, include);
+        let plain = [objects(kind, &json!({}), items()), metadata(META_V1, &json!({}), items())];
+        for list in plain.into_iter().chain([Include::Metadata, Include::Object].map(table)) {
+            let Payload::Parts(parts) = list else { panic!("it was written whole") };
+            let pieces: Vec<Bytes> = parts.collect();
+            serde_json::from_slice::<Value>(&pieces.concat()).expect("JSON");
+            assert_eq!(
+                pieces.iter().filter(|piece| entry.body.as_ptr_range().contains(&piece.as_ptr())).count(),
+                ITEMS
+            );
+        }
+        assert!(matches!(entry.line(&kind.row), Cow::Borrowed(_)), "the cells were made once");
+    }
 }

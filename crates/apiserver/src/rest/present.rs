@@ -83,7 +83,7 @@ pub fn partial(object: &Value, api_version: &str) -> Value {
 }
 
 pub fn row(row: &Resource, object: &Value, now: Timestamp, include: Include, api_version: &str) -> Value {
-    let mut out = json!({"cells": row.cells(object, now)});
+    let mut out = json!({"cells": row.line(object).at(now)});
     match include {
         Include::None => {}
         Include::Metadata => out["object"] = partial(object, api_version),

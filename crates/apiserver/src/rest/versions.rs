@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::{ApiError, meta};
+use api::ApiError;
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -53,23 +53,28 @@ pub async fn bytes(api: &Api, kind: &Kind, kept: &Bytes) -> Result<Bytes, ApiErr
         return Ok(kind.served_bytes(kept));
     }
     let value = serde_json::from_slice(kept).map_err(ApiError::internal)?;
-    Ok(encoded(&served(api, kind, value).await?))
+    Ok(object::served(&served(api, kind, value).await?))
 }
 
 /// Cached objects.
 pub async fn entries(api: &Api, kind: &Kind, mut entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ApiError> {
     if kind.converter.is_none() {
         if kind.turns() {
-            entries.iter_mut().for_each(|entry| *entry = Arc::new(entry.with_body(kind.served_bytes(&entry.body))));
+            entries.iter_mut().for_each(|entry| *entry = entry.served_as(kind));
         }
         return Ok(entries);
+    }
+    for entry in &mut entries {
+        if let Some(turned) = entry.turned(&kind.row) {
+            *entry = turned;
+        }
     }
     let as_wanted = object::type_meta(&kind.row);
     let others: Vec<&mut Arc<Entry>> =
         entries.iter_mut().filter(|entry| !entry.body.starts_with(as_wanted.as_bytes())).collect();
     let values = others.iter().map(|entry| entry.value()).collect();
     for (entry, value) in others.into_iter().zip(all_served(api, kind, values).await?) {
-        *entry = Arc::new(entry.turned(&kind.row, &value, encoded(&value)));
+        *entry = entry.turn(&kind.row, &value);
     }
     Ok(entries)
 }
@@ -110,9 +115,4 @@ async fn convert(api: &Api, kind: &Kind, objects: &mut [Value]) -> Result<(), Ap
         *object = converted;
     }
     Ok(())
-}
-
-fn encoded(object: &Value) -> Bytes {
-    let revision = meta::resource_version(object).parse().unwrap_or_default();
-    object::with_revision(&object::encode(object), revision)
 }

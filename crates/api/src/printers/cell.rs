@@ -1,0 +1,81 @@
+//! Cells of a table. They follow from the object alone, so that they can be kept: ages are filled in when they are shown.
+
+use std::fmt::Write as _;
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::duration;
+
+/// Stands around each time in a [`Line`]. JSON has it only as an escape.
+const GAP: char = '\0';
+
+#[derive(Clone, Debug)]
+pub enum Cell {
+    Fixed(Value),
+    /// How long ago that was: `5m`
+    Age(Timestamp),
+    /// How often, and when last: `3 (5m ago)`
+    Times(i64, Timestamp),
+}
+
+impl<T: Into<Value>> From<T> for Cell {
+    fn from(value: T) -> Self {
+        Self::Fixed(value.into())
+    }
+}
+
+/// The cells of one object as a JSON array, with gaps where ages go.
+#[derive(Clone, Debug)]
+pub struct Line(Box<str>);
+
+impl Line {
+    pub(crate) fn new(cells: &[Cell]) -> Self {
+        let mut text = "[".to_owned();
+        for (at, cell) in cells.iter().enumerate() {
+            let comma = if at == 0 { "" } else { "," };
+            match cell {
+                Cell::Fixed(value) => write!(text, "{comma}{value}"),
+                Cell::Age(then) => write!(text, "{comma}\"{GAP}{then}{GAP}\""),
+                Cell::Times(count, last) => write!(text, "{comma}\"{count} ({GAP}{last}{GAP} ago)\""),
+            }
+            .expect("a String takes any text");
+        }
+        text.push(']');
+        Self(text.into())
+    }
+
+    /// In bytes.
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Appends the array as it is at that time.
+    pub fn write(&self, now: Timestamp, out: &mut String) {
+        let mut pieces = self.0.split(GAP);
+        while let Some(text) = pieces.next() {
+            out.push_str(text);
+            out.extend(pieces.next().map(|then| duration::since(then.parse().expect("a gap holds a time"), now)));
+        }
+    }
+
+    /// The same as values.
+    pub fn at(&self, now: Timestamp) -> Vec<Value> {
+        let mut text = String::new();
+        self.write(now, &mut text);
+        serde_json::from_str(&text).expect("a line is an array")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ages_move_on_and_no_text_makes_a_gap() {
+        let time = |second| Timestamp::from_second(second).expect("a time");
+        let line = Line::new(&["a\0\"".into(), Cell::Age(time(0)), Cell::Times(3, time(4))]);
+        assert_eq!(line.at(time(5)), ["a\0\"", "5s", "3 (1s ago)"]);
+        assert_eq!(line.at(time(604)), ["a\0\"", "10m", "3 (10m ago)"]);
+    }
+}

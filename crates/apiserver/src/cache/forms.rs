@@ -1,0 +1,115 @@
+//! Other forms of a cached object than its JSON, each made when the first client asks for it.
+//!
+//! A row of a table is small and stays. Messages and other versions are as large as the object, and stay only while all of
+//! them together fit a budget: one list of everything must not make the cache grow by half.
+
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use api::table::Resource;
+use bytes::Bytes;
+
+pub const DEFAULT_BUDGET_MIB: u32 = 32;
+
+/// Memory is the process's, and so are these. In bytes.
+static BUDGET: AtomicUsize = AtomicUsize::new((DEFAULT_BUDGET_MIB as usize) << 20);
+static SPENT: AtomicUsize = AtomicUsize::new(0);
+
+pub fn set_budget_mib(mib: u32) {
+    BUDGET.store((mib as usize) << 20, Ordering::Relaxed);
+}
+
+/// So many bytes of the budget, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Share(usize);
+
+impl Share {
+    pub fn take(bytes: usize) -> Option<Self> {
+        let more = |spent| Some(spent + bytes).filter(|all| *all <= BUDGET.load(Ordering::Relaxed));
+        SPENT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Self(bytes))
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        SPENT.fetch_sub(self.0, Ordering::Relaxed);
+    }
+}
+
+/// A protobuf message.
+#[derive(Debug, Default)]
+pub(super) struct Message {
+    kept: OnceLock<Box<(Bytes, Share)>>,
+    /// Of the message, once it was made: what stands before a list tells how long all of it is.
+    length: AtomicU32,
+}
+
+impl Message {
+    pub fn get(&self, make: impl FnOnce() -> Vec<u8>) -> Bytes {
+        if let Some(kept) = self.kept.get() {
+            return kept.0.clone();
+        }
+        let made = Bytes::from(make().into_boxed_slice());
+        self.length.store(u32::try_from(made.len()).unwrap_or_default(), Ordering::Relaxed);
+        if let Some(share) = Share::take(made.len()) {
+            self.kept.get_or_init(|| Box::new((made.clone(), share)));
+        }
+        made
+    }
+
+    pub fn length(&self, make: impl FnOnce() -> Vec<u8>) -> usize {
+        match self.length.load(Ordering::Relaxed) {
+            0 => self.get(make).len(),
+            length => length as usize,
+        }
+    }
+}
+
+/// A form that is good for one row of the resource table, the first that asked. A changed definition makes new rows.
+#[derive(Debug)]
+pub(super) struct OfRow<T>(OnceLock<Box<(Weak<Resource>, T)>>);
+
+impl<T> Default for OfRow<T> {
+    fn default() -> Self {
+        Self(OnceLock::new())
+    }
+}
+
+impl<T> OfRow<T> {
+    pub fn get(&self, row: &Arc<Resource>) -> Option<&T> {
+        let (of, form) = &**self.0.get()?;
+        (of.as_ptr() == Arc::as_ptr(row)).then_some(form)
+    }
+
+    pub fn offer(&self, row: &Arc<Resource>, form: T) {
+        self.0.get_or_init(|| Box::new((Arc::downgrade(row), form)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_are_kept_and_all_are_measured() {
+        // Other tests keep some, too.
+        let large = || vec![7; BUDGET.load(Ordering::Relaxed) / 3 * 2];
+        let never = || unreachable!("it was made before");
+        let messages: [Message; 2] = Default::default();
+        messages.iter().for_each(|message| drop(message.get(large)));
+        assert_eq!(messages[0].get(never).len(), messages[1].length(never));
+        assert!(messages[1].kept.get().is_none());
+        drop(messages);
+        let later = Message::default();
+        assert!(later.get(large) == later.get(never), "what has gone makes room");
+    }
+
+    #[test]
+    fn a_form_is_of_one_row() {
+        let row = api::table::Table::builtin().rows()[0].clone();
+        let (changed, form) = (Arc::new((*row).clone()), OfRow::default());
+        form.offer(&row, 1);
+        form.offer(&changed, 2);
+        assert_eq!((form.get(&row), form.get(&changed)), (Some(&1), None));
+    }
+}
