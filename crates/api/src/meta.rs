@@ -31,7 +31,7 @@ pub fn resource_version(object: &Value) -> &str {
 }
 
 pub fn generation(object: &Value) -> i64 {
-    object.pointer("/metadata/generation").and_then(Value::as_i64).unwrap_or_default()
+    object["metadata"].get("generation").and_then(Value::as_i64).unwrap_or_default()
 }
 
 pub fn creation_timestamp(object: &Value) -> Option<Timestamp> {
@@ -43,20 +43,20 @@ pub fn deletion_timestamp(object: &Value) -> Option<Timestamp> {
 }
 
 pub fn is_deleting(object: &Value) -> bool {
-    object.pointer("/metadata/deletionTimestamp").is_some_and(|t| !t.is_null())
+    object["metadata"].get("deletionTimestamp").is_some_and(|t| !t.is_null())
 }
 
 pub fn finalizers(object: &Value) -> Vec<&str> {
-    let list = object.pointer("/metadata/finalizers").and_then(Value::as_array);
+    let list = object["metadata"].get("finalizers").and_then(Value::as_array);
     list.into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
 pub fn labels(object: &Value) -> BTreeMap<String, String> {
-    string_map(object.pointer("/metadata/labels"))
+    string_map(object["metadata"].get("labels"))
 }
 
 pub fn annotations(object: &Value) -> BTreeMap<String, String> {
-    string_map(object.pointer("/metadata/annotations"))
+    string_map(object["metadata"].get("annotations"))
 }
 
 pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
@@ -69,7 +69,7 @@ pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 
 /// The owner with `controller: true`.
 pub fn controller(object: &Value) -> Option<&Value> {
-    let owners = object.pointer("/metadata/ownerReferences")?.as_array()?;
+    let owners = object["metadata"].get("ownerReferences")?.as_array()?;
     owners.iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)))
 }
 

@@ -227,6 +227,11 @@ impl Scale {
 
     /// The magnitude in billionths, what lies below one rounded up, what lies above the maximum capped.
     fn apply(&self, whole: &str, fraction: &str) -> i128 {
+        if let ("", Ok(whole), Ok(exponent @ 0..=27)) =
+            (fraction, whole.parse::<u64>(), u32::try_from(self.decimal.saturating_add(9)))
+        {
+            return (i128::from(whole) << self.binary).saturating_mul(10_i128.pow(exponent)).min(MAX);
+        }
         let digits: String = format!("{whole}{fraction}").trim_start_matches('0').chars().take(MAX_DIGITS).collect();
         if digits.is_empty() {
             return 0;

@@ -228,7 +228,7 @@ fn storage_path_of_custom(group: &str, plural: &str) -> String {
 pub struct Catalog {
     pub table: Table,
     pub documents: Documents,
-    by_plural: HashMap<(String, String, String), Arc<Kind>>,
+    by_plural: HashMap<String, Vec<Arc<Kind>>>,
     /// The versions of what has several, by where it is kept.
     versions: HashMap<String, Vec<Arc<Kind>>>,
 }
@@ -236,27 +236,28 @@ pub struct Catalog {
 impl Catalog {
     pub fn builtin() -> Self {
         let table = Table::builtin();
-        let key = |row: &Resource| (row.group.to_string(), row.version.to_string(), row.plural.to_string());
         let (converted, own): (Vec<_>, Vec<_>) = table.rows().iter().partition(|row| row.conversion.is_some());
-        let mut by_plural: HashMap<_, _> = own.into_iter().map(|row| (key(row), Arc::new(Kind::new(row)))).collect();
+        let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row))).collect();
         for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {
             let (group, version, plural) = conversion.kept;
-            let kept = &by_plural[&(group.to_owned(), version.to_owned(), plural.to_owned())];
-            let kind = Kind::converted(row, kept, conversion);
-            by_plural.insert(key(row), Arc::new(kind));
+            let kept = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
+            kinds.push(Arc::new(Kind::converted(row, kept.expect("it is in the table"), conversion)));
         }
-        let versions = versions(by_plural.values().cloned());
-        Self { table, documents: Documents::default(), by_plural, versions }
+        Self {
+            table,
+            documents: Documents::default(),
+            by_plural: by_plural(&kinds),
+            versions: versions(kinds.into_iter()),
+        }
     }
 
     /// The same with these custom resources.
     pub fn with<'a>(&self, customs: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
         let rows = self.table.rows().iter().chain(customs.iter().map(|kind| &kind.row));
-        let key = |row: &Resource| (row.group.to_string(), row.version.to_string(), row.plural.to_string());
-        let mut by_plural = self.by_plural.clone();
-        by_plural.extend(customs.iter().map(|kind| (key(&kind.row), kind.clone())));
+        let kinds: Vec<_> = self.by_plural.values().flatten().chain(customs).cloned().collect();
+        let by_plural = by_plural(&kinds);
         let table = Table::from_shared(rows.cloned().collect());
-        let versions = versions(by_plural.values().cloned().chain(unserved.into_iter().cloned()));
+        let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()));
         Self { table, documents: self.documents.successor(), by_plural, versions }
     }
 
@@ -266,18 +267,23 @@ impl Catalog {
     }
 
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Kind>> {
-        // Three short strings per request; a borrowed tuple key would need a wrapper type.
-        self.by_plural.get(&(group.to_owned(), version.to_owned(), plural.to_owned()))
+        self.by_plural.get(plural)?.iter().find(|kind| kind.row.group == group && kind.row.version == version)
     }
 
     /// Every kind that is kept in the store.
     pub fn stored(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
-        self.by_plural.values().filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none()).cloned()
+        self.by_plural.values().flatten().filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none()).cloned()
     }
 
     pub fn has_group_version(&self, group: &str, version: &str) -> bool {
         self.table.group_versions().contains(&(group, version))
     }
+}
+
+fn by_plural(kinds: &[Arc<Kind>]) -> HashMap<String, Vec<Arc<Kind>>> {
+    let mut found: HashMap<String, Vec<Arc<Kind>>> = HashMap::new();
+    kinds.iter().for_each(|kind| found.entry(kind.row.plural.to_string()).or_default().push(kind.clone()));
+    found
 }
 
 fn versions(kinds: impl Iterator<Item = Arc<Kind>>) -> HashMap<String, Vec<Arc<Kind>>> {

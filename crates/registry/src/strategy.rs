@@ -91,6 +91,17 @@ pub trait Erased: Send + Sync {
     fn allow_unconditional_update(&self) -> bool;
     fn orphans_by_default(&self) -> bool;
     fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error>;
+
+    /// The faults of a new or a changed object, and its warnings.
+    fn check(
+        &self,
+        new: &Value,
+        old: Option<&Value>,
+        ctx: &Context,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        let errors = old.map_or_else(|| self.validate_create(new, ctx), |old| self.validate_update(new, old, ctx))?;
+        Ok((errors, self.warnings(new)?))
+    }
 }
 
 impl<S: Strategy> Erased for S {
@@ -120,6 +131,21 @@ impl<S: Strategy> Erased for S {
 
     fn warnings(&self, object: &Value) -> Result<Vec<String>, serde_json::Error> {
         Ok(Strategy::warnings(self, &typed::<S>(object)?))
+    }
+
+    fn check(
+        &self,
+        new: &Value,
+        old: Option<&Value>,
+        ctx: &Context,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        let new = typed::<S>(new)?;
+        let errors = match old {
+            Some(old) => Strategy::validate_update(self, &new, &typed::<S>(old)?, ctx),
+            None => Strategy::validate_create(self, &new, ctx),
+        };
+        let warnings = if errors.is_empty() && !ctx.status { Strategy::warnings(self, &new) } else { Vec::new() };
+        Ok((errors, warnings))
     }
 
     fn has_generation(&self) -> bool {

@@ -27,6 +27,9 @@ pub async fn admit(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         }
     };
     let found = found.ok_or_else(|| ApiError::not_found(NAMESPACES, namespace))?;
+    if !found.mentions("Terminating") && !found.mentions("deletionTimestamp") {
+        return Ok(());
+    }
     let found = found.outline();
     let phase = found.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
     if phase == "Terminating" || meta::is_deleting(&found) {

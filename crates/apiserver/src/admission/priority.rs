@@ -93,6 +93,6 @@ fn is_default(class: &Value) -> bool {
 
 /// Of several global defaults the lowest counts.
 fn default_class(a: &Attributes<'_>) -> Option<Value> {
-    let classes = a.api.cached("priorityclasses").all().into_iter().map(|c| c.outline());
-    classes.filter(is_default).min_by_key(|c| c["value"].as_i64().unwrap_or(0))
+    let classes = a.api.cached("priorityclasses").all().into_iter().filter(|c| c.mentions("globalDefault"));
+    classes.map(|c| c.outline()).filter(is_default).min_by_key(|c| c["value"].as_i64().unwrap_or(0))
 }

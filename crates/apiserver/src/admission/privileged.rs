@@ -5,7 +5,7 @@ use api::{ApiError, ErrorList, meta};
 use serde_json::Value;
 
 use super::pod_security::TEMPLATES;
-use super::{Attributes, Operation};
+use super::{Attributes, Operation, items};
 
 const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
@@ -20,14 +20,14 @@ pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(&row.group, &row.kind, meta::name(object), &errors)) }
 }
 
-fn found(object: &Value, spec: &str) -> ErrorList {
-    let path = Path::new(&spec.trim_start_matches('/').replace('/', "."));
+fn found(object: &Value, at: &str) -> ErrorList {
+    let path = || Path::new(&at.trim_start_matches('/').replace('/', "."));
+    let spec = object.pointer(at).unwrap_or_default();
     let mut errors = ErrorList::new();
     for list in CONTAINERS {
-        let containers = object.pointer(&format!("{spec}/{list}")).and_then(Value::as_array);
-        for (at, container) in containers.into_iter().flatten().enumerate() {
-            if container.pointer("/securityContext/privileged") == Some(&Value::Bool(true)) {
-                let path = path.child(list).index(at).child("securityContext").child("privileged");
+        for (at, container) in items(&spec[list]).enumerate() {
+            if container["securityContext"]["privileged"] == true {
+                let path = path().child(list).index(at).child("securityContext").child("privileged");
                 errors.push(Error::forbidden(&path, "disallowed by cluster policy"));
             }
         }

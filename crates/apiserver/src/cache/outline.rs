@@ -2,12 +2,14 @@
 
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 /// Every list is null. It fails wherever decoding the whole would.
 pub fn read(json: &[u8]) -> Result<Value, serde_json::Error> {
-    serde_json::from_slice(json).map(|outline: Outline<true>| outline.0)
+    // Once for the whole is faster than once for each string.
+    let json = std::str::from_utf8(json).map_err(serde_json::Error::custom)?;
+    serde_json::from_str(json).map(|outline: Outline<true>| outline.0)
 }
 
 /// Null unless it is kept.
@@ -29,13 +31,17 @@ impl<'de, const KEPT: bool> Visitor<'de> for Reader<KEPT> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        if !KEPT {
+            while members.next_entry::<Outline<false>, Outline<false>>()?.is_some() {}
+            return Ok(Value::Null);
+        }
         let mut kept = Map::new();
         while let Some((name, value)) = members.next_entry::<Outline<KEPT>, Outline<KEPT>>()? {
             if let Value::String(name) = name.0 {
                 kept.insert(name, value.0);
             }
         }
-        Ok(if KEPT { kept.into() } else { Value::Null })
+        Ok(kept.into())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {

@@ -41,7 +41,7 @@ pub async fn new_object(api: &Api, kind: &Kind, writer: &Writer<'_>, mut object:
 pub async fn owned_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value) -> Result<Bytes, ApiError> {
     let Some(kept) = kind.ruled_by() else { return named_object(api, kind, writer, object).await };
     let ctx = write::context(&object, writer, Rules::Main, "");
-    write::validate_create(kind, with_generated_name(&object).as_ref().unwrap_or(&object), &ctx)?;
+    write::validate(kind, with_generated_name(&object).as_ref().unwrap_or(&object), None, &ctx)?;
     let mut object = versions::to_kept(api, kind, object).await?;
     kept.strategy.default(&mut object).map_err(|e| decode::misfit(&kept.row, &e))?;
     named_object(api, kept, writer, object).await
@@ -105,9 +105,8 @@ async fn check_and_write(
     object: &Value,
     ctx: &Context,
 ) -> Result<Result<Bytes, String>, ApiError> {
-    write::validate_create(kind, object, ctx)?;
+    write::validate(kind, object, None, ctx)?.into_iter().for_each(|warning| writer.warn(warning));
     admission::validate(api, kind, writer, Operation::Create, "", None, object).await?;
-    write::warn(kind, object, writer);
     if writer.dry_run && write::current(api, kind, meta::namespace(object), meta::name(object)).await?.is_some() {
         return Ok(Err(meta::name(object).to_owned()));
     }

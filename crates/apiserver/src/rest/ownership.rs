@@ -167,7 +167,7 @@ fn given(old: &Value, new: &Value, subresource: &str) -> Managed {
     if !subresource.is_empty() {
         return before();
     }
-    let sent = new.pointer("/metadata/managedFields").and_then(Value::as_array);
+    let sent = new["metadata"].get("managedFields").and_then(Value::as_array);
     let is_reset = |list: &Vec<Value>| match &list[..] {
         [] => true,
         [one] => one.as_object().is_some_and(Map::is_empty),
@@ -197,7 +197,7 @@ pub fn applied(
         let Gvk { group, version, kind } = claimed;
         return Err(ApiError::bad_request(format!("invalid object type: {group}/{version}, Kind={kind}")));
     }
-    if config.pointer("/metadata/managedFields").is_some_and(|list| !list.is_null()) {
+    if config["metadata"].get("managedFields").is_some_and(|list| !list.is_null()) {
         return Err(ApiError::bad_request("metadata.managedFields must be nil"));
     }
     let writing = Writing::new(kind, writer, subresource)

@@ -171,7 +171,7 @@ impl Change<'_> {
         // What only the server sets need not have been sent; which version was is asked later.
         let mut whole = new.clone();
         keep_metadata(&mut whole, &old);
-        write::validate_update(kind, &whole, &old, &ctx)?;
+        write::validate(kind, &whole, Some(&old), &ctx)?;
         let mut new = versions::to_kept(api, kind, new).await?;
         kept.strategy.default(&mut new).map_err(|e| decode::misfit(&kept.row, &e))?;
         Ok(new)
@@ -270,14 +270,12 @@ async fn check_and_finish(
 ) -> Result<Swapped, ApiError> {
     let kind = target.kind;
     if target.rules != Rules::Trusted {
-        write::validate_update(kind, new, &old.value, ctx)?;
+        let warnings = write::validate(kind, new, Some(&old.value), ctx)?;
+        // Who only labels an object is not told again what is amiss in its spec.
+        let same_spec = kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
+        warnings.into_iter().filter(|_| !same_spec).for_each(|warning| writer.warn(warning));
     }
     admission::validate(api, kind, writer, Operation::Update, target.subresource, Some(&old.value), new).await?;
-    // Who only labels an object is not told again what is amiss in its spec.
-    let same_spec = kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
-    if target.rules == Rules::Main && !same_spec {
-        write::warn(kind, new, writer);
-    }
     let charge =
         admission::charge(api, kind, writer, Operation::Update, target.subresource, Some(&old.value), new).await?;
     ownership::settle_times(&old.value, new);
@@ -314,7 +312,7 @@ async fn finish(api: &Api, writer: &Writer<'_>, kind: &Kind, old: &Current, new:
 fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {
     let namespace_kept = kind.is("", "namespaces")
         && new.pointer("/spec/finalizers").and_then(Value::as_array).is_some_and(|f| !f.is_empty());
-    let grace = new.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
+    let grace = new["metadata"].get("deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
     meta::is_deleting(&old.value) && meta::finalizers(new).is_empty() && grace == 0 && !namespace_kept
 }
 

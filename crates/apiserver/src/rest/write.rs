@@ -238,22 +238,17 @@ pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &
     }
 }
 
-/// Runs the strategy's and the metadata's validation of a new object.
-pub fn validate_create(kind: &Kind, object: &Value, ctx: &Context) -> Result<(), ApiError> {
-    let metadata = metadata(kind, object)?;
-    let row = &kind.row;
-    let mut errors = api::objectmeta::validate_create(&metadata, row.scope, row.name_rule, &Path::new("metadata"));
-    errors.extend(known_finalizers(kind, &metadata));
-    errors.extend(kind.strategy.validate_create(object, ctx).map_err(|e| super::decode::misfit(row, &e))?);
-    refuse(kind, object, &errors)
-}
-
-pub fn validate_update(kind: &Kind, new: &Value, old: &Value, ctx: &Context) -> Result<(), ApiError> {
-    let (metadata, before) = (metadata(kind, new)?, metadata(kind, old)?);
-    let mut errors = api::objectmeta::validate_update(&metadata, &before, &Path::new("metadata"));
-    errors.extend(known_finalizers(kind, &metadata));
-    errors.extend(kind.strategy.validate_update(new, old, ctx).map_err(|e| super::decode::misfit(&kind.row, &e))?);
-    refuse(kind, new, &errors)
+/// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
+pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
+    let (row, own, path) = (&kind.row, metadata(kind, new)?, Path::new("metadata"));
+    let mut errors = match old {
+        Some(old) => api::objectmeta::validate_update(&own, &metadata(kind, old)?, &path),
+        None => api::objectmeta::validate_create(&own, row.scope, row.name_rule, &path),
+    };
+    errors.extend(known_finalizers(kind, &own));
+    let (faults, warnings) = kind.strategy.check(new, old, ctx).map_err(|e| super::decode::misfit(row, &e))?;
+    errors.extend(faults);
+    refuse(kind, new, &errors).map(|()| warnings)
 }
 
 fn known_finalizers(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {
@@ -276,13 +271,6 @@ fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
         return Ok(ObjectMeta::default());
     }
     registry::unowned_metadata(metadata).map_err(|e| super::decode::misfit(&kind.row, &e))
-}
-
-/// Passes the strategy's warnings on to the client.
-pub fn warn(kind: &Kind, object: &Value, writer: &Writer<'_>) {
-    for warning in kind.strategy.warnings(object).unwrap_or_default() {
-        writer.warn(warning);
-    }
 }
 
 /// Puts the request's namespace into the object, or refuses another one.

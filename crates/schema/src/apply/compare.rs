@@ -89,7 +89,8 @@ fn members(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], form: &Fo
     let kept = old.iter().map(|(name, before)| (name, Some(before), new.get(name)));
     let added = new.iter().filter(|(name, _)| !old.contains_key(*name)).map(|(name, after)| (name, None, Some(after)));
     for (name, before, after) in kept.chain(added).filter(|(_, before, after)| before != after) {
-        let always = there.contains(&true) && form.always_has(name);
+        let is_implied = there[0] && before.is_none() || there[1] && after.is_none();
+        let always = is_implied && form.always_has(name);
         let there = [before.is_some() || there[0] && always, after.is_some() || there[1] && always];
         attach(&mut found, || Element::field(name), visit(before, after, there, form.member_or_any(name)));
     }

@@ -121,7 +121,7 @@ pub struct Managed(pub Vec<Entry>);
 impl Managed {
     /// Of an object; one that has none has an empty list.
     pub fn of(object: &Value) -> Result<Self, ManagedError> {
-        match object.pointer("/metadata/managedFields") {
+        match object["metadata"].get("managedFields") {
             Some(Value::Array(entries)) => entries
                 .iter()
                 .enumerate()

@@ -23,7 +23,7 @@ impl Element {
     /// `f:name`, `k:{"name":"a"}`, `v:"a"`, `i:0`
     pub fn encode(&self) -> String {
         match self {
-            Self::Field(name) => ["f:", name].concat(),
+            Self::Field(name) => String::with_capacity(name.len() + 2) + "f:" + name,
             Self::Key(pairs) => {
                 let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{}:{v}", text(k))).collect();
                 format!("k:{{{}}}", pairs.join(","))
