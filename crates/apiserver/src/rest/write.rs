@@ -300,5 +300,9 @@ pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
         _ => true,
     };
     let counted = |v| Value::as_object(v).into_iter().flatten().filter(|(name, _)| counts(name));
-    counted(new).count() != counted(old).count() || counted(new).any(|(name, value)| old.get(name) != Some(value))
+    // A Deployment hands its annotations on to its ReplicaSets.
+    let annotated = kind.is("apps", "deployments") && new["metadata"]["annotations"] != old["metadata"]["annotations"];
+    annotated
+        || counted(new).count() != counted(old).count()
+        || counted(new).any(|(name, value)| old.get(name) != Some(value))
 }

@@ -26,6 +26,7 @@ async fn patches() {
         ("strategic-merge", json!({"apiVersion": "apps/v1beta1"}), 200, "/apiVersion", json!("apps/v1")),
         ("strategic-merge", Value::Null, 200, "/spec/replicas", json!(3)),
         ("merge", json!({"metadata": {"creationTimestamp": "2001-01-01T00:00:00Z"}}), 200, "/spec/replicas", json!(3)),
+        ("merge", json!({"metadata": {"annotations": {"a": "b"}}}), 200, "/metadata/generation", json!(3)),
         ("json", Value::Null, 200, "/spec/replicas", json!(3)),
         ("merge", json!({"metadata": {"uid": "x"}}), 422, "/details/causes/0/field", json!("metadata.uid")),
         ("merge", json!({"metadata": {"uid": "x", "resourceVersion": "1"}}), 409, "/reason", json!("Conflict")),

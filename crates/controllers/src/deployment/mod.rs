@@ -47,6 +47,8 @@ struct Rollout<'a> {
     failure: Option<&'a Failure>,
     now: jiff::Timestamp,
     plan: Plan,
+    /// The revision to annotate it with, when that has changed.
+    revision: Option<String>,
     status: k8s_openapi::api::apps::v1::DeploymentStatus,
 }
 
@@ -111,6 +113,7 @@ impl<'a> Rollout<'a> {
             failure: observed.failure,
             now,
             plan: Plan::default(),
+            revision: None,
             status: deployment.status.clone().unwrap_or_default(),
         }
     }

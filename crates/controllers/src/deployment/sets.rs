@@ -6,11 +6,10 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::json;
 
 use super::Rollout;
 use crate::meta::{Meta, controller_reference};
-use crate::plan::{Op, PatchType, Target, reference, warning};
+use crate::plan::{Op, reference, warning};
 use crate::{hash, template};
 
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -101,13 +100,7 @@ impl Rollout<'_> {
     }
 
     fn show_revision(&mut self, number: Option<String>) {
-        if let Some(number) = number
-            && self.deployment.annotation(REVISION) != Some(number.as_str())
-        {
-            let meta = self.deployment.meta();
-            let patch = json!({"metadata": {"uid": meta.uid, "annotations": {REVISION: number}}});
-            self.plan.push(Op::patch(Target::of(self.deployment), PatchType::Merge, patch));
-        }
+        self.revision = number.filter(|number| self.deployment.annotation(REVISION) != Some(number));
     }
 
     /// Creates the set of the current template with as many replicas as the limits allow right away. A name that is

@@ -163,9 +163,12 @@ impl Rollout<'_> {
     fn write(&mut self, mut status: DeploymentStatus) {
         status.conditions = status.conditions.filter(|conditions| !conditions.is_empty());
         self.requeue_for_deadline(&status);
-        if self.deployment.status.as_ref() != Some(&status) {
-            let copy = Deployment { status: Some(status), ..self.deployment.clone() };
-            // After the annotation patch the object has a new resourceVersion; the status goes first.
+        if self.deployment.status.as_ref() != Some(&status) || self.revision.is_some() {
+            let mut copy = Deployment { status: Some(status), ..self.deployment.clone() };
+            // Written with the status, an annotation makes no new generation.
+            if let Some(number) = self.revision.take() {
+                copy.metadata.annotations.get_or_insert_default().insert(super::REVISION.to_owned(), number);
+            }
             self.plan.ops.insert(0, Op::update_status(&copy).or_stale());
         }
     }

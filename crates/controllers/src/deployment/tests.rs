@@ -58,9 +58,9 @@ fn check(deployment: &Deployment, sets: &[Arc<ReplicaSet>], expected: &[&str]) {
 #[test]
 fn a_new_deployment_gets_its_first_set() {
     let plan = run(&deployment(3, rolling(json!(1), json!(0))), &[]);
-    let [create, annotate] = &writes(&plan)[..] else { panic!("{plan:?}") };
+    let [create] = &writes(&plan)[..] else { panic!("{plan:?}") };
     assert!(create.starts_with("create replicasets/web-"), "{create}");
-    assert_eq!(annotate, "patch deployments/web");
+    assert!(format!("{:?}", plan.ops[0]).contains(REVISION), "it goes with the status");
     let name = create.trim_start_matches("create replicasets/");
     assert_eq!(said(&plan), [format!("ScalingReplicaSet: Scaled up replica set {name} from 0 to 3")]);
     let status = status(&plan).expect("written");
