@@ -18,6 +18,11 @@ pub fn name(object: &Value) -> &str {
     text(object, "name")
 }
 
+/// What a refusal calls an object, which may not have got its name yet.
+pub fn name_or_prefix(object: &Value) -> &str {
+    Some(name(object)).filter(|name| !name.is_empty()).unwrap_or_else(|| text(object, "generateName"))
+}
+
 pub fn namespace(object: &Value) -> &str {
     text(object, "namespace")
 }

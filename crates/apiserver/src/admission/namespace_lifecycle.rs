@@ -50,7 +50,7 @@ fn terminating(a: &Attributes<'_>, object: &Value, namespace: &str) -> ApiError 
         message: Some(format!("namespace {namespace} is being terminated")),
         field: Some("metadata.namespace".to_owned()),
     };
-    a.refuse(meta::name(object), &why).with_causes(vec![cause])
+    a.refuse(meta::name_or_prefix(object), &why).with_causes(vec![cause])
 }
 
 pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {

@@ -76,7 +76,7 @@ fn set(a: &Attributes<'_>, pod: &mut Value, field: &str, what: &str, value: Valu
     if !given.is_null() && *given != value {
         let shown = |v: &Value| v.as_str().map_or_else(|| v.to_string(), str::to_owned);
         let why = format!("{what} ({}) {why} {} from the given PriorityClass name", shown(given), shown(&value));
-        return Err(a.refuse(meta::name(pod), &why));
+        return Err(a.refuse(meta::name_or_prefix(pod), &why));
     }
     pod["spec"][field] = value;
     Ok(())
@@ -84,7 +84,7 @@ fn set(a: &Attributes<'_>, pod: &mut Value, field: &str, what: &str, value: Valu
 
 fn named(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
     let found = a.api.cached("priorityclasses").get(name).map(|c| c.value());
-    found.ok_or_else(|| a.refuse(meta::name(pod), &format!("no PriorityClass with name {name} was found")))
+    found.ok_or_else(|| a.refuse(meta::name_or_prefix(pod), &format!("no PriorityClass with name {name} was found")))
 }
 
 fn is_default(class: &Value) -> bool {

@@ -15,14 +15,14 @@ pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> 
         Some(class) => apply(class, &mut pod["spec"]),
         None => overhead(&Value::Null, &mut pod["spec"]),
     };
-    applied.map_err(|why| a.refuse(meta::name(pod), &why))
+    applied.map_err(|why| a.refuse(meta::name_or_prefix(pod), &why))
 }
 
 async fn named(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
     let classes = a.api.cached("runtimeclasses");
     a.api.caches.own_writes(classes).await?;
     let found = classes.get(name).map(|c| c.value());
-    found.ok_or_else(|| a.refuse(meta::name(pod), &format!("pod rejected: RuntimeClass {name:?} not found")))
+    found.ok_or_else(|| a.refuse(meta::name_or_prefix(pod), &format!("pod rejected: RuntimeClass {name:?} not found")))
 }
 
 fn apply(class: &Value, spec: &mut Value) -> Result<(), String> {

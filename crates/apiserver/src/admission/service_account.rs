@@ -56,7 +56,7 @@ async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiE
         }
         if !matches!(tokio::time::timeout_at(deadline, changed.changed()).await, Ok(Ok(()))) {
             let why = format!("error looking up service account {key}: serviceaccount {name:?} not found");
-            return Err(a.refuse(meta::name(pod), &why));
+            return Err(a.refuse(meta::name_or_prefix(pod), &why));
         }
     }
 }

@@ -5,6 +5,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::User;
+use crate::admission::{Operation, dynamic};
 use crate::http::reply::Reply;
 use crate::rest::options::WriteOptions;
 use crate::rest::{Call, decode, present};
@@ -33,11 +34,12 @@ pub async fn myself(call: &Call<'_>) -> Result<Reply, ApiError> {
     created(call, review)
 }
 
-/// The review as it was sent.
+/// The review as webhooks leave it.
 pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
-    decode::object(request, kind.form(), options.field_validation).await
+    let review = decode::object(request, kind.form(), options.field_validation).await?;
+    dynamic::ask(call, Operation::Create, review, options.dry_run).await
 }
 
 /// The review with its answer.

@@ -47,7 +47,7 @@ pub async fn owned_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: V
     named_object(api, kept, writer, object).await
 }
 
-async fn named_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value) -> Result<Bytes, ApiError> {
+async fn named_object(api: &Api, kind: &Kind, writer: &Writer<'_>, mut object: Value) -> Result<Bytes, ApiError> {
     if kind.kept_as().is_closing() {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(ApiError::new(405, "MethodNotAllowed", why));
@@ -55,6 +55,10 @@ async fn named_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: Value
     if !meta::resource_version(&object).is_empty() {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
+    // Webhooks and policies know a new object by the lack of these.
+    unstamp(&mut object);
+    admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
+    api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
     let gr = kind.row.group_resource();
     for _ in 0..MAX_NAMES {
         let Some(attempt) = with_generated_name(&object) else {
@@ -82,10 +86,6 @@ async fn once(
     writer: &Writer<'_>,
     mut object: Value,
 ) -> Result<Result<Bytes, String>, ApiError> {
-    // Webhooks and policies know a new object by the lack of these.
-    unstamp(&mut object);
-    admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
-    api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
     stamp(&mut object, writer, kind);
     let ctx = write::context(&object, writer, Rules::Main, "");
     kind.strategy.prepare_create(&mut object, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;

@@ -355,3 +355,17 @@ async fn a_webhook_changes_no_more_than_its_subresource_may() {
     let (code, pod) = c.patch(&format!("{PODS}/p/ephemeralcontainers"), "merge", &debug).await;
     assert_eq!((code, pod["spec"].get("initContainers"), hooks.take().len()), (200, None, 1), "{pod}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_name_is_generated_between_mutation_and_validation_and_reviews_are_admitted() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    for path in [MUTATING, VALIDATING] {
+        register(&c, path, "see", &[hooks.hook("see", "/allow", json!(["configmaps", "selfsubjectreviews"]))]).await;
+    }
+    let (_, made) = c.post(MAPS, &json!({"metadata": {"generateName": "a-"}})).await;
+    let names: Vec<_> = hooks.take().iter().map(|asked| asked["object"]["metadata"]["name"].clone()).collect();
+    assert_eq!(names, [Value::Null, made["metadata"]["name"].clone()]);
+    assert_eq!(c.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await.0, 201);
+    assert_eq!(hooks.take().len(), 2);
+}

@@ -95,7 +95,7 @@ impl Hook {
         };
         let mut patched = subject.shown(object, version).await?;
         crate::rest::operations::carry_out(&mut patched, &patch).map_err(ApiError::internal)?;
-        let new = subject.taken(&patched, version).await?;
+        let new = subject.taken(&patched, version).await.map_err(ApiError::internal)?;
         let changed = new != *object;
         *object = new;
         Ok(changed)

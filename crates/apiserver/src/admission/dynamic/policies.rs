@@ -47,6 +47,10 @@ async fn uses<'a, R>(
     subject: &Subject<'_>,
     objects: &Objects,
 ) -> Vec<Result<Use<'a, R>, Failure<'a>>> {
+    // No policy can keep anybody from being authenticated or authorized.
+    if matches!(&*subject.kinds[0].row.group, "authentication.k8s.io" | "authorization.k8s.io") {
+        return Vec::new();
+    }
     let unusable =
         |why: String| vec![Err(Failure { binding: None, why: format!("failed to configure policy: {why}") })];
     let version = match subject.fits(&bound.policy.criteria, objects) {
