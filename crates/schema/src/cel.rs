@@ -6,7 +6,7 @@
 mod authorizer;
 pub(crate) mod budget;
 mod calls;
-pub(crate) mod duration;
+pub mod duration;
 mod evaluate;
 mod formats;
 mod infer;

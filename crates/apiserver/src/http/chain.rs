@@ -1,6 +1,7 @@
 //! The way of every request: name it, admit it, authenticate, impersonate, authorize, dispatch; then write the answer
 //! in one place.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -61,12 +62,17 @@ fn on_loan(list: Sent, seat: Option<Seat>, deadline: Instant) -> Sent {
 
 impl Chain {
     /// Answers a request of a connection whose client showed this certificate.
-    pub async fn serve(&self, incoming: http::Request<Incoming>, certificate: Certified<'_>) -> Response<Sent> {
+    pub async fn serve(
+        &self,
+        incoming: http::Request<Incoming>,
+        from: IpAddr,
+        certificate: Certified<'_>,
+    ) -> Response<Sent> {
         let started = Instant::now();
         let query = Query::parse(incoming.uri().query().unwrap_or_default());
         let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
         let audit_id = audit_id(&incoming);
-        let mut request = Request::new(incoming, info, query, audit_id);
+        let mut request = Request::new(incoming, from, info, query, audit_id);
         let result = self.admitted(&mut request, certificate).await;
         let seat = request.seat.take().filter(|_| result.is_ok() && request.info.is_listing());
         if let Err(error) = &result {
@@ -100,6 +106,7 @@ impl Chain {
 
     async fn admitted(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
         let _counted = self.api.metrics.inflight(&request.info);
+        asked_timeout(request)?;
         let timeout = self.timeout(request);
         let handled = self.handle(request, certificate);
         // The answer of a watch or stream begins at once; its length is its own affair.
@@ -143,9 +150,7 @@ impl Chain {
     /// A client may ask for less time than the server gives.
     fn timeout(&self, request: &Request) -> Duration {
         let most = self.api.config.request_timeout;
-        let asked = request.query.get("timeout").filter(|_| !request.info.is_long_running());
-        let asked = asked.and_then(|text| text.parse().ok()).filter(jiff::SignedDuration::is_positive);
-        asked.map_or(most, |asked| asked.unsigned_abs().min(most))
+        asked_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
     }
 
     fn offer(&self, info: &RequestInfo) -> Offer {
@@ -165,6 +170,16 @@ impl Chain {
         let kind = catalog.find(&info.group, &info.version, &info.resource);
         kind.and_then(|kind| self.api.cache(kind)).map_or(0, |cache| cache.len())
     }
+}
+
+fn asked_timeout(request: &Request) -> Result<Option<Duration>, ApiError> {
+    let Some(text) = request.query.filled("timeout").filter(|_| !request.info.is_long_running()) else {
+        return Ok(None);
+    };
+    let nanoseconds = schema::cel::duration::strict(text).ok_or_else(|| {
+        ApiError::bad_request(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))
+    })?;
+    Ok((nanoseconds > 0).then(|| Duration::from_nanos(nanoseconds.unsigned_abs())))
 }
 
 /// The client's own id for the request, or a new one.

@@ -1,5 +1,7 @@
 //! One request on its way through the server: who asks, for what, how the answer should look.
 
+use std::net::IpAddr;
+
 use api::ApiError;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Uri};
@@ -23,6 +25,7 @@ const LONG_WARNINGS: usize = 4096;
 const CUT_WARNING: usize = 256;
 
 pub struct Request {
+    pub from: IpAddr,
     pub method: Method,
     pub uri: Uri,
     pub headers: HeaderMap,
@@ -42,10 +45,17 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn new(request: http::Request<Incoming>, info: RequestInfo, query: Query, audit_id: HeaderValue) -> Self {
+    pub fn new(
+        request: http::Request<Incoming>,
+        from: IpAddr,
+        info: RequestInfo,
+        query: Query,
+        audit_id: HeaderValue,
+    ) -> Self {
         let (mut parts, body) = request.into_parts();
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         Self {
+            from,
             method: parts.method,
             uri: parts.uri,
             headers: parts.headers,

@@ -1,7 +1,7 @@
 //! Accepting connections: TLS with a client certificate when there is one, HTTP/1.1 or HTTP/2 by ALPN, draining.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub async fn run(
         tokio::spawn(async move {
             let _place = place;
             if let Some(stream) = handshake(&acceptor, stream, peer).await {
-                connection(stream, chain, watcher).await;
+                connection(stream, peer.ip().to_canonical(), chain, watcher).await;
             }
         });
     }
@@ -113,7 +113,12 @@ impl Peer {
     }
 }
 
-async fn connection(stream: TlsStream<TcpStream>, chain: Arc<Chain>, watcher: hyper_util::server::graceful::Watcher) {
+async fn connection(
+    stream: TlsStream<TcpStream>,
+    from: IpAddr,
+    chain: Arc<Chain>,
+    watcher: hyper_util::server::graceful::Watcher,
+) {
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (chain, peer) = (chain.clone(), peer.clone());
@@ -121,7 +126,7 @@ async fn connection(stream: TlsStream<TcpStream>, chain: Arc<Chain>, watcher: hy
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
             let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
-            Ok::<_, Infallible>(Box::pin(chain.serve(request, certified)).await)
+            Ok::<_, Infallible>(Box::pin(chain.serve(request, from, certified)).await)
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());

@@ -47,7 +47,7 @@ pub async fn stream(
         None => empty(),
     };
     let mut forwarded = prepared(to, method, path_and_query, body)?;
-    copy_headers(&request.headers, forwarded.headers_mut());
+    copy_headers(request, forwarded.headers_mut());
     if request.header("accept").contains("text/html") {
         // A page is read on its way.
         forwarded.headers_mut().remove(header::ACCEPT_ENCODING);
@@ -61,12 +61,25 @@ fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) 
     request.map_err(|e| ApiError::bad_request(e.to_string()))
 }
 
-fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) {
-    for (name, value) in from {
+fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
+    for (name, value) in &request.headers {
         let name_text = name.as_str();
         if !NOT_FORWARDED.contains(&name_text) && !name_text.starts_with("impersonate-") {
             to.append(name.clone(), value.clone());
         }
+    }
+    let from = request.from.to_string();
+    let earlier = request.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
+    let hops = earlier.chain([&*from]).collect::<Vec<_>>().join(", ");
+    let host = request.uri.authority().map_or_else(|| request.header("host"), |authority| authority.as_str());
+    let origin = [
+        ("x-forwarded-for", &*hops),
+        ("x-forwarded-host", host),
+        ("x-forwarded-proto", "https"),
+        ("x-forwarded-uri", request.uri.path()),
+    ];
+    for (name, text) in origin {
+        to.insert(name, HeaderValue::from_str(text).expect("addresses, headers and URIs have no control characters"));
     }
 }
 
@@ -138,7 +151,7 @@ pub async fn tunnel(
     request: &ClientRequest,
 ) -> Result<Reply, ApiError> {
     let mut forwarded = prepared(to, request.method.clone(), path_and_query, empty())?;
-    copy_headers(&request.headers, forwarded.headers_mut());
+    copy_headers(request, forwarded.headers_mut());
     for name in [header::CONNECTION, header::UPGRADE] {
         if let Some(value) = request.headers.get(&name) {
             forwarded.headers_mut().insert(name, value.clone());

@@ -64,3 +64,11 @@ async fn bodies() {
     let lease = json!({"metadata": {"name": "gone", "resourceVersion": "5"}});
     assert_eq!(c.put("/apis/coordination.k8s.io/v1/namespaces/default/leases/gone", &lease).await.0, 201);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timeouts() {
+    let h = Harness::start().await;
+    for (timeout, code) in [("1m0.5s", 200), ("0", 200), ("-1s", 200), ("", 200), ("30", 400), ("soon", 400)] {
+        assert_eq!(h.admin().get(&format!("{MAPS}?timeout={timeout}")).await.0, code, "{timeout}");
+    }
+}

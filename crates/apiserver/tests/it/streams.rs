@@ -52,6 +52,7 @@ async fn answer(mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>,
         *response.status_mut() = StatusCode::BAD_REQUEST;
     }
     if let Some(protocol) = request.headers().get(header::UPGRADE).cloned() {
+        assert_eq!(request.headers()["x-forwarded-for"], "127.0.0.1");
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(header::UPGRADE, protocol);
         response.headers_mut().insert(header::CONNECTION, http::HeaderValue::from_static("Upgrade"));

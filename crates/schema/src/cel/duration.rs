@@ -18,8 +18,8 @@ const UNITS: [(&[&str], &[&str], &str, i64); 8] = [
     (&[], &["w", "wk"], "week", 7 * 24 * HOUR),
 ];
 
-/// As Go writes them: `-1h2m3.5s`.
-pub(crate) fn strict(text: &str) -> Option<i64> {
+/// As Go writes them: `-1h2m3.5s`. In nanoseconds.
+pub fn strict(text: &str) -> Option<i64> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     if matches!(unsigned, "" | "0") {
         return unsigned.parse().ok();
