@@ -130,7 +130,7 @@ mod tests {
                 client_share: 0.0,
                 stolen: 0.0,
             };
-            Row { name, unit: "1/s", clients, objects, round, peer: None }
+            Row { name, unit: "1/s", clients, objects, round, peer: None, limits: None }
         };
         let rows = [
             row("get", 1_000, 1, 50.0),

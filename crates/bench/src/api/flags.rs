@@ -33,6 +33,9 @@ pub struct Flags {
     /// How long each row is measured, after its warm-up
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
+    /// Makes each sync of the store's log take this much longer, as on a slower disk; needs strace
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    sync_delay_ms: u8,
     /// Only these rows
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
@@ -50,6 +53,7 @@ pub struct Plan {
     pub objects: Vec<usize>,
     pub clients: Vec<usize>,
     pub watchers: Vec<usize>,
+    pub sync_delay_ms: u8,
     pub window: Duration,
     pub kinds: Vec<&'static Kind>,
     pub chart: Option<PathBuf>,
@@ -69,6 +73,7 @@ impl Flags {
         let chart_is_svg = self.chart.as_ref().is_none_or(|file| file.extension().is_some_and(|e| e == "svg"));
         ensure!(chart_is_svg, "--chart must name a file that ends in .svg");
         Ok(Plan {
+            sync_delay_ms: self.sync_delay_ms,
             chart: self.chart,
             kinds: requests::named(&self.only)?,
             bin: self.bin,

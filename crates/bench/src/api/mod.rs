@@ -5,6 +5,7 @@
 mod chart;
 pub mod connection;
 pub mod flags;
+mod limits;
 mod pods;
 mod report;
 mod requests;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use self::connection::Connection;
 use self::flags::Plan;
+use self::limits::Counters;
 use self::pods::Pods;
 use self::report::{Memory, Row};
 use self::server::Server;
@@ -82,7 +84,7 @@ struct Bench<'a> {
 impl<'a> Bench<'a> {
     async fn start(plan: &'a Plan, binary: &Path, objects: usize, progress: &'a Progress) -> Result<Bench<'a>> {
         progress.doing(format!("creating {objects} pods"));
-        let server = Server::start_as(binary, &plan.bin, &plan.dir).await?;
+        let server = Server::start_as(binary, &plan.bin, &plan.dir, plan.sync_delay_ms).await?;
         let empty = server.usage()?.memory_bytes;
         let connections = server.connections(pods::WRITERS).await?;
         let begun = Instant::now();
@@ -101,7 +103,11 @@ impl<'a> Bench<'a> {
                 let clients = requests::clients(kind, &self.pods, &connections, count).await?;
                 self.server.forget_peak()?;
                 let before = self.server.usage()?.memory_bytes;
+                let counters = Counters::read(&self.server).await?;
                 self.row(kind.name, "1/s", count, clients).await?;
+                if let Some(row) = self.rows.last_mut().filter(|_| kind.writes) {
+                    row.limits = Some(Counters::read(&self.server).await?.since(&counters));
+                }
                 if kind.lists_all {
                     let rise = self.server.usage()?.peak_memory_bytes.saturating_sub(before);
                     let most = self.memory.listing.entry(count).or_default();
@@ -137,7 +143,7 @@ impl<'a> Bench<'a> {
             load::run(&mut clients, self.plan.window, usage).await
         };
         let round = measured.with_context(|| format!("{name} by {count} clients"))?;
-        let row = Row { name, unit, clients: count, objects: self.memory.objects, round, peer: None };
+        let row = Row { name, unit, clients: count, objects: self.memory.objects, round, peer: None, limits: None };
         self.progress.say(&row.line());
         self.progress.round_done();
         self.rows.push(row);

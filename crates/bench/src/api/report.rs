@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::limits::Limits;
 use crate::measure::{Round, ratio};
 use crate::workloads::Unit;
 
@@ -16,6 +17,8 @@ pub struct Row {
     pub objects: usize,
     pub round: Round,
     pub peer: Option<Round>,
+    /// Of rows that write.
+    pub limits: Option<Limits>,
 }
 
 impl Row {
@@ -38,7 +41,7 @@ impl Row {
         let Round { p50_ms, p99_ms, server_cpu_us, client_share, .. } = &self.round;
         format!(
             "{:<15} {:>7} pods {:>6} clients {:>10.1} {:<3}  p50 {p50_ms:>8.2} ms  p99 {p99_ms:>8.2} ms  server {server_cpu_us:>9.0} µs  \
-             client {:>3.0} %{}",
+             client {:>3.0} %{}{}",
             self.name,
             self.objects,
             self.clients,
@@ -46,6 +49,7 @@ impl Row {
             self.unit,
             client_share * 1e2,
             self.compared().map(|(peer, ratio)| format!("  peer {peer:>8.1}  ratio {ratio:.2}")).unwrap_or_default(),
+            self.limits.map(|limits| format!("  {limits}")).unwrap_or_default(),
         )
     }
 
@@ -56,6 +60,7 @@ impl Row {
             "bench": self.name, "clients": self.clients, "objects": self.objects, "ours": self.value(), "unit": self.unit,
             "ours_p50_ms": p50_ms, "ours_p99_ms": p99_ms, "ours_cpu_us_per_request": server_cpu_us,
             "ours_client_cpu_share": client_share, "ours_stolen_share": stolen, "peer": peer, "ratio": ratio,
+            "limits": self.limits,
         });
         line.to_string()
     }
@@ -120,16 +125,17 @@ pub fn markdown(rows: &[Row], memory: &[Memory], chart: &Path) -> String {
         jiff::Zoned::now().date()
     );
     page.push_str(
-        "| bench | pods | clients | ours | unit | p50 ms | p99 ms | server µs/request | client CPU | peer | ratio |\n",
+        "| bench | pods | clients | ours | unit | p50 ms | p99 ms | server µs/request | client CPU | peer | ratio | busy |\n",
     );
-    page.push_str("|---|---|---|---|---|---|---|---|---|---|---|\n");
+    page.push_str("|---|---|---|---|---|---|---|---|---|---|---|---|\n");
     for row in rows {
         let Round { p50_ms, p99_ms, server_cpu_us, client_share, .. } = &row.round;
         let (value, client) = (row.value(), client_share * 1e2);
         let Row { name, unit, clients, objects, .. } = row;
         let peer = row.compared().map_or("- | -".to_owned(), |(peer, ratio)| format!("{peer:.1} | {ratio:.2}"));
+        let busy = row.limits.map(|limits| limits.to_string()).unwrap_or_default();
         page += &format!(
-            "| {name} | {objects} | {clients} | {value:.1} | {unit} | {p50_ms:.2} | {p99_ms:.2} | {server_cpu_us:.0} | {client:.0} % | {peer} |\n"
+            "| {name} | {objects} | {clients} | {value:.1} | {unit} | {p50_ms:.2} | {p99_ms:.2} | {server_cpu_us:.0} | {client:.0} % | {peer} | {busy} |\n"
         );
     }
     page.push('\n');

@@ -47,6 +47,7 @@ enum Asking {
 pub struct Kind {
     pub name: &'static str,
     pub lists_all: bool,
+    pub writes: bool,
     asking: Asking,
 }
 
@@ -57,15 +58,19 @@ impl std::fmt::Debug for Kind {
 }
 
 const fn list(name: &'static str, accept: &'static str) -> Kind {
-    Kind { name, lists_all: true, asking: Asking::Same { path: || "/api/v1/pods".to_owned(), accept } }
+    Kind { name, lists_all: true, writes: false, asking: Asking::Same { path: || "/api/v1/pods".to_owned(), accept } }
 }
 
 const fn part(name: &'static str, path: fn() -> String) -> Kind {
-    Kind { name, lists_all: false, asking: Asking::Same { path, accept: JSON } }
+    Kind { name, lists_all: false, writes: false, asking: Asking::Same { path, accept: JSON } }
 }
 
 const fn one(name: &'static str, asking: Asking) -> Kind {
-    Kind { name, lists_all: false, asking }
+    Kind { name, lists_all: false, writes: false, asking }
+}
+
+const fn write(name: &'static str, asking: Asking) -> Kind {
+    Kind { writes: true, ..one(name, asking) }
 }
 
 /// Those that create come last: they change what is listed.
@@ -76,9 +81,9 @@ pub const KINDS: &[Kind] = &[
     part("list-namespace", || pods::namespace(0) + "/pods"),
     part("list-label", || "/api/v1/pods?labelSelector=app%3Dapp-7".to_owned()),
     one("get", Asking::Each(|pods, turn| Ask::get(pods.path(turn.pod())))),
-    one("patch", Asking::Each(patch)),
-    one("update", Asking::Update),
-    one("create", Asking::Each(create)),
+    write("patch", Asking::Each(patch)),
+    write("update", Asking::Update),
+    write("create", Asking::Each(create)),
 ];
 
 /// The rows of these names, or all.

@@ -13,6 +13,8 @@ use pki::{Authority, Leaf, Pair};
 use rustls::ClientConfig;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::connection::{Ask, Connection};
@@ -31,6 +33,7 @@ pub struct Server {
     tls: Arc<ClientConfig>,
     process: Process,
     store: Process,
+    store_address: SocketAddr,
     ca: Pair,
     /// Removed last.
     dir: tempfile::TempDir,
@@ -38,16 +41,18 @@ pub struct Server {
 
 impl Server {
     pub async fn start(bin: &Path, parent: &Path) -> Result<Server> {
-        Self::start_as(&bin.join("kube-apiserver"), bin, parent).await
+        Self::start_as(&bin.join("kube-apiserver"), bin, parent, 0).await
     }
 
     /// Any server that takes upstream's flags.
-    pub async fn start_as(binary: &Path, bin: &Path, parent: &Path) -> Result<Server> {
+    pub async fn start_as(binary: &Path, bin: &Path, parent: &Path, sync_delay_ms: u8) -> Result<Server> {
         let dir = tempfile::Builder::new().prefix("api-bench.").tempdir_in(parent)?;
         let ports = free_ports(3)?;
         let [address, client, peer] = ports[..] else { anyhow::bail!("three ports were asked for") };
-        let store =
-            Process::start(store(&bin.join("kube-store"), dir.path(), client, peer), &dir.path().join("store.log"))?;
+        let store = Process::start(
+            store(slowed(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer),
+            &dir.path().join("store.log"),
+        )?;
         let files = Files(dir.path());
         let ca = Authority::create("kubernetes", Timestamp::now())?;
         let authority = Authority::load(&ca)?;
@@ -60,7 +65,7 @@ impl Server {
             CertificateDer::from_pem_slice(admin.cert_pem.as_bytes())?,
             PrivateKeyDer::from_pem_slice(admin.key_pem.as_bytes())?,
         )?;
-        let mut server = Server { address, tls: Arc::new(tls), process, store, ca, dir };
+        let mut server = Server { address, tls: Arc::new(tls), process, store, store_address: client, ca, dir };
         server.wait().await?;
         Ok(server)
     }
@@ -101,6 +106,14 @@ impl Server {
         self.store.usage()
     }
 
+    /// The answer of the store's `/metrics`, with its headers.
+    pub async fn metrics_of_store(&self) -> Result<String> {
+        let (mut socket, mut text) = (TcpStream::connect(self.store_address).await?, String::new());
+        socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: store\r\nConnection: close\r\n\r\n").await?;
+        socket.read_to_string(&mut text).await?;
+        Ok(text)
+    }
+
     /// Starts a daemon that may do everything, with `--kubeconfig` before its other flags.
     pub fn start_daemon(&self, binary: &Path, flags: &[String]) -> Result<Process> {
         let name = binary.file_name().context("a binary has a name")?.to_string_lossy();
@@ -115,9 +128,19 @@ impl Server {
     }
 }
 
-fn store(binary: &Path, dir: &Path, client: SocketAddr, peer: SocketAddr) -> Command {
+/// The tracer stands aside (`-D`), so that the child is the program itself, and stops it at no other call.
+fn slowed(binary: &Path, sync_delay_ms: u8) -> Command {
+    if sync_delay_ms == 0 {
+        return Command::new(binary);
+    }
+    let mut command = Command::new("strace");
+    command.args(["-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "--trace=fdatasync"]);
+    command.arg(format!("--inject=fdatasync:delay_exit={sync_delay_ms}ms")).arg(binary);
+    command
+}
+
+fn store(mut command: Command, dir: &Path, client: SocketAddr, peer: SocketAddr) -> Command {
     let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
-    let mut command = Command::new(binary);
     command.arg("--data-dir").arg(dir.join("store"));
     command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
     command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
