@@ -10,13 +10,23 @@ use crate::table::{Cells, Printer};
 /// How many metrics are shown.
 const METRICS_SHOWN: usize = 2;
 
+pub fn scale() -> Printer {
+    let columns = vec![
+        column("Desired", "integer", "How many replicas are asked for."),
+        column("Available", "integer", "How many there are."),
+    ];
+    printer(columns, |scale| {
+        vec![meta::name(scale).into(), number(scale, "/spec/replicas").into(), number(scale, "/status/replicas").into()]
+    })
+}
+
 pub fn horizontal_pod_autoscaler() -> Printer {
     let columns = vec![
         column("Reference", "string", "The resource to scale."),
         column("Targets", "string", "The metrics by which to scale, current and wanted."),
         column("MinPods", "string", "The lower limit for the number of replicas."),
-        column("MaxPods", "integer", "The upper limit for the number of replicas."),
-        column("Replicas", "integer", "The current number of replicas."),
+        column("MaxPods", "string", "The upper limit for the number of replicas."),
+        column("Replicas", "string", "The current number of replicas."),
         age_column(),
     ];
     printer(columns, |scaler| {

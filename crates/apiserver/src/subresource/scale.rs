@@ -5,6 +5,7 @@ use api::selector::Selector;
 use api::table::Resource;
 use api::{ApiError, ErrorList, meta};
 use http::StatusCode;
+use schema::FieldValidation;
 use serde_json::{Map, Value, json};
 
 use crate::form::Form;
@@ -47,8 +48,11 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         let writer = Writer::of(request, options.dry_run);
         update::update_served(api, &writer, &target, &|old| {
             if let Some(config) = patch.config() {
-                let config = of_parent(call, &row, config)?;
-                return ownership::applied(kind, &writer, "scale", Some(old), &config, options.force);
+                let said = of_parent(call, &row, config)?;
+                let new = ownership::applied(kind, &writer, "scale", Some(old), &said, options.force)?;
+                // A number that its last owner has given up is zero, not absent.
+                let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
+                return apply(&kind.row, &new, &scale);
             }
             let scale =
                 patch.checked(request, Form::builtin(&row), &to_scale(&kind.row, old), options.field_validation)?;
@@ -64,7 +68,15 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 fn scale_row(call: &Call<'_>) -> Result<Resource, ApiError> {
     let row = &call.kind.row;
     let (group, version, kind) = api::table::Sub::Scale.kind(row);
-    Ok(Resource { group, version, kind, printer: None, selectable: Vec::new(), custom: None, ..(**row).clone() })
+    Ok(Resource {
+        group,
+        version,
+        kind,
+        printer: Some(api::printers::autoscaling::scale()),
+        selectable: Vec::new(),
+        custom: None,
+        ..(**row).clone()
+    })
 }
 
 fn reply(call: &Call<'_>, object: &Value) -> Result<Reply, ApiError> {
@@ -83,9 +95,11 @@ pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiErr
     let mut new = old.clone();
     set_replicas(row, &mut new, replicas);
     // A scale without a resourceVersion is unconditional.
-    new["metadata"]["resourceVersion"] = scale["metadata"]["resourceVersion"].clone();
-    if let Some(uid) = scale["metadata"]["uid"].as_str().filter(|u| !u.is_empty()) {
-        new["metadata"]["uid"] = uid.into();
+    if update::names_version(scale) {
+        meta::set_text(&mut new, "resourceVersion", meta::resource_version(scale));
+    }
+    if !meta::uid(scale).is_empty() {
+        meta::set_text(&mut new, "uid", meta::uid(scale));
     }
     Ok(new)
 }
@@ -98,13 +112,15 @@ fn of_parent(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, Ap
         let slash = if version.contains('/') { "" } else { "/" };
         return Err(ApiError::bad_request(format!("invalid object type: {slash}{version}, Kind={kind}")));
     }
+    Form::builtin(row).decode_value(scale, FieldValidation::Strict)?;
+    if !meta::name(scale).is_empty() {
+        update::check_name(scale, &call.request.info.name)?;
+    }
     let parent = &call.kind.row;
     let mut config = json!({
         "apiVersion": parent.api_version(), "kind": parent.kind, "metadata": {"name": call.request.info.name},
     });
-    if let Some(replicas) = scale.pointer("/spec/replicas").filter(|r| !r.is_null()) {
-        let replicas = replicas.as_i64().ok_or_else(|| ApiError::bad_request("spec.replicas must be a number"))?;
-        apply(parent, &config, scale)?;
+    if let Some(replicas) = scale["spec"]["replicas"].as_i64() {
         set_replicas(parent, &mut config, replicas);
     }
     Ok(config)

@@ -122,3 +122,27 @@ async fn configurations_that_are_refused() {
     let (code, _) = apply(&c, &format!("{path}/status"), mine, &deployment("web")).await;
     assert_eq!(code, 404, "a status does not make an object");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_applied_scale_has_preconditions_and_leaves_a_number() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    c.post(DEPLOYMENTS, &deployment("d")).await;
+    for (metadata, spec, code) in [
+        (json!({}), json!({"replicas": 3}), 200),
+        (json!({"resourceVersion": "1"}), json!({}), 409),
+        (json!({"uid": "x"}), json!({}), 409),
+        (json!({"name": "other"}), json!({}), 400),
+        (json!({}), json!({"replica": 1}), 400),
+        (json!({}), json!({"replicas": -1}), 422),
+        (json!({}), json!({}), 200),
+    ] {
+        let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": metadata, "spec": spec});
+        assert_eq!(
+            apply(&c, &format!("{DEPLOYMENTS}/d/scale"), "fieldManager=h&force=true", &scale).await.0,
+            code,
+            "{scale}"
+        );
+    }
+    assert_eq!(c.get(&format!("{DEPLOYMENTS}/d")).await.1["spec"]["replicas"], 0);
+}
