@@ -99,7 +99,8 @@ pub struct Merge {
     pub list: Option<ListType>,
     /// Of a list of type map; also what strategic merge cannot use.
     pub list_keys: Vec<Arc<str>>,
-    pub map_atomic: bool,
+    /// `None`: as its type says.
+    pub map_atomic: Option<bool>,
     pub strategy: Strategy,
     pub merge_key: Option<Arc<str>>,
 }

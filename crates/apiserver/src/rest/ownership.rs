@@ -23,7 +23,7 @@ const BEFORE: &str = "before-first-apply";
 const SERVER: &str = "kube-apiserver";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// All annotations of an object together are not larger.
-const MAX_LAST_APPLIED: usize = 256 << 10;
+const MAX_ANNOTATIONS: usize = 256 << 10;
 
 /// What the endpoints of a kind reset, and nobody can own through them.
 #[derive(Clone, Debug, Default)]
@@ -38,8 +38,15 @@ impl Resets {
         let has_status = row.subresources.contains(&Sub::Status);
         let main = if has_status { &["status"][..] } else { &[] };
         let status = match &*row.kind {
-            "Pod" => &["spec", "metadata.deletionTimestamp", "metadata.ownerReferences"][..],
+            _ if row.custom.is_some() => &["spec"][..],
+            "Pod" => &["spec", "metadata.deletionTimestamp", "metadata.ownerReferences"],
             "Deployment" => &["spec", "metadata.labels"],
+            "APIService"
+            | "CustomResourceDefinition"
+            | "FlowSchema"
+            | "PriorityLevelConfiguration"
+            | "ValidatingAdmissionPolicy"
+            | "VolumeAttachment" => &["spec", "metadata"],
             _ => &["spec"],
         };
         Self {
@@ -252,9 +259,12 @@ fn note_last_applied(object: &mut Value, config: &Value) {
     if let Some(annotations) = config.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.remove(LAST_APPLIED);
     }
-    let text = config.to_string();
-    let text = if text.len() > MAX_LAST_APPLIED { String::new() } else { text };
-    object["metadata"]["annotations"][LAST_APPLIED] = text.into();
+    let Some(annotations) = object["metadata"]["annotations"].as_object_mut() else { return };
+    annotations.insert(LAST_APPLIED.to_owned(), format!("{config}\n").into());
+    let sizes = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len));
+    if sizes.sum::<usize>() > MAX_ANNOTATIONS {
+        annotations.remove(LAST_APPLIED);
+    }
 }
 
 /// A write that changes nothing but when owners wrote last changes nothing.

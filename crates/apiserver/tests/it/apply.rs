@@ -146,3 +146,15 @@ async fn an_applied_scale_has_preconditions_and_leaves_a_number() {
     }
     assert_eq!(c.get(&format!("{DEPLOYMENTS}/d")).await.1["spec"]["replicas"], 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_applied_configuration_goes_when_it_does_not_fit() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let mut map = config_map("a", json!({}));
+    map["metadata"]["annotations"] = json!({"kubectl.kubernetes.io/last-applied-configuration": "{}"});
+    c.post(MAPS, &map).await;
+    map["metadata"]["annotations"] = json!({"a": "x".repeat(140_000)});
+    let (_, applied) = apply(&c, &format!("{MAPS}/a"), "fieldManager=kubectl", &map).await;
+    assert!(applied["metadata"]["annotations"] == map["metadata"]["annotations"], "{}", applied["message"]);
+}

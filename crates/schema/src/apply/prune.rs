@@ -30,7 +30,10 @@ fn without(value: &Value, paths: &FieldSet, of: Type<'_>) -> Option<Value> {
         (Form::Fields(_) | Form::Map(_), Value::Object(members)) => {
             let left = members.iter().filter_map(|(name, member)| {
                 let branch = paths.branch(&Element::field(name));
-                Some((name.clone(), kept(member, branch, form.member_or_any(name), None)?))
+                // Somebody may own the empty object; else it is among the paths itself.
+                let is_field = matches!(&form, Form::Fields(object) if object.field(name).is_some());
+                let emptied = (is_field && member.is_object()).then(|| Map::new().into());
+                Some((name.clone(), kept(member, branch, form.member_or_any(name), emptied)?))
             });
             filled(Value::Object(left.collect()))
         }

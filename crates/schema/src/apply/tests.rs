@@ -413,3 +413,22 @@ fn what_client_side_apply_said_and_is_still_so() {
     let has = |name: &str| kept.has(&[Element::field("data"), Element::field(name)]);
     assert!(has("a") && !has("b") && !has("c") && !has("d"));
 }
+
+#[test]
+fn a_place_may_divide_what_its_type_keeps_whole() {
+    let mut world = World::new(Kind::of("", "PersistentVolume"));
+    let config = json!({"metadata": {}, "spec": {"claimRef": {"name": "c"}}});
+    world.apply("admin", &config, false).expect("it is new");
+    world.update("binder", json!({"metadata": {}, "spec": {"claimRef": {"name": "c", "uid": "u"}}}));
+    world.apply("admin", &config, false).expect("no conflict");
+    assert_eq!(world.object["spec"]["claimRef"]["uid"], "u");
+}
+
+#[test]
+fn an_empty_object_stays_for_its_owner() {
+    let mut world = World::new(Kind::of("", "Pod"));
+    for (manager, spec) in [("b", json!({"os": {}})), ("a", json!({"os": {"name": "linux"}})), ("a", json!({}))] {
+        world.apply(manager, &json!({"apiVersion": "v1", "metadata": {}, "spec": spec}), false).expect("no conflict");
+    }
+    assert_eq!(world.object["spec"], json!({"os": {}}));
+}

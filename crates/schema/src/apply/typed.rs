@@ -50,13 +50,15 @@ impl<'a> Type<'a> {
     /// What nobody described is deduced from a value: maps are made of their members, lists are one thing.
     pub fn form(self, values: [Option<&Value>; 2]) -> Form<'a> {
         let is_map = || values.iter().flatten().all(|v| v.is_object()) && values.iter().any(Option::is_some);
-        let whole = self.merge.is_some_and(|m| m.map_atomic);
+        let whole = self.merge.and_then(|m| m.map_atomic);
+        let is_raw = || self.node.and_then(Node::definition).is_some_and(|of| of.short_name() == "RawExtension");
         match self.node.map(|node| &node.resolve().shape) {
+            Some(Shape::Any) if is_raw() => Form::Leaf,
             Some(Shape::Scalar(_)) => Form::Leaf,
             Some(Shape::List(items)) => self.list(items),
-            Some(Shape::Map(_) | Shape::Object(_)) if whole => Form::Leaf,
+            Some(Shape::Map(_) | Shape::Object(_)) if whole == Some(true) => Form::Leaf,
             Some(Shape::Map(values)) => Form::Map(Type::of(values)),
-            Some(Shape::Object(object)) if object.atomic => Form::Leaf,
+            Some(Shape::Object(object)) if object.atomic && whole.is_none() => Form::Leaf,
             Some(Shape::Object(object)) => Form::Fields(object),
             Some(Shape::Any | Shape::Ref(_)) | None if is_map() => Form::Map(Type::ANY),
             Some(Shape::Any | Shape::Ref(_)) | None => Form::Leaf,

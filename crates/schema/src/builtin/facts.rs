@@ -64,7 +64,7 @@ impl Facts {
 
     /// Whether the whole definition is atomic.
     pub fn atomic(&self, definition: &str) -> bool {
-        self.field(definition, "").is_some_and(|merge| merge.map_atomic)
+        self.field(definition, "").is_some_and(|merge| merge.map_atomic == Some(true))
     }
 }
 
@@ -105,7 +105,7 @@ fn record(merge: &mut Merge, fact: &str, value: &str) {
         ("list-type", "set") => merge.list = Some(ListType::Set),
         ("list-type", "atomic") => merge.list = Some(ListType::Atomic),
         ("list-map-keys", keys) => merge.list_keys = keys.split(',').map(Into::into).collect(),
-        ("map-type", kind) => merge.map_atomic = kind == "atomic",
+        ("map-type", kind) => merge.map_atomic = Some(kind == "atomic"),
         ("patch-strategy", strategies) => {
             let has = |wanted| strategies.split(',').any(|s| s == wanted);
             merge.strategy = Strategy { merge: has("merge"), replace: has("replace"), retain_keys: has("retainKeys") };

@@ -103,5 +103,10 @@ fn merge(schema: &JSONSchemaProps) -> Option<Merge> {
     };
     let map_atomic = schema.x_kubernetes_map_type.as_deref() == Some("atomic");
     let list_keys = schema.x_kubernetes_list_map_keys.iter().flatten().map(|key| Arc::from(key.as_str())).collect();
-    (list.is_some() || map_atomic).then(|| Merge { list, list_keys, map_atomic, ..Merge::default() })
+    (list.is_some() || map_atomic).then(|| Merge {
+        list,
+        list_keys,
+        map_atomic: map_atomic.then_some(true),
+        ..Merge::default()
+    })
 }

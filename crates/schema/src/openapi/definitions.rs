@@ -220,8 +220,8 @@ fn add_extensions(merge: &Merge, body: &mut Map<String, Value>) {
     if !merge.list_keys.is_empty() {
         add("list-map-keys", merge.list_keys.iter().map(|k| k.as_ref()).collect::<Vec<&str>>().into());
     }
-    if merge.map_atomic {
-        add("map-type", "atomic".into());
+    if let Some(atomic) = merge.map_atomic {
+        add("map-type", if atomic { "atomic" } else { "granular" }.into());
     }
     let strategies = [
         (merge.strategy.merge, "merge"),
