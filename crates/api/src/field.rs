@@ -7,6 +7,16 @@ use std::fmt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
 
+/// Every error repeats its path and may repeat a value, so that a small request could have a huge answer. No valid key of a
+/// built-in kind is this long.
+const MAX_TEXT: usize = 512;
+/// Errors after so many are shortened.
+const WHOLE_ERRORS: usize = 16;
+
+pub fn shortened(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_TEXT)]
+}
+
 /// A path such as `spec.containers[0].ports[name=http]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Path(String);
@@ -19,6 +29,7 @@ impl Path {
     /// `path.child`
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
+        let name = shortened(name);
         if self.0.is_empty() { Self(name.to_owned()) } else { Self([&self.0, ".", name].concat()) }
     }
 
@@ -31,7 +42,7 @@ impl Path {
     /// `path[key]`
     #[must_use]
     pub fn key(&self, key: &str) -> Self {
-        Self([&self.0, "[", key, "]"].concat())
+        Self([&self.0, "[", shortened(key), "]"].concat())
     }
 
     pub fn as_str(&self) -> &str {
@@ -216,12 +227,15 @@ impl ErrorList {
         Self::default()
     }
 
-    pub fn push(&mut self, error: Error) {
+    pub fn push(&mut self, mut error: Error) {
+        if self.0.len() >= WHOLE_ERRORS && error.body.len() > 4 * MAX_TEXT {
+            error.body = format!("{}...", shortened(&error.body));
+        }
         self.0.push(error);
     }
 
     pub fn extend(&mut self, other: Self) {
-        self.0.extend(other.0);
+        other.0.into_iter().for_each(|error| self.push(error));
     }
 
     pub fn is_empty(&self) -> bool {

@@ -47,7 +47,8 @@ const PIECES: [&str; 22] = [
 async fn ask(c: &Client, what: &str, method: Method, path: &str, content_type: &str, body: Vec<u8>) {
     let shown = String::from_utf8_lossy(&body[..body.len().min(600)]).into_owned();
     let (code, answer) = c.send(method, path, content_type, body).await;
-    assert!(code < 500, "{what} {path}: {code} {answer}\n{shown}");
+    // Valid by chance, malformed, or about an object or a right that is not there.
+    assert!(matches!(code, 200 | 201 | 400 | 422 | 403 | 404 | 409), "{what} {path}: {code} {answer}\n{shown}");
     let told = code < 300 || (answer["kind"] == "Status" && answer["code"] == code);
     assert!(told, "{what} {path}: {code} {answer}\n{shown}");
 }
@@ -129,6 +130,22 @@ async fn subjects(c: &Client) -> Vec<(Method, String, &'static str, Vec<u8>)> {
         post(DEFINITIONS, PROTOBUF, message(c, DEFINITIONS, &definition()).await),
         patch("application/merge-patch+json", "", deployment("patched")),
         patch("application/strategic-merge-patch+json", "", strategic),
+        patch(
+            "application/merge-patch+json",
+            "/status",
+            json!({"status": {"replicas": 1, "conditions": [{"type": "a"}]}}),
+        ),
+        patch(
+            "application/apply-patch+yaml",
+            "/scale?fieldManager=f",
+            json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "patched"}, "spec": {"replicas": 1}}),
+        ),
+        (
+            Method::POST,
+            format!("{PODS}/a/eviction?dryRun=All"),
+            JSON,
+            text(json!({"metadata": {"name": "a"}, "deleteOptions": {"gracePeriodSeconds": 1}})),
+        ),
         patch("application/json-patch+json", "", operations),
         patch("application/apply-patch+yaml", "?fieldManager=f&force=true", deployment("patched")),
         (
@@ -204,7 +221,10 @@ async fn what_is_meant_to_hurt() {
     });
     let bomb = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: a}}\n{aliases}");
     let message = message(&c, PODS, &pod("a")).await;
-    let cases: [(&str, &str, Vec<u8>); 6] = [
+    let cases: [(&str, &str, Vec<u8>); 9] = [
+        ("a key twice", JSON, br#"{"metadata":{"name":"a","name":"b"}}"#.into()),
+        ("a key twice", YAML, "metadata: {name: a, name: b}".into()),
+        ("a huge number", JSON, format!(r#"{{"metadata":{{"name":"a","generation":{}}}}}"#, "9".repeat(DEEP)).into()),
         ("deep lists", JSON, deep("[", "]").into_bytes()),
         ("deep objects", JSON, deep(r#"{"a":"#, "}").into_bytes()),
         ("deep YAML", YAML, deep("[", "]").into_bytes()),
@@ -213,8 +233,8 @@ async fn what_is_meant_to_hurt() {
         ("a message that is longer than it is", PROTOBUF, [&b"k8s\0\x12"[..], &[0xff; 9], b"\x01"].concat()),
     ];
     for (what, content_type, body) in cases {
-        let (code, answer) = c.send(Method::POST, MAPS, content_type, body).await;
-        assert!((400..500).contains(&code) && answer["kind"] == "Status", "{what}: {code} {answer}");
+        let (code, answer) = c.send(Method::POST, &format!("{MAPS}?fieldValidation=Strict"), content_type, body).await;
+        assert!(code == 400 && answer["kind"] == "Status", "{what}: {code} {answer}");
     }
     let hollow = json!({"metadata": {"name": "b"}, "spec": {"containers": vec![json!({}); DEEP]}});
     assert_eq!(c.post(PODS, &hollow).await.0, 400, "it is refused before it is given defaults");
@@ -233,4 +253,19 @@ async fn what_is_meant_to_hurt() {
         ask(&c, "an expression", Method::POST, path, JSON, policy.to_string().into_bytes()).await;
     }
     assert_eq!(c.get("/readyz").await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_faults_below_a_long_key_have_a_short_answer() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let mut config = pod("a");
+    let env: Value = (0..1000).map(|n| json!({"name": format!("e{n}"), "x": 1})).collect();
+    config["spec"]["containers"] = json!([{"name": "c".repeat(100_000), "env": env}]);
+    let applied = crate::lenience::apply(&c, &format!("{PODS}/a"), &config).await;
+    config["spec"]["containers"] = vec![json!({}); 10_000].into();
+    c.post("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    for ((code, answer), expected) in [(applied, 400), (c.post(PODS, &config).await, 422)] {
+        assert_eq!((code, answer.to_string().len() < 200_000), (expected, true));
+    }
 }

@@ -89,5 +89,5 @@ impl fmt::Display for Element {
 }
 
 pub fn show(path: &[Element]) -> String {
-    path.iter().map(ToString::to_string).collect()
+    path.iter().map(|step| api::field::shortened(&step.to_string()).to_owned()).collect()
 }

@@ -10,6 +10,9 @@ use super::path::{Element, show};
 use super::set::FieldSet;
 use crate::node::{ListType, Merge, Node, Object, Shape};
 
+/// Each repeats its path, whose keys may be most of a request.
+const MAX_MISFITS: usize = 16;
+
 /// A type and how its place merges it; without a node, anything goes.
 #[derive(Clone, Copy)]
 pub(super) struct Type<'a> {
@@ -214,7 +217,9 @@ impl Walk {
     }
 
     fn refuse(&mut self, why: String) {
-        self.misfits.push(Misfit { path: self.path.clone(), why });
+        if self.misfits.len() < MAX_MISFITS {
+            self.misfits.push(Misfit { path: self.path.clone(), why });
+        }
     }
 }
 
