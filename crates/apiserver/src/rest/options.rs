@@ -179,6 +179,10 @@ fn from_query(query: &Query) -> Result<DeleteOptions, ApiError> {
         dry_run: (!dry_run.is_empty()).then_some(dry_run),
         grace_period_seconds: query.integer("gracePeriodSeconds")?,
         propagation_policy: query.filled("propagationPolicy").map(str::to_owned),
+        preconditions: Some(Preconditions {
+            uid: query.filled("uid").map(str::to_owned),
+            resource_version: query.filled("resourceVersion").map(str::to_owned),
+        }),
         orphan_dependents: query.get("orphanDependents").map(|_| query.truthy("orphanDependents")),
         ..DeleteOptions::default()
     })

@@ -293,8 +293,8 @@ pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptio
         None => patch.checked(request, kind.form(), old, options.field_validation)?,
     };
     update::check_name(&new, meta::name(old))?;
-    if !kind.row.namespaced() {
-        meta::set_text(&mut new, "namespace", "");
+    if !kind.row.namespaced() || meta::namespace(&new).is_empty() {
+        meta::set_text(&mut new, "namespace", meta::namespace(old));
     }
     if meta::namespace(&new) != meta::namespace(old) {
         return Err(ApiError::bad_request(format!(

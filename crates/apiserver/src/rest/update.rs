@@ -355,7 +355,7 @@ fn keep_metadata(new: &mut Value, old: &Value) {
             keep(metadata, before, field);
         }
     }
-    for field in ["creationTimestamp", "generation", "generateName"] {
+    for field in ["creationTimestamp", "generation"] {
         keep(metadata, before, field);
     }
     metadata.remove("selfLink");

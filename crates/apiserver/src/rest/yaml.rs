@@ -1,6 +1,7 @@
 //! YAML in requests and answers.
 
 use serde_json::Value;
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use crate::http::body::MAX_BODY;
@@ -8,6 +9,7 @@ use crate::http::body::MAX_BODY;
 /// What a text says, and what is to be said of a key that it has twice; of those the last one counts.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
+    let text = &with_texts_quoted(text);
     let words = |error: Error| daemon::config::yaml_fault(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
         Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => {
@@ -32,6 +34,29 @@ fn first_document(text: &str) -> &str {
         length += line.len();
     }
     &text[..length]
+}
+
+/// Quotes the plain words that are texts to Go and something else to our parser. Faults are left for that one to tell.
+fn with_texts_quoted(yaml: &str) -> String {
+    let (mut out, mut copied) = (String::with_capacity(yaml.len()), 0);
+    for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
+        if let (Event::Scalar(word, ScalarStyle::Plain, _, None), Some(at)) = (event, span.byte_range())
+            && is_text(&word)
+            && let Some(before) = yaml.get(copied..at.start)
+        {
+            out.extend([before, "'", &word, "'"]);
+            copied = at.end;
+        }
+    }
+    out + &yaml[copied..]
+}
+
+/// A number that is too large, such as the commit `123e456`, or a keyword in mixed case.
+fn is_text(word: &str) -> bool {
+    let is_keyword =
+        ["null", "true", "false", "yes", "no", "on", "off"].iter().any(|known| word.eq_ignore_ascii_case(known));
+    let is_mixed = || word.contains(char::is_lowercase) && word[1..].contains(char::is_uppercase);
+    is_keyword && is_mixed() || word.parse().is_ok_and(f64::is_infinite)
 }
 
 /// Aliases are bounded by what they come to, not by how many there are of one anchor.
@@ -69,5 +94,11 @@ mod tests {
     #[test]
     fn lines_are_quoted() {
         assert_eq!(write(&json!({"a": "\ta\nb"})), b"a: \"\\ta\\nb\"\n");
+    }
+
+    #[test]
+    fn words_are_what_they_are_to_go() {
+        let (value, _) = read("\u{feff}[é, &a 123e456, *a, oN, On, ON, nULL, 1e2]".as_bytes()).expect("YAML");
+        assert_eq!(value, json!(["é", "123e456", "123e456", "oN", true, true, "nULL", 100]));
     }
 }

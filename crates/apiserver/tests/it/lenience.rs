@@ -27,6 +27,8 @@ async fn patches() {
         ("strategic-merge", Value::Null, 200, "/spec/replicas", json!(3)),
         ("merge", json!({"metadata": {"creationTimestamp": "2001-01-01T00:00:00Z"}}), 200, "/spec/replicas", json!(3)),
         ("merge", json!({"metadata": {"annotations": {"a": "b"}}}), 200, "/metadata/generation", json!(3)),
+        ("merge", json!({"metadata": {"namespace": null}}), 200, "/metadata/namespace", json!("default")),
+        ("merge", json!({"metadata": {"generateName": "a"}}), 200, "/metadata/generateName", json!("a")),
         ("json", Value::Null, 200, "/spec/replicas", json!(3)),
         ("merge", json!({"metadata": {"uid": "x"}}), 422, "/details/causes/0/field", json!("metadata.uid")),
         ("merge", json!({"metadata": {"uid": "x", "resourceVersion": "1"}}), 409, "/reason", json!("Conflict")),
@@ -70,5 +72,15 @@ async fn timeouts() {
     let h = Harness::start().await;
     for (timeout, code) in [("1m0.5s", 200), ("0", 200), ("-1s", 200), ("", 200), ("30", 400), ("soon", 400)] {
         assert_eq!(h.admin().get(&format!("{MAPS}?timeout={timeout}")).await.0, code, "{timeout}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn preconditions_in_the_query() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    c.post(MAPS, &config_map("a", json!({}))).await;
+    for query in ["uid=x", "resourceVersion=1"] {
+        assert_eq!(c.send(Method::DELETE, &format!("{MAPS}/a?{query}"), "application/json", Vec::new()).await.0, 409);
     }
 }
