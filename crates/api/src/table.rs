@@ -274,6 +274,24 @@ impl Resource {
         })
     }
 
+    /// Whether a deletion answers with the object and not with a Status.
+    pub fn returns_deleted(&self) -> bool {
+        match &*self.group {
+            "" => matches!(
+                &*self.plural,
+                "pods"
+                    | "podtemplates"
+                    | "persistentvolumes"
+                    | "persistentvolumeclaims"
+                    | "serviceaccounts"
+                    | "resourcequotas"
+                    | "services"
+            ),
+            "storage.k8s.io" => self.plural != "csistoragecapacities",
+            group => group == "resource.k8s.io",
+        }
+    }
+
     /// Reads a selectable field; `None` when the kind cannot be selected by it.
     pub fn select(&self, object: &Value, field: &str) -> Option<String> {
         match field {

@@ -76,15 +76,15 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
         ["version"] => Reply::ok(&version()),
         ["api"] => discover(api, table, request, true),
         ["apis"] => discover(api, table, request, false),
-        ["api", "v1"] => found(request, discovery::resources(table, "", "v1")),
-        ["apis", group] => found(request, discovery::group(&groups(api, table), group)),
-        ["apis", group, version] => found(request, discovery::resources(table, group, version)),
+        ["api", "v1"] => found(discovery::resources(table, "", "v1")),
+        ["apis", group] => found(discovery::group(&groups(api, table), group)),
+        ["apis", group, version] => found(discovery::resources(table, group, version)),
         ["openapi", "v2"] => openapi_v2(&catalog, request),
         ["openapi", "v3"] => openapi_v3(api, &catalog, request),
         ["openapi", "v3", ..] => {
             let below = trimmed.trim_start_matches("/openapi/v3/");
             match catalog.documents.openapi_v3(&catalog).1.get(below) {
-                Some(found) => document(request, found, request.query.get("hash")),
+                Some(found) => document(request, found, request.query.filled("hash")),
                 None => Reply::not_found(),
             }
         }
@@ -214,11 +214,10 @@ fn openapi_v3(api: &Api, catalog: &Catalog, request: &Request) -> Reply {
     document(request, &Document::json(&index), None)
 }
 
-fn found(_request: &Request, value: Option<Value>) -> Reply {
+fn found(value: Option<Value>) -> Reply {
     value.map_or_else(Reply::not_found, |value| Reply::ok(&value))
 }
 
-/// A document, or 304 for a client that has it.
 /// kubectl asks for protobuf, under a name with `@` or, in newer versions, without.
 fn openapi_v2(catalog: &Catalog, request: &Request) -> Reply {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
@@ -236,14 +235,19 @@ fn openapi_v2(catalog: &Catalog, request: &Request) -> Reply {
     reply.with(header::VARY, HeaderValue::from_static("Accept"))
 }
 
+/// A document; 304 for a client that has it, 301 for one that names an older one.
 fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
+    if hash.is_some_and(|hash| hash != document.hash) {
+        let current = format!("{}?hash={}", request.uri.path(), document.hash).parse().expect("a URI fits a header");
+        return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with(header::LOCATION, current);
+    }
     let etag = HeaderValue::from_str(&format!("{:?}", document.hash)).expect("a hash is a valid header value");
     let mut reply = if request.headers.get(header::IF_NONE_MATCH) == Some(&etag) {
         Reply::new(StatusCode::NOT_MODIFIED, JSON, Payload::Bytes(Bytes::new()))
     } else {
         Reply::bytes(StatusCode::OK, document.bytes.clone())
     };
-    if hash.is_some_and(|hash| hash == document.hash) {
+    if hash.is_some() {
         reply.headers.push((header::CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE)));
     }
     reply.with(header::ETAG, etag)

@@ -126,7 +126,7 @@ pub fn endpoint_slice() -> Printer {
     ];
     printer(columns, |slice| {
         let ports = list(slice, "/ports").iter().map(|port| match number(port, "/port") {
-            0 => "*".to_owned(),
+            0 => port["name"].as_str().unwrap_or("*").to_owned(),
             port => port.to_string(),
         });
         let endpoints = list(slice, "/endpoints").iter().flat_map(|e| list(e, "/addresses"));

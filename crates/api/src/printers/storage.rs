@@ -63,7 +63,7 @@ pub fn persistent_volume_claim() -> Printer {
             meta::name(claim).into(),
             phase(claim).into(),
             volume.into(),
-            if bound { text(claim, "/status/capacity/storage") } else { "" }.into(),
+            if bound { text_or(claim, "/status/capacity/storage", "0") } else { "" }.into(),
             modes.into(),
             text(claim, "/spec/storageClassName").into(),
             text_or(claim, "/spec/volumeAttributesClassName", UNSET).into(),
@@ -137,20 +137,6 @@ pub fn csi_driver() -> Printer {
             boolean(driver, "/spec/requiresRepublish").into(),
             if modes.is_empty() { NONE } else { &modes }.into(),
             age(driver),
-        ]
-    })
-}
-
-pub fn csi_storage_capacity() -> Printer {
-    let columns = vec![
-        column("StorageClassName", "string", "The class that the room is of."),
-        column("Capacity", "string", "How much room there is."),
-    ];
-    printer(columns, |capacity| {
-        vec![
-            meta::name(capacity).into(),
-            text(capacity, "/storageClassName").into(),
-            text_or(capacity, "/capacity", UNSET).into(),
         ]
     })
 }

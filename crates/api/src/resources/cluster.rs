@@ -36,7 +36,7 @@ pub(super) fn rows() -> Vec<Resource> {
         cluster(NODE, "RuntimeClass", "runtimeclasses").printed(node::runtime_class()),
         cluster(STORAGE, "CSIDriver", "csidrivers").printed(storage::csi_driver()),
         cluster(STORAGE, "CSINode", "csinodes").printed(storage::csi_node()),
-        namespaced(STORAGE, "CSIStorageCapacity", "csistoragecapacities").printed(storage::csi_storage_capacity()),
+        namespaced(STORAGE, "CSIStorageCapacity", "csistoragecapacities"),
         cluster(STORAGE, "StorageClass", "storageclasses").short(&["sc"]).printed(storage::storage_class()),
         cluster(STORAGE, "VolumeAttachment", "volumeattachments")
             .subs(&[Sub::Status])

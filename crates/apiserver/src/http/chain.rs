@@ -12,7 +12,7 @@ use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-use super::accept::{Accept, Offer};
+use super::accept::{Accept, Encoding, Offer};
 use super::body;
 use super::info::RequestInfo;
 use super::loan::Loan;
@@ -135,7 +135,11 @@ impl Chain {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
         }
         if !request.info.is_resource {
-            request.accept.gzip = accept.is_ok_and(|a| a.gzip);
+            request.accept.gzip = accept.as_ref().is_ok_and(|a| a.gzip);
+            let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));
+            if is_discovery && accept?.encoding == Encoding::Yaml {
+                request.accept.encoding = Encoding::Yaml;
+            }
             return documents::handle(api, request);
         }
         request.accept = match accept {

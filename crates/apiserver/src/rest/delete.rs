@@ -42,28 +42,10 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let deleted = one(api, kind.kept_as(), &writer, &info.namespace, &info.name, &options).await?;
     let code =
         if !deleted.gone && options.orphan_dependents == Some(false) { StatusCode::ACCEPTED } else { StatusCode::OK };
-    if deleted.gone && !returns_object(kind) {
+    if deleted.gone && !kind.row.returns_deleted() {
         return Ok(Reply::json(code, &success(kind, &info.name, &deleted.uid)));
     }
     present::object(call, code, versions::bytes(api, kind, &deleted.bytes).await?)
-}
-
-/// Kinds whose deletion answers with the object and not with a Status.
-fn returns_object(kind: &Kind) -> bool {
-    match &*kind.row.group {
-        "" => matches!(
-            &*kind.row.plural,
-            "pods"
-                | "podtemplates"
-                | "persistentvolumes"
-                | "persistentvolumeclaims"
-                | "serviceaccounts"
-                | "resourcequotas"
-                | "services"
-        ),
-        "storage.k8s.io" => kind.row.plural != "csistoragecapacities",
-        group => group == "resource.k8s.io",
-    }
 }
 
 fn success(kind: &Kind, name: &str, uid: &str) -> Value {

@@ -158,3 +158,12 @@ async fn shapes_of_custom_resources() {
         assert_eq!(raw(&c, &format!("{TABS}{below}"), accept).await.0, 406, "{below} {accept}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn documents_are_negotiated() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    assert_eq!(raw(&c, "/apis/apps", "application/yaml").await.1, "application/yaml");
+    assert_eq!(raw(&c, "/api", "text/html").await.0, 406);
+    assert_eq!(raw(&c, "/openapi/v3/apis/apps/v1?hash=OLD", "*/*").await.0, 301);
+}

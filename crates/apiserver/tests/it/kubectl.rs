@@ -17,7 +17,7 @@ fn kubectl(kubeconfig: &Path, arguments: &str) -> Result<String, String> {
         .output()
         .expect("kubectl is installed");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr) + &text(&output.stdout)) }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,6 +72,8 @@ async fn the_commands_people_type() {
         let got = tokio::task::block_in_place(|| kubectl(&config, arguments));
         assert!(got.as_ref().is_ok_and(|got| got.starts_with(expected)), "kubectl {arguments}: {got:?}");
     }
+    let changed = tokio::task::block_in_place(|| kubectl(&config, &format!("diff -n blue -f {file}")));
+    assert!(changed.as_ref().is_err_and(|diff| diff.contains("-      - image: nginx:2")), "{changed:?}");
 }
 
 /// As a cluster of v1.36 lists them that has nothing but what comes with it.
@@ -106,4 +108,16 @@ async fn every_resource_is_listed() {
     let mut listed: Vec<&str> = listed.lines().collect();
     listed.sort_unstable();
     assert_eq!(listed, RESOURCES.split_whitespace().collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_resource_is_explained() {
+    let h = Harness::start().await;
+    let config = h.kubeconfig();
+    for resource in RESOURCES.split_whitespace() {
+        let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
+        let asked = format!("explain {plural} --recursive --api-version={group}/v1");
+        let text = tokio::task::block_in_place(|| kubectl(&config, &asked)).expect(resource);
+        assert!(text.contains("ownerReferences\t<[]OwnerReference>") && !text.contains("<empty>"), "{text}");
+    }
 }

@@ -161,7 +161,8 @@ impl Place<'_> {
 
     fn spoken(&self, sub: Sub) -> Target {
         let (group, version, kind) = sub.kind(self.row);
-        Target::new(self.schemas, self.row, &group, &version, &kind)
+        let target = Target::new(self.schemas, self.row, &group, &version, &kind);
+        if sub == Sub::Log { Target { definition: None, ..target } } else { target }
     }
 
     fn own(&self) -> Target {
@@ -197,7 +198,9 @@ impl Place<'_> {
 
     fn delete(&self, action: &str, verb: &str, query: &[&str]) -> Value {
         let mut target = self.own();
-        target.definition = Some(format!("{META}.Status"));
+        if action != "delete" || !self.row.returns_deleted() {
+            target.definition = Some(format!("{META}.Status"));
+        }
         let mut operation = self.operation(action, verb, &target, "", query);
         self.add_body(&mut operation, Some(&format!("{META}.DeleteOptions")), &["*/*"]);
         operation
@@ -309,8 +312,9 @@ pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str
     for (code, description) in successes {
         let answer = &mut responses[code];
         *answer = json!({"description": description});
-        let Some(name) = definition else { continue };
-        let schema = json!({"$ref": dialect.reference(name)});
+        // What is no object is a stream.
+        let schema =
+            definition.map_or_else(|| json!({"type": "string"}), |name| json!({"$ref": dialect.reference(name)}));
         match dialect {
             Dialect::V2 => answer["schema"] = schema,
             Dialect::V3 => answer["content"] = json!({"application/json": {"schema": schema}}),
