@@ -20,4 +20,4 @@ pub mod warnings;
 
 pub use decode::unowned_metadata;
 pub use kinds::{Row, TABLE, strategy_for};
-pub use strategy::{Context, Erased, Strategy};
+pub use strategy::{Context, Erased, Strategy, check_size};

@@ -106,9 +106,7 @@ pub trait Erased: Send + Sync {
 
 impl<S: Strategy> Erased for S {
     fn default(&self, object: &mut Value) -> Result<(), serde_json::Error> {
-        if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
-            return Err(serde::de::Error::custom(format!("it consists of more than {MAX_PARTS} objects")));
-        }
+        check_size(object)?;
         edit::<S>(object, |typed| Strategy::default(self, typed))
     }
 
@@ -167,6 +165,14 @@ impl<S: Strategy> Erased for S {
     fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error> {
         Ok(Strategy::grace_period_seconds(self, &typed::<S>(object)?))
     }
+}
+
+/// Refuses what would take far more memory as its type than as a request.
+pub fn check_size(object: &Value) -> Result<(), serde_json::Error> {
+    if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
+        return Err(serde::de::Error::custom(format!("it consists of more than {MAX_PARTS} objects")));
+    }
+    Ok(())
 }
 
 /// The JSON objects in a value.

@@ -173,8 +173,9 @@ fn container(c: &Container, path: &Path, found: &mut Vec<String>) {
 
 /// Two entries of one name are legal, but client-side and server-side apply merge by name.
 fn duplicate_env(env: &[EnvVar], path: &Path, found: &mut Vec<String>) {
+    let mut seen = BTreeMap::new();
     for (i, var) in env.iter().enumerate() {
-        let Some(last) = env[..i].iter().rev().find(|v| v.name == var.name) else { continue };
+        let Some(last) = seen.insert(&var.name, var) else { continue };
         let uses_last = text(&var.value).contains(&format!("$({})", var.name));
         if !uses_last || last.value_from.is_some() {
             let at = path.index(i);

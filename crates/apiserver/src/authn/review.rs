@@ -39,6 +39,7 @@ pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let review = decode::object(request, kind.form(), options.field_validation).await?;
+    registry::check_size(&review).map_err(|e| decode::misfit(&kind.row, &e))?;
     dynamic::ask(call, Operation::Create, review, options.dry_run).await
 }
 

@@ -15,6 +15,8 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 /// So many single permissions are compared, and so many of the missing ones named.
 const MAX_COMPARED: usize = 100_000;
 const MAX_NAMED: usize = 1_000;
+/// Each of them has its own copy of its words.
+const MAX_WORD: usize = 1_024;
 
 pub fn check(
     authorizer: &Authorizer,
@@ -59,6 +61,9 @@ pub fn check(
 fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
     if wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add) > MAX_COMPARED {
         return Err(format!("granting more than {MAX_COMPARED} permissions takes the verb escalate or bind"));
+    }
+    if wanted.iter().any(|rule| rules::longest_word(rule) > MAX_WORD) {
+        return Err(format!("granting by names of more than {MAX_WORD} bytes takes the verb escalate or bind"));
     }
     let missing = apart(|| missing(owned, wanted));
     if missing.is_empty() {

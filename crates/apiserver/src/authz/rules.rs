@@ -80,6 +80,11 @@ pub fn count_atoms(rule: &PolicyRule) -> usize {
     places.saturating_add(length(&rule.non_resource_urls)).saturating_mul(rule.verbs.len())
 }
 
+pub fn longest_word(rule: &PolicyRule) -> usize {
+    let lists = [&rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls];
+    lists.into_iter().flatten().flatten().chain(&rule.verbs).map(String::len).max().unwrap_or(0)
+}
+
 /// Whether one rule of `owned` covers the whole atom.
 pub fn covers(owned: &[PolicyRule], atom: &PolicyRule) -> bool {
     owned.iter().any(|rule| {

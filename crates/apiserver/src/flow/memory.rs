@@ -24,7 +24,9 @@ impl Ceiling {
     }
 
     pub fn check(&self, info: &RequestInfo, query: &Query) -> Result<(), ApiError> {
-        let lists = info.verb == "list" || info.verb == "watch" && query.truthy("sendInitialEvents");
+        let from_start = query.filled("resourceVersion").is_none_or(|version| version == "0");
+        let with_state = query.get("sendInitialEvents").map_or(from_start, |_| query.truthy("sendInitialEvents"));
+        let lists = info.name.is_empty() && (info.verb == "list" || info.verb == "watch" && with_state);
         let Some(ceiling) = self.0.filter(|_| lists) else { return Ok(()) };
         let used = fs::read_to_string("/proc/self/statm").ok().and_then(|text| resident(&text));
         if used.is_none_or(|used| used <= ceiling) {
@@ -67,7 +69,8 @@ mod tests {
             Ceiling(ceiling).check(&info, &Query::parse(query)).err().map(|error| error.code())
         };
         assert_eq!(check(Some(1), "list"), Some(429));
-        assert_eq!((check(Some(1), "watch?sendInitialEvents=true"), check(Some(1), "watch")), (Some(429), None));
+        assert_eq!((check(Some(1), "watch?sendInitialEvents=true"), check(Some(1), "watch")), (Some(429), Some(429)));
+        assert_eq!(check(Some(1), "watch?resourceVersion=5"), None);
         assert_eq!((check(Some(1), "update"), check(Some(u64::MAX), "list"), check(None, "list")), (None, None, None));
     }
 

@@ -1,7 +1,6 @@
 //! The way of every request: name it, admit it, authenticate, impersonate, authorize, dispatch; then write the answer
 //! in one place.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use hyper::body::Incoming;
 
 use super::accept::{Accept, Encoding, Offer};
 use super::body;
+use super::callers::Caller;
 use super::info::RequestInfo;
 use super::loan::Loan;
 use super::query::Query;
@@ -65,14 +65,14 @@ impl Chain {
     pub async fn serve(
         &self,
         incoming: http::Request<Incoming>,
-        from: IpAddr,
+        caller: Arc<Caller>,
         certificate: Certified<'_>,
     ) -> Response<Sent> {
         let started = Instant::now();
         let query = Query::parse(incoming.uri().query().unwrap_or_default());
         let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
         let audit_id = audit_id(&incoming);
-        let mut request = Request::new(incoming, from, info, query, audit_id);
+        let mut request = Request::new(incoming, caller, info, query, audit_id);
         let result = self.admitted(&mut request, certificate).await;
         let seat = request.seat.take().filter(|_| result.is_ok() && request.info.is_listing());
         if let Err(error) = &result {
@@ -92,16 +92,19 @@ impl Chain {
         } else if request.info.is_listing() {
             response = response.map(|list| on_loan(list, seat, started + self.timeout(&request)));
         }
-        // What is not in the table gets no series of its own: names are the client's to invent.
-        let known =
-            self.api.catalog().find(&request.info.group, &request.info.version, &request.info.resource).is_some();
-        let counted = if known {
-            request.info
-        } else {
-            RequestInfo { verb: request.method.as_str().to_owned(), ..RequestInfo::default() }
-        };
-        self.api.metrics.request(&counted, response.status().as_u16(), started.elapsed());
+        self.api.metrics.request(&self.counted(request), response.status().as_u16(), started.elapsed());
         response
+    }
+
+    /// What is not in the table gets no series of its own: names and methods are the client's to invent.
+    fn counted(&self, Request { info, method, .. }: Request) -> RequestInfo {
+        let catalog = self.api.catalog();
+        let kind = catalog.find(&info.group, &info.version, &info.resource);
+        if kind.is_some_and(|kind| info.subresource.is_empty() || kind.row.subresource(&info.subresource).is_some()) {
+            return info;
+        }
+        let verb = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|known| method == *known);
+        RequestInfo { verb: verb.unwrap_or("other").to_owned(), ..RequestInfo::default() }
     }
 
     async fn admitted(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
@@ -123,6 +126,9 @@ impl Chain {
         request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
         websocket::authorize(&mut request.headers)?;
         let user = authn::authenticate(certificate, &request.headers, &api.tokens).await?;
+        if user.in_group(authn::AUTHENTICATED) {
+            request.caller.note_authenticated();
+        }
         request.user = impersonation::apply(user, &request.headers, &api.authorizer)?;
         api.memory.check(&request.info, &request.query)?;
         let objects = self.listed(&request.info);
@@ -148,7 +154,7 @@ impl Chain {
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
             Err(error) => return Err(error),
         };
-        Box::pin(rest::handle(api, request)).await
+        request.drive(Box::pin(rest::handle(api, request))).await
     }
 
     /// A client may ask for less time than the server gives.

@@ -2,6 +2,7 @@
 
 pub mod accept;
 pub mod body;
+pub mod callers;
 pub mod chain;
 pub mod gzip;
 mod indent;

@@ -1,6 +1,7 @@
 //! One request on its way through the server: who asks, for what, how the answer should look.
 
-use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::ApiError;
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::accept::Accept;
 use super::body;
+use super::callers::Caller;
 use super::info::RequestInfo;
 use super::query::Query;
 use crate::authn::User;
@@ -23,9 +25,11 @@ const MAX_WARNINGS: usize = 64;
 /// Once all of them together are longer than the first, each is cut to the second; in characters, as upstream has it.
 const LONG_WARNINGS: usize = 4096;
 const CUT_WARNING: usize = 256;
+/// A larger object may take seconds to validate or to merge.
+const HEAVY_BYTES: usize = 64 << 10;
 
 pub struct Request {
-    pub from: IpAddr,
+    pub caller: Arc<Caller>,
     pub method: Method,
     pub uri: Uri,
     pub headers: HeaderMap,
@@ -39,6 +43,7 @@ pub struct Request {
     pub classified: Option<Classified>,
     pub seat: Option<Seat>,
     pub conversions: Conversions,
+    is_heavy: AtomicBool,
     body: Mutex<Option<Incoming>>,
     upgrade: Mutex<Option<OnUpgrade>>,
     warnings: Mutex<Vec<String>>,
@@ -47,7 +52,7 @@ pub struct Request {
 impl Request {
     pub fn new(
         request: http::Request<Incoming>,
-        from: IpAddr,
+        caller: Arc<Caller>,
         info: RequestInfo,
         query: Query,
         audit_id: HeaderValue,
@@ -55,7 +60,8 @@ impl Request {
         let (mut parts, body) = request.into_parts();
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         Self {
-            from,
+            caller,
+            is_heavy: false.into(),
             method: parts.method,
             uri: parts.uri,
             headers: parts.headers,
@@ -77,7 +83,26 @@ impl Request {
     /// The whole body; a second reader finds it empty.
     pub async fn read_body(&self) -> Result<Bytes, ApiError> {
         let Some(incoming) = self.take_body() else { return Ok(Bytes::new()) };
-        body::read(incoming).await
+        let body = body::read(incoming).await?;
+        self.weigh(body.len()).await;
+        Ok(body)
+    }
+
+    /// Tells of so many bytes that are about to be worked on.
+    pub async fn weigh(&self, bytes: usize) {
+        if bytes > HEAVY_BYTES && !self.is_heavy.swap(true, Ordering::Relaxed) {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Runs its handler; apart from all other requests once it has turned out to be heavy.
+    pub async fn drive<T>(&self, handler: impl Future<Output = T>) -> T {
+        let mut handler = std::pin::pin!(handler);
+        std::future::poll_fn(|cx| {
+            let mut poll = || handler.as_mut().poll(cx);
+            if self.is_heavy.load(Ordering::Relaxed) { crate::busy::apart(poll) } else { poll() }
+        })
+        .await
     }
 
     pub fn take_body(&self) -> Option<Incoming> {

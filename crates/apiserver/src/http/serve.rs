@@ -1,7 +1,7 @@
 //! Accepting connections: TLS with a client certificate when there is one, HTTP/1.1 or HTTP/2 by ALPN, draining.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use hyper_util::server::graceful::GracefulShutdown;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::callers::{Caller, Callers};
 use super::chain::Chain;
 use crate::authn::{Certified, User, x509};
 
@@ -44,7 +44,7 @@ pub async fn run(
 ) {
     let acceptor = TlsAcceptor::from(tls);
     let graceful = GracefulShutdown::new();
-    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut callers = Callers::new(MAX_CONNECTIONS);
     loop {
         let (stream, peer) = tokio::select! {
             () = stop.cancelled() => break,
@@ -57,15 +57,21 @@ pub async fn run(
                 }
             },
         };
-        let Ok(place) = connections.clone().try_acquire_owned() else {
+        let Some((caller, place)) = callers.admit(peer.ip().to_canonical()).await else {
             tracing::warn!(%peer, "too many connections");
             continue;
         };
         let (acceptor, chain, watcher) = (acceptor.clone(), chain.clone(), graceful.watcher());
         tokio::spawn(async move {
             let _place = place;
-            if let Some(stream) = handshake(&acceptor, stream, peer).await {
-                connection(stream, peer.ip().to_canonical(), chain, watcher).await;
+            let served = async {
+                if let Some(stream) = handshake(&acceptor, stream, peer).await {
+                    connection(stream, caller.clone(), chain, watcher).await;
+                }
+            };
+            tokio::select! {
+                () = served => {}
+                () = caller.dismissed() => {}
             }
         });
     }
@@ -115,18 +121,19 @@ impl Peer {
 
 async fn connection(
     stream: TlsStream<TcpStream>,
-    from: IpAddr,
+    caller: Arc<Caller>,
     chain: Arc<Chain>,
     watcher: hyper_util::server::graceful::Watcher,
 ) {
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (chain, peer) = (chain.clone(), peer.clone());
+        let (chain, peer, caller) = (chain.clone(), peer.clone(), caller.clone());
+        caller.note_request();
         async move {
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
             let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
-            Ok::<_, Infallible>(Box::pin(chain.serve(request, from, certified)).await)
+            Ok::<_, Infallible>(Box::pin(chain.serve(request, caller, certified)).await)
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());

@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt as _;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use super::reply::{Body, Payload, Reply};
@@ -25,6 +25,8 @@ use super::request::Request;
 
 /// How long a client may take to switch protocols.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Of one message from a client, in bytes.
+const MAX_SAID: usize = 4096;
 /// A subprotocol that is a bearer token: a browser sets no other header of a WebSocket.
 const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";
 const BINARY: &str = "binary.k8s.io";
@@ -145,7 +147,11 @@ async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
         tracing::debug!("a client did not switch to a WebSocket");
         return;
     };
-    let mut client = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
+    let bounds = WebSocketConfig::default()
+        .read_buffer_size(MAX_SAID)
+        .max_frame_size(Some(MAX_SAID))
+        .max_message_size(Some(MAX_SAID));
+    let mut client = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(bounds)).await;
     let mut next = framing.greeting();
     loop {
         if let Some(message) = next.take()

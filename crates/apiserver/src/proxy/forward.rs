@@ -68,7 +68,7 @@ fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
             to.append(name.clone(), value.clone());
         }
     }
-    let from = request.from.to_string();
+    let from = request.caller.address.to_string();
     let earlier = request.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
     let hops = earlier.chain([&*from]).collect::<Vec<_>>().join(", ");
     let host = request.uri.authority().map_or_else(|| request.header("host"), |authority| authority.as_str());

@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use api::ApiError;
 use api::table::Verbs;
+use http::Method;
 
 use crate::catalog::Kind;
 use crate::http::reply::Reply;
@@ -52,6 +53,10 @@ pub async fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError
     };
     if !path_fits(&kind, request) {
         return nowhere(api, request);
+    }
+    let changed = api.cache(&kind).filter(|_| request.method != Method::GET && !info.name.is_empty());
+    if let Some(entry) = changed.and_then(|cache| cache.get(&kind.key(&info.namespace, &info.name))) {
+        request.weigh(entry.body.len()).await;
     }
     let call = Call { api, kind: &kind, request };
     if let Some(warning) = &kind.row.deprecated {
@@ -100,8 +105,9 @@ pub fn nowhere(api: &Api, request: &Request) -> Result<Reply, ApiError> {
 /// A Namespace is below itself.
 fn path_fits(kind: &Kind, request: &Request) -> bool {
     let info = &request.info;
-    let itself = kind.row.plural == "namespaces" && info.name == info.namespace;
-    kind.row.namespaced() || info.namespace.is_empty() || itself
+    let itself = kind.is("", "namespaces") && info.name == info.namespace && info.fields.is_empty();
+    let ends = info.rest.is_empty() || info.subresource == "proxy";
+    ends && (kind.row.namespaced() || info.namespace.is_empty() || itself)
 }
 
 /// A name taken from a field selector does not make a request one for a single object.

@@ -269,3 +269,13 @@ async fn many_faults_below_a_long_key_have_a_short_answer() {
         assert_eq!((code, answer.to_string().len() < 200_000), (expected, true));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strangers_name_no_metric() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    h.nobody().get(&format!("{PODS}/a/INVENTED")).await;
+    h.nobody().send("INVENTED".parse().expect("a method"), "/", JSON, Vec::new()).await;
+    let metrics = String::from_utf8(crate::encodings::raw(&c, "/metrics", "*/*").await.2).expect("text");
+    assert!(metrics.contains("OTHER") && !metrics.contains("INVENTED"), "{metrics}");
+}

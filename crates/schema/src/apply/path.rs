@@ -1,15 +1,16 @@
 //! Where in an object: one step of a path, as `FieldsV1` writes it and as messages show it.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
 /// One step. Values are kept as their JSON text, so that steps can be ordered and compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Element {
-    Field(String),
+    Field(Arc<str>),
     /// An item of a list of type map, by its keys in order.
-    Key(Vec<(String, String)>),
+    Key(Arc<[(String, String)]>),
     /// An item of a set.
     Value(String),
     Index(i64),
@@ -17,7 +18,7 @@ pub enum Element {
 
 impl Element {
     pub fn field(name: &str) -> Self {
-        Self::Field(name.to_owned())
+        Self::Field(name.into())
     }
 
     /// `f:name`, `k:{"name":"a"}`, `v:"a"`, `i:0`
@@ -51,7 +52,7 @@ impl Element {
     pub fn key<'a>(pairs: impl Iterator<Item = (&'a str, &'a Value)>) -> Self {
         let mut pairs: Vec<(String, String)> = pairs.map(|(k, v)| (k.to_owned(), scalar(v))).collect();
         pairs.sort();
-        Self::Key(pairs)
+        Self::Key(pairs.into())
     }
 
     pub fn value(value: &Value) -> Self {

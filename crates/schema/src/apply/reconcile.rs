@@ -17,6 +17,9 @@ use super::typed::{Misfit, Walk};
 use super::{merge, prune};
 use crate::node::Node;
 
+/// No more are told.
+const MAX_CONFLICTS: usize = 1000;
+
 /// What nobody owns: it names the object, or the server keeps it.
 static NEVER_OWNED: LazyLock<FieldSet> = LazyLock::new(|| {
     let metadata = [
@@ -252,7 +255,7 @@ impl ApplyError {
                 // Upstream answers with 500, though the server is not to blame.
                 ApiError::bad_request(format!("failed to create typed patch object ({object}): {words}"))
             }
-            Self::Conflicts(conflicts) => conflict(&conflicts),
+            Self::Conflicts(conflicts) => conflict(&conflicts[..conflicts.len().min(MAX_CONFLICTS)]),
         }
     }
 }

@@ -1,0 +1,96 @@
+//! Who is connected. There is room for so many; when it is taken, a newcomer gets the place of the oldest connection on which
+//! nobody has authenticated, so that strangers cannot keep users out.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+/// From connecting to the first request.
+const SILENCE: Duration = Duration::from_secs(90);
+/// For a displaced connection to close.
+const HAND_OVER: Duration = Duration::from_millis(100);
+
+pub struct Callers {
+    room: usize,
+    places: Arc<Semaphore>,
+    /// Oldest first, among them some that have gone or authenticated since.
+    strangers: VecDeque<Weak<Caller>>,
+}
+
+/// One connection.
+pub struct Caller {
+    pub address: IpAddr,
+    has_asked: AtomicBool,
+    is_known: AtomicBool,
+    displaced: Notify,
+}
+
+impl Callers {
+    pub fn new(room: usize) -> Self {
+        Self { room, places: Arc::new(Semaphore::new(room)), strangers: VecDeque::new() }
+    }
+
+    /// The place is to be dropped when the caller is [dismissed](Caller::dismissed). `None`: all are users'.
+    pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
+        let stranger = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known.load(Ordering::Relaxed));
+        if self.strangers.len() > 2 * self.room {
+            self.strangers.retain(|caller| stranger(caller).is_some());
+        }
+        if self.places.available_permits() == 0 {
+            std::iter::from_fn(|| self.strangers.pop_front()).find_map(|of| stranger(&of))?.displaced.notify_one();
+        }
+        // The stranger may have left already, and somebody else have its place.
+        let place = tokio::time::timeout(HAND_OVER, self.places.clone().acquire_owned()).await.ok()?.ok()?;
+        let caller =
+            Arc::new(Caller { address, has_asked: false.into(), is_known: false.into(), displaced: Notify::new() });
+        self.strangers.push_back(Arc::downgrade(&caller));
+        Some((caller, place))
+    }
+}
+
+impl Caller {
+    pub fn note_request(&self) {
+        self.has_asked.store(true, Ordering::Relaxed);
+    }
+
+    pub fn note_authenticated(&self) {
+        self.is_known.store(true, Ordering::Relaxed);
+    }
+
+    /// Ends when the connection is to be closed.
+    pub async fn dismissed(&self) {
+        let is_displaced = tokio::time::timeout(SILENCE, self.displaced.notified()).await.is_ok();
+        if !is_displaced && self.has_asked.load(Ordering::Relaxed) {
+            self.displaced.notified().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn connect(callers: &mut Callers, note: &[fn(&Caller)]) -> Option<tokio::task::JoinHandle<()>> {
+        let (caller, place) = callers.admit([10, 0, 0, 1].into()).await?;
+        note.iter().for_each(|note| note(&caller));
+        Some(tokio::spawn(async move {
+            caller.dismissed().await;
+            drop(place);
+        }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_silent_go_and_strangers_make_room() {
+        let (mut callers, user) = (Callers::new(2), [Caller::note_request, Caller::note_authenticated]);
+        let first = connect(&mut callers, &user).await.expect("room");
+        connect(&mut callers, &[]).await.expect("room").await.expect("it is silent");
+        let stranger = connect(&mut callers, &[Caller::note_request]).await.expect("room");
+        connect(&mut callers, &user).await.expect("the stranger's place");
+        assert!(connect(&mut callers, &user).await.is_none());
+        assert_eq!((first.is_finished(), stranger.is_finished()), (false, true));
+    }
+}
