@@ -96,7 +96,9 @@ pub fn subject_is(
 /// Nobody becomes an administrator by a request.
 fn subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let refuse = |why: &str| Err(a.refuse(meta::name(request), why));
-    if subject_is(a, request, |subject| subject.iter_organization().any(|group| group.as_str() == Ok(MASTERS)))? {
+    // In any of the string types of ASN.1, some of which have several bytes for a letter.
+    let is_masters = |group: &[u8]| group.iter().filter(|byte| **byte != 0).eq(MASTERS.as_bytes());
+    if subject_is(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {
         return refuse(&format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"));
     }
     Ok(())

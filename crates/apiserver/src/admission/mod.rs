@@ -152,7 +152,7 @@ pub async fn validate(
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
     checks(&attributes, object).await?;
     custom_warnings::warn(&attributes, object);
-    escalation::check(&api.authorizer, kind, writer.user, old, object)?;
+    escalation::check(&api.authorizer, kind, writer, old, object)?;
     match Asking::of(&attributes, object).await? {
         Some(asking) => asking.validate(Some(object)).await,
         None => Ok(()),

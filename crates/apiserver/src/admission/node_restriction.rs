@@ -27,13 +27,21 @@ const OWN_LABELS: &[&str] = &[
 ];
 
 pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    let Some(node) = a.writer.user.node_name() else { return Ok(()) };
+    let user = a.writer.user;
+    if user.name == "system:node:" && user.in_group("system:nodes") {
+        return Err(a.refuse(meta::name(object), &format!("could not determine node from user {:?}", user.name)));
+    }
+    let Some(node) = user.node_name() else { return Ok(()) };
     let row = &a.kind.row;
     match (&*row.group, &*row.plural, a.subresource) {
         ("", "nodes", _) => check_node(a, object, node),
         ("", "pods", "") => check_pod(a, object, node),
         ("", "pods", "status") => check_status(a, object, node),
         ("", "pods", "eviction") => check_bound(a, object, node),
+        ("", "pods", other) => {
+            let why = format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed");
+            Err(a.refuse(meta::name(object), &why))
+        }
         ("coordination.k8s.io", "leases", _) => check_lease(a, object, node),
         ("storage.k8s.io", "csinodes", _) if meta::name(object) != node => {
             Err(a.refuse(meta::name(object), "can only access CSINode with the same name as the requesting node"))
@@ -53,6 +61,13 @@ fn check_node(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiE
     let name = meta::name(object);
     if name != node {
         return Err(a.refuse(name, &format!("node {node:?} is not allowed to modify node {name:?}")));
+    }
+    let source = &object["spec"]["configSource"];
+    if !source.is_null() && a.old.is_none_or(|old| old["spec"]["configSource"] != *source) {
+        return Err(a.refuse(
+            name,
+            &format!("node {node:?} is not allowed to update configSource to a new non-nil configSource"),
+        ));
     }
     if a.operation == Operation::Create {
         return refuse_labels(a, name, &BTreeMap::new(), &meta::labels(object), "set the following labels");
@@ -170,6 +185,10 @@ pub fn referenced(spec: &Value) -> Option<&'static str> {
         ),
         ("configmaps", mounted("configMap") || from("configMapRef", "configMapKeyRef")),
         ("persistentvolumeclaims", mounted("persistentVolumeClaim") || mounted("ephemeral")),
+        ("csidrivers (via CSI volumes)", mounted("csi")),
+        ("endpoints (via glusterFS volumes)", mounted("glusterfs")),
+        ("clustertrustbundles", projected("clusterTrustBundle")),
+        ("podcertificates", projected("podCertificate")),
         ("resourceclaims", all("resourceClaims").next().is_some()),
     ]
     .into_iter()

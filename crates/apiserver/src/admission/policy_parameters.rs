@@ -2,7 +2,7 @@
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Attributes, Operation};
 use crate::authz;
@@ -25,10 +25,12 @@ pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         ("paramKind", object["spec"]["paramKind"].clone(), ["get", ALL, ALL])
     } else {
         let policy = a.api.cached(policies).get(text(&object["spec"], "policyName")).map(|entry| entry.value());
-        let kind = policy.map(|policy| policy["spec"]["paramKind"].clone()).unwrap_or_default();
+        let kind = policy.and_then(|policy| policy["spec"].get("paramKind").cloned());
+        // The policy may yet be given any kind.
+        let kind = kind.unwrap_or_else(|| json!({"apiVersion": "*/*", "kind": ALL}));
         ("paramRef", kind, of_reference(&object["spec"]["paramRef"]))
     };
-    if kind.is_null() || object["spec"][field].is_null() || may_read(a, &kind, asked) {
+    if object["spec"][field].is_null() || may_read(a, &kind, asked) {
         return Ok(());
     }
     let [verb, ..] = asked;

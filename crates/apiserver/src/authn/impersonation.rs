@@ -51,7 +51,7 @@ fn asked(wanted: &User) -> Vec<Attributes> {
     let ask = |group: &str, resource: &str, namespace: &str, name: &str| {
         Attributes::resource("impersonate", group, resource, namespace, name)
     };
-    let account = wanted.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':'));
+    let account = account(&wanted.name);
     let mut asked = vec![match account {
         Some((namespace, name)) => ask("", "serviceaccounts", namespace, name),
         None => ask("", "users", "", &wanted.name),
@@ -69,14 +69,20 @@ fn asked(wanted: &User) -> Vec<Attributes> {
     asked
 }
 
+/// The namespace and the name, if it is one.
+fn account(user: &str) -> Option<(&str, &str)> {
+    let parts = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':');
+    parts.filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains(':'))
+}
+
 /// Groups that the identity has by itself.
 fn complete(mut user: User) -> User {
-    let account = user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':'));
+    let account = account(&user.name);
     if let Some((namespace, _)) = account.filter(|_| user.groups.is_empty()) {
         user.groups = vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
     }
     let group = if user.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
-    if !user.in_group(group) {
+    if !user.in_group(group) && !user.in_group(UNAUTHENTICATED) {
         user.groups.push(group.to_owned());
     }
     user
@@ -112,5 +118,13 @@ mod tests {
         assert!(wanted(&headers).is_err());
         headers.insert(USER, "jürgen".parse().expect("a value"));
         assert_eq!(wanted(&headers).expect("a user").expect("impersonates").name, "jürgen");
+    }
+
+    #[test]
+    fn nobody_is_more_than_was_asked_for() {
+        let user =
+            User { name: format!("{SERVICE_ACCOUNT}a:b:c"), groups: vec![UNAUTHENTICATED.into()], ..User::default() };
+        assert_eq!(asked(&user)[0].resource, "users");
+        assert_eq!(complete(user).groups, [UNAUTHENTICATED]);
     }
 }

@@ -19,7 +19,7 @@ use x509_parser::public_key::PublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::{User, legacy_token};
-use crate::cache::{Cache, Caches};
+use crate::cache::{Cache, Caches, Entry};
 
 pub(super) const PREFIX: &str = "system:serviceaccount:";
 /// Clocks of token issuers and users may differ by this.
@@ -365,10 +365,18 @@ impl Tokens {
     fn check(&self, path: &str, key: &str, wanted: &Ref) -> Result<(), Error> {
         let cache: Option<&Arc<Cache>> = self.caches.get(path);
         match cache.and_then(|c| c.get(key)) {
-            Some(found) if *found.uid == *wanted.uid => Ok(()),
+            Some(found) if *found.uid == *wanted.uid && !is_overdue(&found, Timestamp::now()) => Ok(()),
             _ => Err(Error::Gone(format!("{path} {key} ({})", wanted.uid))),
         }
     }
+}
+
+/// It was deleted a while ago, and only finalizers hold it.
+fn is_overdue(entry: &Entry, now: Timestamp) -> bool {
+    const GRACE_SECONDS: i64 = 60;
+    let deleted =
+        entry.mentions("deletionTimestamp").then(|| api::meta::deletion_timestamp(&entry.outline())).flatten();
+    deleted.is_some_and(|deleted| now.duration_since(deleted).as_secs() > GRACE_SECONDS)
 }
 
 fn user(claims: &Claims) -> User {
@@ -408,5 +416,16 @@ mod tests {
         assert_eq!(known.get_or("a", || Ok(1)).expect("verified"), 1);
         assert_eq!(known.get_or("a", || unreachable!("it is known")).expect("known"), 1);
         assert_eq!(known.get_or("b", || Ok(2)).expect("verified"), 2);
+    }
+
+    #[test]
+    fn a_finalizer_keeps_no_token_alive() {
+        let kind = crate::catalog::Catalog::builtin().find("", "v1", "secrets").cloned().expect("built in");
+        let stored = br#"{"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}}"#;
+        let (entry, _) = Entry::decode(&kind, crate::object::EventType::Added, "a/b", stored, 1).expect("JSON");
+        assert_eq!(
+            [59, 61].map(|second| is_overdue(&entry, Timestamp::from_second(second).expect("a time"))),
+            [false, true]
+        );
     }
 }

@@ -10,6 +10,7 @@ use super::{Attributes, Authorizer, rules};
 use crate::authn::{MASTERS, User};
 use crate::busy::apart;
 use crate::catalog::Kind;
+use crate::rest::write::Writer;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// So many single permissions are compared, and so many of the missing ones named.
@@ -21,10 +22,11 @@ const MAX_WORD: usize = 1_024;
 pub fn check(
     authorizer: &Authorizer,
     kind: &Kind,
-    user: &User,
+    writer: &Writer<'_>,
     old: Option<&Value>,
     object: &Value,
 ) -> Result<(), ApiError> {
+    let user = writer.user;
     if kind.row.group != GROUP || user.in_group(MASTERS) || old.is_some_and(|old| unchanged(old, object)) {
         return Ok(());
     }
@@ -32,7 +34,8 @@ pub fn check(
     let resource = &*kind.row.plural;
     let wanted = match resource {
         "roles" | "clusterroles" => {
-            let asked = Attributes::resource("escalate", GROUP, resource, namespace, meta::name(object));
+            let name = writer.request.map_or("", |request| &request.info.name);
+            let asked = Attributes::resource("escalate", GROUP, resource, namespace, name);
             if authorizer.decide(user, &asked).allowed {
                 return Ok(());
             }
@@ -84,10 +87,11 @@ fn may_do_everything(authorizer: &Authorizer, user: &User) -> bool {
     missing(&authorizer.rules_for(user, ""), &rules_of(&everything)).is_empty()
 }
 
-/// Changes of metadata grant nothing, but those of labels: by them a role is gathered into others.
+/// Owners and finalizers grant nothing. By labels a role is gathered into others, by an annotation kept from being repaired.
 fn unchanged(old: &Value, new: &Value) -> bool {
     ["rules", "aggregationRule", "roleRef", "subjects"].iter().all(|field| old[field] == new[field])
         && meta::labels(old) == meta::labels(new)
+        && meta::annotations(old) == meta::annotations(new)
 }
 
 fn rules_of(role: &Value) -> Vec<PolicyRule> {

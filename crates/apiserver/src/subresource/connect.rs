@@ -168,8 +168,10 @@ pub async fn port_forward(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = call;
     let info = &request.info;
     may_create(call)?;
-    let ports = request.query.all("ports").filter_map(|port| port.parse::<u16>().ok());
-    admit(call, Sub::PortForward, Map::from_iter([("ports".to_owned(), ports.collect())])).await?;
+    let ports = request.query.all("ports").flat_map(|list| list.split(',')).map(str::parse);
+    let ports: Vec<u16> =
+        ports.collect::<Result<_, _>>().map_err(|e| ApiError::bad_request(format!("invalid ports: {e}")))?;
+    admit(call, Sub::PortForward, Map::from_iter([("ports".to_owned(), ports.into())])).await?;
     let pod = pod(call).await?;
     let node = assigned(&pod)?;
     let pairs: Vec<(&str, &str)> = request.query.all("ports").map(|p| ("port", p)).collect();
@@ -226,8 +228,9 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let info = &request.info;
     let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", kind.row.singular, info.name));
     let asked = named(&info.name).ok_or_else(invalid)?;
-    let path: String = info.rest.iter().flat_map(|step| ["/", step]).collect();
-    admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), path.into())])).await?;
+    let path = proxied(request.uri.path(), info.rest.len());
+    let shown = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), shown.into())])).await?;
     api.caches.fresh().await?;
     let to = match &*kind.row.plural {
         "nodes" => node_destination(api, &asked)?,
@@ -235,7 +238,6 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
         _ => pod_destination(call, &asked)?,
     };
     proxy::address::check(&to.host).await?;
-    let path = proxied(request.uri.path(), info.rest.len());
     let path = request.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     if request.headers.contains_key(http::header::UPGRADE) {
         return proxy::tunnel(&api.backend, &to, &path, request).await;
@@ -260,12 +262,10 @@ fn redirected(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {
     Ok(moved.with(http::header::LOCATION, location))
 }
 
-/// What stands behind `proxy`, as the client wrote it, escapes, slashes and all. `segments` are there of it.
+/// What stands behind `proxy`, as the client wrote it, escapes, slashes and all. `segments` are there of it, empty ones too.
 fn proxied(path: &str, segments: usize) -> &str {
-    let behind = path.rmatch_indices('/').filter(|(at, _)| !matches!(path.as_bytes().get(at + 1), None | Some(b'/')));
-    let rest = behind.take(segments).last().map_or(path.trim_end_matches('/').len(), |(at, _)| at);
-    // Slashes before the first segment are part of it.
-    let from = path[..rest].trim_end_matches('/').len();
+    let whole = path.trim_end_matches('/');
+    let from = whole.rmatch_indices('/').take(segments).last().map_or(whole.len(), |(at, _)| at);
     if path[from..].is_empty() { "/" } else { &path[from..] }
 }
 
@@ -322,15 +322,19 @@ mod tests {
 
     #[test]
     fn what_is_proxied_is_as_the_client_wrote_it() {
-        let check = |behind: &str, segments: usize, expected: &str| {
+        let check = |behind: &str, expected: &str| {
             let path = format!("/api/v1/nodes/n/proxy{behind}");
+            let segments =
+                crate::http::info::RequestInfo::parse(&Method::GET, &path, &crate::http::query::Query::parse(""))
+                    .rest
+                    .len();
             assert_eq!(proxied(&path, segments), expected, "{path}");
         };
-        check("", 0, "/");
-        check("/", 0, "/");
-        check("/logs/", 1, "/logs/");
-        check("/a%2Fb/proxy//c/", 3, "/a%2Fb/proxy//c/");
-        check("//x", 1, "//x");
+        check("", "/");
+        check("/", "/");
+        check("/logs/", "/logs/");
+        check("/a%2Fb/proxy//c/", "/a%2Fb/proxy//c/");
+        check("//x", "//x");
     }
 
     #[test]

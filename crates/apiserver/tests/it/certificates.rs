@@ -7,7 +7,7 @@ use crate::harness::Harness;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
-pub fn request(name: &str, signer: &str, organization: &str) -> Value {
+pub fn request(name: &str, signer: &str, organization: impl Into<rcgen::DnValue>) -> Value {
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name.push(rcgen::DnType::OrganizationName, organization);
     let key = rcgen::KeyPair::generate().expect("a key");
@@ -64,4 +64,17 @@ async fn a_request_is_its_creators_and_decided_by_those_who_may() {
 
     let (_, listed) = c.get(&format!("{REQUESTS}?fieldSelector=spec.signerName=example.com/signer")).await;
     assert_eq!(listed["items"].as_array().map(Vec::len), Some(1), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_spelling_makes_an_administrator() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let (signer, base64) = ("kubernetes.io/kube-apiserver-client", base64::prelude::BASE64_STANDARD);
+    let wide = request("a", signer, rcgen::DnValue::BmpString("system:masters".parse().expect("ASCII")));
+    assert_eq!(c.post(REQUESTS, &wide).await.0, 403);
+    let mut both = request("a", signer, "people");
+    let blocks = [&both, &wide].map(|of| base64.decode(of["spec"]["request"].as_str().expect("text")).expect("PEM"));
+    both["spec"]["request"] = base64.encode(blocks.concat()).into();
+    assert_eq!(c.post(REQUESTS, &both).await.0, 422);
 }

@@ -263,3 +263,27 @@ async fn a_policy_holds_when_its_version_is_no_longer_served() {
         assert_eq!(c.post(&beta, &tab).await.0, code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn policies_guard_webhooks_and_a_binding_needs_its_rights_in_advance() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let never = json!({"matchConstraints": about("admissionregistration.k8s.io", "*"), "validations": [{"expression": "false"}]});
+    validate(&c, "never", never.clone()).await;
+    bind(&c, "never", "never", json!({"validationActions": ["Deny"]})).await;
+    assert_eq!(
+        c.post(&format!("{GROUP}/mutatingwebhookconfigurations"), &json!({"metadata": {"name": "a"}})).await.0,
+        422
+    );
+    validate(&c, "another", never).await;
+
+    let rbac = |plural| format!("/apis/rbac.authorization.k8s.io/v1/{plural}");
+    let rule = json!({"apiGroups": ["admissionregistration.k8s.io"], "resources": ["*"], "verbs": ["*"]});
+    c.post(&rbac("clusterroles"), &json!({"metadata": {"name": "r"}, "rules": [rule]})).await;
+    c.post(&rbac("clusterrolebindings"), &crate::access::binding("ClusterRoleBinding", "r", "r", "jane")).await;
+    let (jane, bindings) = (h.user("jane", None), format!("{GROUP}/validatingadmissionpolicybindings"));
+    until(&jane, &bindings, 200).await;
+    let early = json!({"metadata": {"name": "a"}, "spec": {"policyName": "later", "validationActions": ["Deny"],
+        "paramRef": {"namespace": "b", "name": "s", "parameterNotFoundAction": "Deny"}}});
+    assert_eq!((jane.post(&bindings, &early).await.0, c.post(&bindings, &early).await.0), (422, 201));
+}

@@ -34,7 +34,7 @@ impl Identity {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let subject = parsed.subject();
         let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().ok().map(ToOwned::to_owned);
-        let user = subject.iter_common_name().next().and_then(text).filter(|user| !user.is_empty())?;
+        let user = subject.iter_common_name().last().and_then(text).filter(|user| !user.is_empty())?;
         let mut groups: Vec<String> = subject.iter_organization().filter_map(text).collect();
         groups.push("system:authenticated".into());
         Some(Identity { user, uid: String::new(), groups, extra: BTreeMap::new() })

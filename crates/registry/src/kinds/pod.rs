@@ -163,6 +163,10 @@ pub fn validate_ephemeral_containers(new: &Pod, old: &Pod) -> ErrorList {
     let mut errs = ErrorList::new();
     let (Some(now), Some(before)) = (&new.spec, &old.spec) else { return errs };
     pod_spec::pod_spec(now, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
+    let is_static = old.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MIRROR));
+    if is_static && now.ephemeral_containers != before.ephemeral_containers {
+        errs.push(Error::forbidden(&Path::default(), "static pods do not support ephemeral containers"));
+    }
     pod_update::ephemeral_update(now, before, &spec().child("ephemeralContainers"), &mut errs);
     errs
 }

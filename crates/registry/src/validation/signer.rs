@@ -48,6 +48,10 @@ fn blocks(pem: &[u8]) -> impl Iterator<Item = Pem> {
 
 /// A request, signed by the key that it is for.
 pub fn request(pem: &[u8]) -> Result<(), String> {
+    // Readers of PEM differ in which damaged blocks they skip: a signer must not see another request than admission did.
+    if String::from_utf8_lossy(pem).matches("-----BEGIN").count() > 1 {
+        return Err("must contain a single PEM block".to_owned());
+    }
     let block = blocks(pem).next().filter(|block| block.label == "CERTIFICATE REQUEST");
     let block = block.ok_or("PEM block type must be CERTIFICATE REQUEST")?;
     let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(|e| e.to_string())?;

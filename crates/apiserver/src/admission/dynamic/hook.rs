@@ -60,6 +60,9 @@ impl Hook {
 
     /// In which version it wants to be asked, if it does.
     pub async fn wants(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Option<usize>, ApiError> {
+        if subject.kinds[0].row.group == super::GROUP {
+            return Ok(None);
+        }
         let Some(version) = subject.fits(&self.criteria, objects)? else { return Ok(None) };
         let answer = match &self.conditions {
             Ok(conditions) if conditions.is_empty() => return Ok(Some(version)),

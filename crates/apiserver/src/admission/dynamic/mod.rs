@@ -1,7 +1,7 @@
 //! Admission that is configured while the server runs: webhooks and policies.
 //!
 //! Who writes an object is let through by all that are asked, or not at all. The server's own writes are nobody's
-//! business, and neither are configurations of admission: a mistake in one must stay possible to mend.
+//! business. Webhooks hear of no configuration of admission, and policies of no policy: a mistake must stay possible to mend.
 
 mod conditions;
 mod hook;
@@ -46,7 +46,7 @@ impl<'a> Asking<'a> {
     /// `None` when there is nobody to ask, or nothing to ask about.
     pub async fn of(attributes: &'a Attributes<'a>, object: &Value) -> Result<Option<Self>, ApiError> {
         let api = attributes.api;
-        let Some(request) = attributes.writer.request.filter(|_| attributes.kind.row.group != GROUP) else {
+        let Some(request) = attributes.writer.request else {
             return Ok(None);
         };
         let Some(prepared) = anybody(api).await? else { return Ok(None) };

@@ -47,8 +47,10 @@ async fn uses<'a, R>(
     subject: &Subject<'_>,
     objects: &Objects,
 ) -> Vec<Result<Use<'a, R>, Failure<'a>>> {
+    let row = &subject.kinds[0].row;
+    let is_policy = row.group == super::GROUP && !row.plural.ends_with("webhookconfigurations");
     // No policy can keep anybody from being authenticated or authorized.
-    if matches!(&*subject.kinds[0].row.group, "authentication.k8s.io" | "authorization.k8s.io") {
+    if is_policy || matches!(&*row.group, "authentication.k8s.io" | "authorization.k8s.io") {
         return Vec::new();
     }
     let unusable =
