@@ -116,10 +116,15 @@ impl Keeper {
         if let Some(known) = self.defined.get(&identity(definition)) {
             return Some(known.clone());
         }
+        let name = definition.metadata.name.as_deref().unwrap_or_default();
         match Defined::new(definition) {
-            Ok(defined) => Some(Arc::new(defined)),
+            Ok(defined) => {
+                for error in &defined.faults {
+                    tracing::error!(name, %error, "an unserved version is shown to admission without its schema");
+                }
+                Some(Arc::new(defined))
+            }
             Err(error) => {
-                let name = definition.metadata.name.as_deref().unwrap_or_default();
                 tracing::error!(name, %error, "a CustomResourceDefinition cannot be served");
                 None
             }

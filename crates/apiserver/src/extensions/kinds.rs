@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::jsonpath::{BadPath, JsonPath};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, CustomResourceDefinitionVersion,
+    CustomResourceDefinition, CustomResourceDefinitionVersion, CustomResourceValidation, JSONSchemaProps,
 };
 use api::names::NameRule;
 use api::printers::custom::printer_of;
@@ -23,6 +23,8 @@ pub struct Defined {
     pub served: Vec<Arc<Kind>>,
     /// Webhooks, policies and managers of fields may still speak of these.
     pub unserved: Vec<Arc<Kind>>,
+    /// Why some of the unserved versions go without their schemas.
+    pub faults: Vec<Unusable>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -42,14 +44,31 @@ impl Defined {
         let versions = &definition.spec.versions;
         let storage = versions.iter().find(|version| version.storage).ok_or(Unusable::NoStorage)?;
         let converter = Converter::of(definition).map_err(Unusable::Conversion)?.map(Arc::new);
-        let kind = |version, kept| kind(definition, version, kept, converter.clone()).map(Arc::new);
-        let stored = kind(storage, None)?;
-        let all = |served: bool| {
-            let chosen = versions.iter().filter(move |version| version.served == served);
-            chosen.map(|version| if version.storage { Ok(stored.clone()) } else { kind(version, Some(stored.clone())) })
+        let stored = Arc::new(kind(definition, storage, None, converter.clone())?);
+        let made = |version: &CustomResourceDefinitionVersion| {
+            if version.storage {
+                return Ok(stored.clone());
+            }
+            kind(definition, version, Some(stored.clone()), converter.clone()).map(Arc::new)
         };
-        Ok(Self { served: all(true).collect::<Result<_, _>>()?, unserved: all(false).flatten().collect(), stored })
+        let served = versions.iter().filter(|version| version.served).map(made).collect::<Result<_, _>>()?;
+        let (mut unserved, mut faults) = (Vec::new(), Vec::new());
+        for version in versions.iter().filter(|version| !version.served) {
+            unserved.push(made(version).or_else(|fault| {
+                faults.push(fault);
+                made(&schemaless(version))
+            })?);
+        }
+        Ok(Self { stored, served, unserved, faults })
     }
+}
+
+/// Stands in for an unserved version that cannot be compiled. Without it the admission rules that name only this version
+/// would match nothing; with it they are shown all fields.
+fn schemaless(version: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
+    let anything = JSONSchemaProps { x_kubernetes_preserve_unknown_fields: Some(true), ..Default::default() };
+    let schema = Some(CustomResourceValidation { open_api_v3_schema: Some(anything) });
+    CustomResourceDefinitionVersion { name: version.name.clone(), schema, ..Default::default() }
 }
 
 fn kind(
@@ -157,12 +176,31 @@ pub fn age(version: &str) -> (u8, u64, u64) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::catalog::Catalog;
 
     #[test]
     fn versions_by_their_maturity() {
         let mut versions = ["foo1", "v1alpha1", "v10", "v2beta2", "v2", "v11beta2", "v1", "v2beta10", "v10beta"];
         versions.sort_by_key(|version| (Reverse(age(version)), *version));
         assert_eq!(versions, ["v10", "v2", "v1", "v11beta2", "v2beta10", "v2beta2", "v1alpha1", "foo1", "v10beta"]);
+    }
+
+    #[test]
+    fn admission_finds_an_unserved_version_that_does_not_compile() {
+        let version = |name: &str, served: bool, pattern: &str| {
+            let schema = json!({"type": "object", "properties": {"a": {"type": "string", "pattern": pattern}}});
+            json!({"name": name, "served": served, "storage": served, "schema": {"openAPIV3Schema": schema}})
+        };
+        let versions = [version("v1", false, "("), version("v2", true, "")];
+        let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "versions": versions});
+        let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
+        let defined = Defined::new(&definition).expect("v2 can be served");
+        assert!(matches!(&defined.faults[..], [Unusable::Schema { version, .. }] if version == "v1"));
+        let catalog = Catalog::builtin().with(&defined.served, &defined.unserved);
+        let shown = catalog.versions(&defined.stored)[0].served(json!({"a": "b"}));
+        assert_eq!(shown, json!({"apiVersion": "a.io/v1", "kind": "X", "a": "b"}));
     }
 }
