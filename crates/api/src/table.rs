@@ -219,6 +219,8 @@ pub struct Custom {
     /// The OpenAPI v3 schema as it was written.
     pub schema: Option<Value>,
     pub scale: Option<ScalePaths>,
+    /// Those of the row's selectable fields that this version declares; the row has those of all versions.
+    pub selectable: Vec<Text>,
 }
 
 /// Where the `scale` of a custom resource reads and writes.

@@ -1,7 +1,6 @@
 //! `apps/v1`, `autoscaling/v2` and `autoscaling/v1`.
 
 use super::namespaced;
-use super::workload::count;
 use crate::conversion;
 use crate::names::NameRule;
 use crate::printers::{autoscaling, workload};
@@ -28,7 +27,6 @@ pub(super) fn rows() -> Vec<Resource> {
             .short(&["rs"])
             .in_all()
             .subs(&[Sub::Scale, Sub::Status])
-            .fields(&[("status.replicas", |o| count(o, "/status/replicas"))])
             .printed(workload::replica_set()),
         namespaced(APPS, "StatefulSet", "statefulsets")
             .short(&["sts"])

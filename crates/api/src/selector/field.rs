@@ -81,11 +81,7 @@ impl FieldSelector {
 
     /// Refuses fields by which the kind cannot be selected.
     pub fn check_for(&self, resource: &Resource) -> Result<(), FieldError> {
-        let known = |field: &str| {
-            matches!(field, "metadata.name" | "metadata.namespace")
-                || resource.selectable.iter().any(|(name, _)| name == field)
-        };
-        self.check(known).map_err(|error| match error {
+        self.check(|field| selects_by(resource, field)).map_err(|error| match error {
             FieldError::Unsupported(field) if resource.selectable.is_empty() && resource.custom.is_none() => {
                 FieldError::Unknown(field)
             }
@@ -113,6 +109,17 @@ impl fmt::Display for FieldSelector {
             write!(f, "{comma}{}{sign}{value}", term.field)?;
         }
         Ok(())
+    }
+}
+
+fn selects_by(resource: &Resource, field: &str) -> bool {
+    match (field, &resource.custom) {
+        ("metadata.name", _) => true,
+        ("metadata.namespace", custom) => resource.namespaced() || (custom.is_none() && resource.selectable.is_empty()),
+        (_, Some(custom)) => custom.selectable.iter().any(|name| name == field),
+        // The row has it only to keep in step with that of the core group.
+        ("source", None) if resource.group == "events.k8s.io" => false,
+        (_, None) => resource.selectable.iter().any(|(name, _)| name == field),
     }
 }
 

@@ -106,6 +106,14 @@ fn fields_that_a_kind_does_not_have() {
     check("pods", "spec.nodeName=n,metadata.name=a", Ok(()));
     check("pods", "spec.x=n", Err("field label not supported: spec.x"));
     check("configmaps", "metadata.namespace=n", Ok(()));
+    check("persistentvolumes", "metadata.namespace=n", Ok(()));
+    check("nodes", "metadata.namespace=n", Err("field label not supported: metadata.namespace"));
+    for (group, plural, selector) in
+        [("events.k8s.io", "events", "source=a"), ("apps", "replicasets", "status.replicas=1")]
+    {
+        let row = table.by_plural(group, "v1", plural).expect("a known kind");
+        FieldSelector::parse(selector).expect("a selector").check_for(row).expect_err(selector);
+    }
     let jobs = table.by_plural("batch", "v1", "jobs").expect("a known kind");
     assert_eq!(
         FieldSelector::parse("a=b").expect("a selector").check_for(jobs).map_err(|e| e.to_string()),

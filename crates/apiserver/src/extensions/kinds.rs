@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::jsonpath::{BadPath, JsonPath};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionVersion, CustomResourceValidation, JSONSchemaProps,
+    SelectableField,
 };
 use api::names::NameRule;
 use api::printers::custom::printer_of;
@@ -124,6 +125,7 @@ fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinition
             list_kind,
             schema: schema.and_then(|schema| serde_json::to_value(schema).ok()),
             scale,
+            selectable: version.selectable_fields.iter().flatten().map(field_name).collect(),
         })),
     })
 }
@@ -132,13 +134,17 @@ fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinition
 fn selectable(definition: &CustomResourceDefinition) -> Result<Vec<(Text, FieldGetter)>, BadPath> {
     let mut found: Vec<(Text, FieldGetter)> = Vec::new();
     for field in definition.spec.versions.iter().flat_map(|version| version.selectable_fields.iter().flatten()) {
-        let name = field.json_path.trim_start_matches('.');
-        if !found.iter().any(|(known, _)| known == name) {
+        let name = field_name(field);
+        if !found.iter().any(|(known, _)| *known == name) {
             let path: JsonPath = field.json_path.parse()?;
-            found.push((name.to_owned().into(), FieldGetter::Path(path)));
+            found.push((name, FieldGetter::Path(path)));
         }
     }
     Ok(found)
+}
+
+fn field_name(field: &SelectableField) -> Text {
+    field.json_path.trim_start_matches('.').to_owned().into()
 }
 
 fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Option<Text> {

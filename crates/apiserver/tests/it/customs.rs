@@ -277,3 +277,16 @@ async fn a_write_goes_by_the_schema_of_its_own_version() {
     assert_eq!((scale(2).await.0, scale(11).await.0), (200, 422));
     assert_eq!(c.get(&format!("{path}/none")).await.1["reason"], "NotFound");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_field_selects_only_in_the_versions_that_declare_it() {
+    let h = Harness::start().await;
+    let (c, mut definition) = (h.admin(), definition());
+    definition["spec"]["versions"][0]["selectableFields"] = json!([{"jsonPath": ".spec.replicas"}]);
+    assert_eq!(c.post(DEFINITIONS, &definition).await.0, 201);
+    until(&c, TABS, 200).await;
+    assert_eq!(c.post(TABS, &tab("a", json!({"cron": "*"}))).await.0, 201);
+    let selected = format!("{TABS}?fieldSelector=spec.replicas%3D1");
+    assert_eq!(c.get(&selected).await.1["message"], "field label not supported: spec.replicas");
+    assert_eq!(c.get(&selected.replace("v1", "v1beta1")).await.1["items"][0]["metadata"]["name"], "a");
+}
