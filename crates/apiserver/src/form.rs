@@ -71,4 +71,12 @@ impl<'a> Form<'a> {
             Model::Free => Ok((value.clone(), Vec::new())),
         }
     }
+
+    /// The same of the result of an apply.
+    pub fn decode_applied(self, value: &Value) -> Result<Value, DecodeError> {
+        match self.model {
+            Model::Custom(custom) => custom.decode_applied(value),
+            Model::Typed(_) | Model::Free => Ok(self.decode_value(value, FieldValidation::Ignore)?.0),
+        }
+    }
 }

@@ -68,7 +68,8 @@ impl Custom {
         let (object, found) = decode::decode_json(bytes, &self.gvk, &self.envelope, FieldValidation::Warn)?;
         // What repeats is found in all of the text, what is unknown here only where it is typed.
         let unknown = found.into_iter().filter(|warning| warning.starts_with("unknown"));
-        self.pruned(object, decode::repeats(bytes).into_iter().chain(unknown).collect(), validation)
+        let strict = decode::repeats(bytes).into_iter().chain(unknown).collect();
+        self.pruned(object, strict, validation).map(|read| self.without_nulls(read))
     }
 
     /// The same for an object in hand.
@@ -78,7 +79,20 @@ impl Custom {
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), DecodeError> {
         let (object, unknown) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Warn)?;
-        self.pruned(object, unknown, validation)
+        self.pruned(object, unknown, validation).map(|read| self.without_nulls(read))
+    }
+
+    /// The result of an apply. A null that the schema does not allow stays in it, for validation to refuse.
+    pub fn decode_applied(&self, value: &Value) -> Result<Value, DecodeError> {
+        let (object, _) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Ignore)?;
+        let (mut object, _) = self.pruned(object, Vec::new(), FieldValidation::Ignore)?;
+        defaults::drop_untyped_nulls(&mut object, &self.root);
+        Ok(object)
+    }
+
+    fn without_nulls(&self, (mut object, warnings): (Value, Vec<String>)) -> (Value, Vec<String>) {
+        defaults::drop_nulls(&mut object, &self.root);
+        (object, warnings)
     }
 
     fn pruned(
@@ -108,9 +122,8 @@ impl Custom {
         }
     }
 
-    /// Fills in defaults; a null where none may be counts as absent.
+    /// Fills in defaults, also in place of a null where none may be.
     pub fn default(&self, object: &mut Value) {
-        defaults::drop_nulls(object, &self.root);
         defaults::fill(object, &self.root);
     }
 
@@ -123,6 +136,7 @@ impl Custom {
     /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.
     pub fn prune(&self, object: &mut Value) {
         prune::prune(object, &self.root);
+        defaults::drop_nulls(object, &self.root);
     }
 
     /// `old`: what the object was before, if it was there.

@@ -316,7 +316,7 @@ fn applied(call: &Call<'_>, config: &Value, live: Option<&Value>, options: &Writ
     let Call { kind, request, .. } = call;
     let writer = Writer::of(request, options.dry_run);
     let object = ownership::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
-    Ok(kind.form().decode_value(&object, FieldValidation::Ignore)?.0)
+    Ok(kind.form().decode_applied(&object)?)
 }
 
 #[cfg(test)]

@@ -290,3 +290,19 @@ async fn a_field_selects_only_in_the_versions_that_declare_it() {
     assert_eq!(c.get(&selected).await.1["message"], "field label not supported: spec.replicas");
     assert_eq!(c.get(&selected.replace("v1", "v1beta1")).await.1["items"][0]["metadata"]["name"], "a");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_null_is_dropped_from_a_create_and_refused_in_an_apply() {
+    let (_h, c) = defined().await;
+    let apply = async |name: &str, spec: Value| {
+        let (path, config) =
+            (format!("{TABS}/{name}?fieldManager=m&force=true"), tab(name, spec).to_string().into_bytes());
+        c.send(http::Method::PATCH, &path, "application/apply-patch+yaml", config).await
+    };
+    let (given, kept) = (json!({"cron": "*", "ports": null}), json!({"cron": "*", "replicas": 1}));
+    assert_eq!(c.post(TABS, &tab("old", given.clone())).await.1["spec"], kept);
+    for name in ["old", "new"] {
+        assert_eq!(apply(name, given.clone()).await.1["details"]["causes"][0]["field"], "spec.ports");
+        assert_eq!(apply(name, json!({"cron": "*", "replicas": null})).await.1["spec"], kept);
+    }
+}

@@ -125,7 +125,7 @@ fn updates() {
 fn nulls_in_maps_and_lists() {
     let one = || with(of("integer"), "default", 1);
     let mut object = json!({"a": {"x": null}, "b": {"x": null}, "c": [null]});
-    custom(fields(json!({"a": map(of("integer")), "b": map(one()), "c": list(one())}))).default(&mut object);
+    custom(fields(json!({"a": map(of("integer")), "b": map(one()), "c": list(one())}))).refresh(&mut object);
     assert_eq!(object, json!({"a": {}, "b": {"x": 1}, "c": [1]}));
 }
 
