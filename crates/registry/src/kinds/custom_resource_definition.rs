@@ -1,8 +1,11 @@
 //! CustomResourceDefinition: what makes kinds at run time.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionStatus,
 };
+use schema::custom::structural;
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
@@ -77,7 +80,13 @@ impl Strategy for Rules {
         errs
     }
 
-    fn has_generation(&self) -> bool {
+    fn warnings(&self, object: &CustomResourceDefinition) -> Vec<String> {
+let schemas = object.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+let formats: BTreeSet<_> = schemas.flat_map(structural::unknown_formats).collect();
+formats.iter().map(|format| format!("unrecognized format {format:?}")).collect()
+}
+
+fn has_generation(&self) -> bool {
         true
     }
 
@@ -203,4 +212,19 @@ mod tests {
         let found = Erased::validate_update(&Rules, &new, &old, &context()).expect("fits");
         assert_eq!(found.to_string(), r#"spec.names.kind: Invalid value: "Other": field is immutable"#);
     }
+
+#[test]
+fn unknown_formats_are_warned_of_once() {
+let of = |kind: &str, format: &str| json!({"type": kind, "format": format});
+let list = json!({"type": "array", "format": "cidr", "items": of("string", "url")});
+let fields = json!({"a": of("string", "date-time"), "b": of("integer", "int32"), "c": list, "d": list});
+let object = definition(|o| o["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = fields);
+assert_eq!(Erased::warnings(&Rules, &object).expect("fits"), [r#"unrecognized format "url""#]);
+}
+
+#[test]
+fn a_schema_names_no_dialect() {
+check(|o| o["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["$schema"] = "a".into(),
+&[r#"spec.validation.openAPIV3Schema: Invalid value: "": OpenAPIV3Schema 'schema' is not supported"#]);
+}
 }

@@ -11,8 +11,24 @@ use crate::cel::duration;
 use crate::cel::url::Url;
 
 pub(crate) fn fits(format: &str, text: &str) -> bool {
-    match format {
-        "date-time" | "datetime" => is_date_time(text),
+    verdict(format, text).unwrap_or(true)
+}
+
+/// Only the formats of strings and numbers are judged.
+pub(super) fn is_known(of_type: &str, format: &str) -> bool {
+    match of_type {
+        "" | "string" => verdict(format, "").is_some(),
+        "integer" => matches!(format, "int32" | "int64"),
+        "number" => matches!(format, "float" | "double"),
+        _ => true,
+    }
+}
+
+/// `None` for a format that is not known. Dashes in its name do not count.
+fn verdict(format: &str, text: &str) -> Option<bool> {
+    Some(match format.replace('-', "").as_str() {
+        "password" => true,
+        "datetime" => is_date_time(text),
         "date" => text.len() == 10 && text.parse::<jiff::civil::Date>().is_ok(),
         "duration" => duration::lenient(text).is_some(),
         "uri" => Url::parse(text).is_some(),
@@ -21,10 +37,10 @@ pub(crate) fn fits(format: &str, text: &str) -> bool {
         "cidr" => is_cidr(text),
         "byte" => !text.is_empty() && bytes(text).is_some(),
         "hostname" => is_hostname(text),
-        "k8s-short-name" => api::names::dns_1123_label(text).is_empty(),
-        "k8s-long-name" => api::names::dns_1123_subdomain(text).is_empty(),
-        _ => PATTERNS.iter().find(|(name, _)| *name == format).is_none_or(|(_, pattern)| pattern.is_match(text)),
-    }
+        "k8sshortname" => api::names::dns_1123_label(text).is_empty(),
+        "k8slongname" => api::names::dns_1123_subdomain(text).is_empty(),
+        other => PATTERNS.iter().find(|(name, _)| *name == other)?.1.is_match(text),
+    })
 }
 
 fn is_cidr(text: &str) -> bool {

@@ -16,7 +16,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use serde_json::Value;
 
 use super::place::Place;
-use super::{checks, prune};
+use super::{checks, formats, prune};
 use crate::re2::Pattern;
 use costs::Costs;
 use rules::Within;
@@ -30,7 +30,7 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     if root.nullable == Some(true) {
         found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    let mut walk = Walk { found: &mut found, costs: Costs::default() };
+    let mut walk = Walk { found: &mut found, costs: Costs::default(), root: path };
     walk.place(root, path, Level::Root, Within::NOTHING, None);
     walk.costs.check_total(path, walk.found);
     if found.is_empty() {
@@ -40,6 +40,15 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
         }
     }
     found
+}
+
+/// The formats in a schema by which nothing is checked.
+pub fn unknown_formats(schema: &JSONSchemaProps) -> Vec<&str> {
+    let of_type = schema.type_.as_deref().unwrap_or_default();
+    let own = schema.format.as_deref().filter(|format| !formats::is_known(of_type, format));
+    let members = schema.properties.iter().flat_map(|all| all.values()).chain(bounds::items(schema));
+    let nested = [&schema.all_of, &schema.any_of, &schema.one_of].into_iter().flatten().flatten();
+    own.into_iter().chain(members.chain(nested).chain(schema.not.as_deref()).flat_map(unknown_formats)).collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +61,7 @@ enum Level {
 struct Walk<'a> {
     found: &'a mut ErrorList,
     costs: Costs,
+    root: &'a Path,
 }
 
 impl Walk<'_> {
@@ -158,6 +168,9 @@ impl Walk<'_> {
         ];
         for (name, _) in unsupported.iter().filter(|(_, used)| *used) {
             self.found.push(Error::forbidden(&path.child(name), &format!("{name} is not supported")));
+        }
+        if schema.schema.is_some() {
+            self.found.push(Error::invalid(self.root, "", "OpenAPIV3Schema 'schema' is not supported"));
         }
         if schema.unique_items == Some(true) {
             let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
