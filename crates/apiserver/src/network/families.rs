@@ -28,6 +28,14 @@ pub fn unserved(spec: &Value, old: Option<&Value>) -> Option<Error> {
     lacking(spec).filter(|error| old.and_then(lacking).as_ref() != Some(error))
 }
 
+/// The second family goes only together with the policy that asked for it.
+pub fn released(spec: &Value, old: &Value) -> Option<Error> {
+    let count = |spec: &Value| spec["ipFamilies"].as_array().map_or(0, Vec::len);
+    let (policy, why) = (&spec["ipFamilyPolicy"], "must be 'SingleStack' to release the secondary IP family");
+    let refused = count(old) == 2 && count(spec) == 1 && policy != "SingleStack" && *policy == old["ipFamilyPolicy"];
+    refused.then(|| Error::invalid(&Path::new("spec.ipFamilyPolicy"), policy.clone(), why))
+}
+
 fn is_free(spec: &Value) -> bool {
     spec["clusterIP"] == "None" && spec["selector"].as_object().is_none_or(|selector| selector.is_empty())
 }

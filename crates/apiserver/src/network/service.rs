@@ -115,8 +115,10 @@ impl Services {
         if !kind.is("", "services") || !service.get("spec").is_some_and(Value::is_object) {
             return Ok(allocated);
         }
+        let before = old.map(|old| &old["spec"]);
+        let released = before.and_then(|old| families::released(&service["spec"], old));
         settle(service, old);
-        if let Some(error) = families::unserved(&service["spec"], old.map(|old| &old["spec"])) {
+        if let Some(error) = released.or_else(|| families::unserved(&service["spec"], before)) {
             let errors = ErrorList::from_iter([error]);
             return Err(ApiError::invalid("", "Service", meta::name(service), &errors));
         }
@@ -156,8 +158,8 @@ async fn allocate_address(
         addresses::next(api, rand::random(), service, dry_run).await
     } else {
         let Ok(address) = given.parse::<Ipv4Addr>() else { return Ok(None) };
-        // Two fields that disagree are left for validation to refuse.
-        if had.address == Some(address) || service["spec"]["clusterIPs"][0] != given {
+        // A change of address, and two fields that disagree, are left for validation to refuse.
+        if had.address.is_some() || service["spec"]["clusterIPs"][0] != given {
             return Ok(None);
         }
         addresses::take(api, address, service, dry_run).await.map(|()| address)
@@ -187,14 +189,15 @@ async fn allocate_address(
 fn settle(service: &mut Value, old: Option<&Value>) {
     let spec = &mut service["spec"];
     let external = spec["type"] == "ExternalName";
-    let fields = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy", "internalTrafficPolicy"];
+    let fields = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
     if external {
         if let Some(map) = spec.as_object_mut() {
             // Only a service that had addresses gives them up; any other that names some is refused.
-            let had = old.is_some_and(|old| old["spec"]["type"] != "ExternalName");
-            for field in fields.into_iter().filter(|field| had || *field == "internalTrafficPolicy") {
-                map.remove(field);
+            if old.is_some_and(|old| old["spec"]["type"] != "ExternalName") {
+                map.retain(|field, _| !fields.contains(&field.as_str()));
             }
+            // A policy says nothing here; a misspelt one is left for validation to refuse.
+            map.retain(|field, policy| field != "internalTrafficPolicy" || (policy != "Cluster" && policy != "Local"));
         }
         return;
     }
@@ -263,7 +266,10 @@ fn allocate_health_check(
     if !wants_health_check(spec) {
         return Ok(());
     }
-    let given = spec["healthCheckNodePort"].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0);
+    // What is no port is left for validation to refuse.
+    let Ok(given) = u16::try_from(spec["healthCheckNodePort"].as_i64().unwrap_or(0)).map(u32::from) else {
+        return Ok(());
+    };
     if had.contains(&given) {
         return Ok(());
     }
@@ -291,6 +297,10 @@ fn allocate_ports(
     taken: &mut Vec<u32>,
     errors: &mut ErrorList,
 ) {
+    // Validation refuses any that it names.
+    if service["spec"]["type"] == "ClusterIP" {
+        return;
+    }
     let wanted = wants_ports(&service["spec"]);
     let ports = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
     // One number may serve two protocols of the same service.
@@ -343,54 +353,4 @@ fn ports_of(service: &Value) -> Vec<u32> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_follows_from_the_type() {
-        let check = |spec: Value, old: Option<Value>, expected: Value| {
-            let mut service = json!({"spec": spec});
-            settle(&mut service, old.map(|o| json!({"spec": o})).as_ref());
-            assert_eq!(service["spec"], expected);
-        };
-        let settled = json!({"type": "ClusterIP", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"],
-            "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack", "internalTrafficPolicy": "Cluster"});
-        check(json!({"type": "ClusterIP", "clusterIP": "10.0.0.5"}), None, settled.clone());
-        check(json!({"type": "ClusterIP"}), Some(settled.clone()), settled.clone());
-        let external = json!({"type": "ExternalName", "clusterIP": "10.0.0.5"});
-        check(external.clone(), Some(settled), json!({"type": "ExternalName"}));
-        check(external.clone(), None, external);
-    }
-
-    #[test]
-    fn a_service_holds_each_number_once() {
-        let service = json!({"spec": {"clusterIP": "10.0.0.1", "healthCheckNodePort": 30007, "ports": [
-            {"nodePort": 30000, "protocol": "TCP"}, {"nodePort": 30000, "protocol": "UDP"}, {"port": 1},
-        ]}});
-        let held = Held::of(&service);
-        assert_eq!((held.address, held.ports), (Some(Ipv4Addr::new(10, 0, 0, 1)), vec![30000, 30007]));
-    }
-
-    #[test]
-    fn load_balancers_ask_on_a_port_of_its_own() {
-        let mut pool = Allocator::new(30000, 30001);
-        let mut check = |policy: &str, given: u32, had: &[u32], expected: Result<u32, &str>| {
-            let mut spec =
-                json!({"type": "LoadBalancer", "externalTrafficPolicy": policy, "healthCheckNodePort": given});
-            let found = allocate_health_check(&mut pool, &mut spec, had, &mut Vec::new());
-            let number = spec["healthCheckNodePort"].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0);
-            assert_eq!(
-                found.map(|()| number).map_err(|why| why.replace("failed to allocate ", "")),
-                expected.map_err(str::to_owned)
-            );
-        };
-        check("Cluster", 0, &[], Ok(0));
-        check("Local", 30001, &[], Ok(30001));
-        check("Local", 30001, &[30001], Ok(30001));
-        check("Local", 30001, &[], Err("requested HealthCheck NodePort 30001: provided port is already allocated"));
-        check("Local", 0, &[], Ok(30000));
-        check("Local", 0, &[], Err("a HealthCheck NodePort 0: range is full"));
-        let outside = "provided port is not in the valid range. The range of valid ports is 30000-30001";
-        check("Local", 9, &[], Err(&format!("requested HealthCheck NodePort 9: {outside}")));
-    }
-}
+mod tests;

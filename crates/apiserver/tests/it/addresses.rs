@@ -86,3 +86,23 @@ async fn only_a_service_without_address_and_selector_has_both_families() {
         assert_eq!((got, &made["spec"]["ipFamilies"]), (code, &families), "{made}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn allocation_hides_no_fault_from_validation() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    for (name, address) in [("plain", ""), ("headless", "None")] {
+        assert_eq!(c.post(SERVICES, &service(name, address.into())).await.0, 201);
+    }
+    let balanced = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": -1});
+    for (name, spec, expected) in [
+        ("plain", balanced, "must be between 1 and 65535"),
+        ("plain", json!({"clusterIP": "127.0.0.1"}), "may not change once set"),
+        ("plain", json!({"ports": [{"port": 80, "nodePort": 1}]}), "may not be used when `type` is 'ClusterIP'"),
+        ("plain", json!({"type": "ExternalName", "externalName": "a", "internalTrafficPolicy": "a"}), "Unsupported"),
+        ("headless", json!({"ipFamilies": ["IPv4"]}), "to release the secondary IP family"),
+    ] {
+        let (_, refused) = c.patch(&format!("{SERVICES}/{name}"), "merge", &json!({"spec": spec})).await;
+        assert!(refused["message"].as_str().is_some_and(|said| said.contains(expected)), "{refused}");
+    }
+}

@@ -33,8 +33,7 @@ impl Strategy for Rules {
         if externally_accessible(spec) {
             fill_text(&mut spec.external_traffic_policy, "Cluster");
         }
-        if kind != "ExternalName" {
-            fill(&mut spec.internal_traffic_policy, "Cluster".to_owned());
+        if kind != "ExternalName" { fill(&mut spec.internal_traffic_policy, "Cluster".to_owned());
         }
         if kind == "LoadBalancer" {
             fill(&mut spec.allocate_load_balancer_node_ports, true);
