@@ -20,10 +20,7 @@ fn add(pod: &mut Value) {
     let covered = |taint: &str| {
         given.iter().any(|t| {
             let text = |f: &str| t.get(f).and_then(Value::as_str).unwrap_or_default();
-            matches!(text("key"), "" | "*")
-                && text("operator") == "Exists"
-                && matches!(text("effect"), "" | "NoExecute")
-                || text("key") == taint && matches!(text("effect"), "" | "NoExecute")
+            ["", taint].contains(&text("key")) && matches!(text("effect"), "" | "NoExecute")
         })
     };
     let added: Vec<Value> = TAINTS
@@ -49,6 +46,7 @@ mod tests {
     #[test]
     fn tolerations() {
         check(json!([]), 2);
+        check(json!([{"key": "*", "operator": "Exists"}]), 3);
         check(json!([{"key": TAINTS[0], "operator": "Exists"}]), 2);
         check(json!([{"operator": "Exists"}]), 1);
         check(json!([{"key": TAINTS[0], "operator": "Exists", "effect": "NoSchedule"}]), 3);

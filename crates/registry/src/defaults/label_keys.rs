@@ -37,12 +37,18 @@ fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
 fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operator: &str, labels: &Labels) {
     let Some(selector) = selector else { return };
     let alike = selector.match_expressions.iter().flatten().filter(|there| there.operator == operator);
-    let mut there: BTreeSet<_> = alike.map(|there| (there.key.clone(), there.values.clone())).collect();
+    let there: BTreeSet<_> = alike.map(|there| (there.key.clone(), there.values.clone())).collect();
+    // A key that is repeated goes in twice, for validation to refuse, and no more often.
+    let (mut once, mut twice) = (BTreeSet::new(), BTreeSet::new());
     // Labels have not been checked yet, and a long one would be copied into every term.
-    let found = keys.iter().flatten().filter_map(|key| labels.get_key_value(key));
+    let found = keys
+        .iter()
+        .flatten()
+        .filter(|key| once.insert(*key) || twice.insert(*key))
+        .filter_map(|key| labels.get_key_value(key));
     for (key, value) in found.filter(|(_, value)| value.len() <= MAX_LABEL_VALUE) {
         let values = Some(vec![value.clone()]);
-        if there.insert((key.clone(), values.clone())) {
+        if !there.contains(&(key.clone(), values.clone())) {
             let requirement = LabelSelectorRequirement { key: key.clone(), operator: operator.to_owned(), values };
             selector.match_expressions.get_or_insert_default().push(requirement);
         }
