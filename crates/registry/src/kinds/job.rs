@@ -218,6 +218,12 @@ fn restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
+fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+let Some(most) = job.max_failed_indexes else { return };
+if job.completions.is_some_and(|all| most > all) { errs.push(Error::invalid(path, most, "must be less than or equal to completions")); }
+if most > MAX_INDEXED { errs.push(Error::invalid(path, most, &format!("must be less than or equal to {MAX_INDEXED}"))); }
+}
+
 fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let mode = text(&job.completion_mode);
     absent_or_one_of(&job.completion_mode, &["NonIndexed", "Indexed"], &path.child("completionMode"), errs);
@@ -225,10 +231,7 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified"));
     }
     if mode == "Indexed" {
-        if let Some(most) = job.max_failed_indexes.filter(|most| job.completions.is_some_and(|all| *most > all)) {
-            let detail = "must be less than or equal to completions";
-            errs.push(Error::invalid(&path.child("maxFailedIndexes"), most, detail));
-        }
+        failed_indexes(job, &path.child("maxFailedIndexes"), errs);
         if job.completions.is_none() {
             errs.push(Error::required(&path.child("completions"), "when completion mode is Indexed"));
         }

@@ -54,9 +54,10 @@ fn running(now: &JobStatus, errs: &mut ErrorList) {
 fn ended(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
     // An indexed job that shrinks loses successes with their indexes.
     let elastic = text(&job.completion_mode) == "Indexed" && job.completions == job.parallelism;
-    for (count, least, name) in
-        [(now.succeeded, was.succeeded.filter(|_| !elastic), "succeeded"), (now.failed, was.failed, "failed")]
-    {
+    for (count, least, name) in [
+        (now.succeeded, was.succeeded.or(Some(0)).filter(|_| !elastic), "succeeded"),
+        (now.failed, was.failed.or(Some(0)), "failed"),
+    ] {
         let (count, path) = (count.unwrap_or(0), status().child(name));
         non_negative(count, &path, errs);
         if Some(count) < least {
@@ -139,8 +140,10 @@ fn indexes(now: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
         let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
         errs.push(Error::invalid(&status().child("failedIndexes"), failed, detail));
     }
+    let failed = if job.backoff_limit_per_index.is_some() { failed } else { "" };
+    let Some(completions) = job.completions else { return };
     for (list, name) in [(completed, "completedIndexes"), (failed, "failedIndexes")] {
-        if let Err(why) = job_policy::count_indexes(list, job.completions.unwrap_or(i32::MAX)) {
+        if let Err(why) = job_policy::count_indexes(list, completions) {
             errs.push(Error::invalid(&status().child(name), list, &format!("error parsing {name}: {why}")));
         }
     }
