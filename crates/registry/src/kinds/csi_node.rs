@@ -29,7 +29,7 @@ impl Strategy for Rules {
             let count = driver.allocatable.as_ref().and_then(|a| a.count);
             maybe_non_negative(count, &path.child("allocatable").child("count"), &mut errs);
             for key in driver.topology_keys.iter().flatten() {
-                each(names::qualified_name(key), key, &path, &mut errs);
+                required(key, &path, &mut errs); each(names::qualified_name(key), key, &path, &mut errs);
             }
             for (_, key) in repeated(driver.topology_keys.iter().flatten()) {
                 errs.push(Error::duplicate(&path, key.as_str()));

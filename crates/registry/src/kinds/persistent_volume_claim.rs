@@ -39,14 +39,13 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut PersistentVolumeClaim, _ctx: &Context) {
-        settle_source(object.spec.get_or_insert_default(), false);
+        settle_source(object.spec.get_or_insert_default(), None);
         let phase = Some("Pending".to_owned());
         object.status = Some(PersistentVolumeClaimStatus { phase, ..PersistentVolumeClaimStatus::default() });
     }
 
     fn prepare_update(&self, new: &mut PersistentVolumeClaim, old: &PersistentVolumeClaim, ctx: &Context) {
-        let had_one = old.spec.as_ref().is_some_and(|spec| spec.data_source.is_some());
-        settle_source(new.spec.get_or_insert_default(), had_one);
+        settle_source(new.spec.get_or_insert_default(), old.spec.as_ref());
         keep_other_half!(new, old, ctx);
     }
 
@@ -80,8 +79,10 @@ impl Strategy for Rules {
     }
 }
 
-fn settle_source(spec: &mut PersistentVolumeClaimSpec, had_one: bool) {
-    if !had_one && spec.data_source_ref.is_none() {
+fn settle_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVolumeClaimSpec>) {
+// Sources in other namespaces are behind a gate that is off upstream.
+if old.is_none_or(|old| old.data_source_ref.is_none()) { spec.data_source_ref.take_if(|source| !text(&source.namespace).is_empty()); }
+if old.is_none_or(|old| old.data_source.is_none()) && spec.data_source_ref.is_none() {
         spec.data_source.take_if(|source| !OLD_SOURCES.contains(&(text(&source.api_group), &source.kind)));
     }
     volume::data_sources(spec);
@@ -161,7 +162,11 @@ fn data_sources(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList
             errs.push(Error::invalid(&path, kind, detail));
         }
     }
-    if old.is_some() && new.is_some() && old != new {
+    let namespace = s.data_source_ref.as_ref().map_or("", |of| text(&of.namespace));
+maybe_name(namespace, names::dns_label, &path.child("dataSourceRef.namespace"), errs);
+if old.is_some() && !namespace.is_empty() {
+errs.push(Error::invalid_shown(path, "{}", "may not be specified when dataSourceRef.namespace is specified"));
+} else if old.is_some() && new.is_some() && old != new {
         errs.push(Error::invalid_shown(path, "{}", "must match dataSourceRef"));
     }
 }

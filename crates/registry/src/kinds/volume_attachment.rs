@@ -4,7 +4,7 @@ use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, Vo
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, Path, each, maybe_name, names, required, shown, spec, status, text, volume_driver,
+    Error, ErrorList, IMMUTABLE, Path, each,  names, required, shown, spec, status, text, volume_driver,
 };
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
@@ -30,22 +30,12 @@ impl Strategy for Rules {
     }
 
     fn validate_create(&self, object: &VolumeAttachment, _ctx: &Context) -> ErrorList {
-        let mut errs = ErrorList::new();
-        let of = &object.spec;
-        required(&of.attacher, &spec().child("attacher"), &mut errs);
-        volume_driver::driver_name(&of.attacher, &spec().child("attacher"), &mut errs);
-        source(&of.source, &spec().child("source"), &mut errs);
-        each(names::dns_subdomain(&of.node_name), &of.node_name, &spec().child("nodeName"), &mut errs);
-        if let Some(of) = &object.status {
-            metadata(of, &mut errs);
-            failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
-            failure(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
-        }
-        errs
-    }
+        let mut errs = validate(object);
+volume_driver::driver_name(&object.spec.attacher, &spec().child("attacher"), &mut errs);
+if let Some(name) = &object.spec.source.persistent_volume_name { each(names::dns_subdomain(name), name, &spec().child("source.persistentVolumeName"), &mut errs); }
+errs }
 
-    fn validate_update(&self, new: &VolumeAttachment, old: &VolumeAttachment, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+    fn validate_update(&self, new: &VolumeAttachment, old: &VolumeAttachment, _ctx: &Context) -> ErrorList { let mut errs = validate(new);
         if new.spec != old.spec {
             errs.push(shown::invalid(&spec(), &new.spec, IMMUTABLE));
         }
@@ -57,6 +47,19 @@ impl Strategy for Rules {
     }
 }
 
+fn validate(object: &VolumeAttachment) -> ErrorList {let mut errs = ErrorList::new();
+        let of = &object.spec;
+        required(&of.attacher, &spec().child("attacher"), &mut errs);
+        source(&of.source, &spec().child("source"), &mut errs);
+        each(names::dns_subdomain(&of.node_name), &of.node_name, &spec().child("nodeName"), &mut errs);
+        if let Some(of) = &object.status {
+            metadata(of, &mut errs);
+            failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
+            failure(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
+        }
+        errs
+    }
+
 fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
     let one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
     match (&source.inline_volume_spec, &source.persistent_volume_name) {
@@ -66,7 +69,7 @@ fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
             let detail = "must specify non empty persistentVolumeName";
             errs.push(Error::required(&path.child("persistentVolumeName"), detail));
         }
-        (_, name) => maybe_name(text(name), names::dns_subdomain, &path.child("persistentVolumeName"), errs),
+        _ => {}
     }
 }
 
