@@ -38,6 +38,9 @@ pub async fn subject(call: &Call<'_>, whose: Whose) -> Result<Reply, ApiError> {
     if !decision.reason.is_empty() {
         status["reason"] = decision.reason.into();
     }
+    if let Some(why) = registry::validation::review::ignored_selectors(&review) {
+        status["evaluationError"] = why.into();
+    }
     review["status"] = status;
     created(call, review)
 }

@@ -17,6 +17,17 @@ pub fn access_review(review: &Value, errs: &mut ErrorList) {
     }
 }
 
+/// What the answer says of selectors with an operator that is not known here.
+pub fn ignored_selectors(review: &Value) -> Option<String> {
+    let is_known = |of: &Value| matches!(of["operator"].as_str(), Some("In" | "NotIn" | "Exists" | "DoesNotExist"));
+    let said = |field: &str| {
+        let list = review["spec"]["resourceAttributes"][field]["requirements"].as_array()?;
+        let how = if list.iter().any(is_known) { "partially ignored" } else { "ignored" };
+        (!list.iter().all(is_known)).then(|| format!("spec.resourceAttributes.{field} {how} due to parse error"))
+    };
+    ["fieldSelector", "labelSelector"].into_iter().filter_map(said).reduce(|a, b| format!("{a}; {b}"))
+}
+
 fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
     let path = Path::new("spec.resourceAttributes").child(field);
     let list = Vec::<LabelSelectorRequirement>::deserialize(&given["requirements"]).unwrap_or_default();
@@ -67,5 +78,15 @@ mod tests {
             &json!({"rawSelector": "a", "requirements": [{"key": "a", "operator": "In"}]}),
             &["rawSelector", "values"],
         );
+    }
+
+    #[test]
+    fn an_unknown_operator_is_reported() {
+        let said = |operator: &str| {
+            let selector = json!({"requirements": [{"key": "a", "operator": operator}]});
+            ignored_selectors(&json!({"spec": {"resourceAttributes": {"labelSelector": selector}}}))
+        };
+        assert_eq!(said("Exists"), None);
+        assert_eq!(said("Near").as_deref(), Some("spec.resourceAttributes.labelSelector ignored due to parse error"));
     }
 }
