@@ -52,14 +52,13 @@ impl Strategy for Rules {
     fn validate_update(
         &self,
         new: &ValidatingAdmissionPolicy,
-        old: &ValidatingAdmissionPolicy,
+        _old: &ValidatingAdmissionPolicy,
         ctx: &Context,
     ) -> ErrorList {
         if let Some(of) = new.status.as_ref().filter(|_| ctx.status) {
             return validate_status(of);
         }
-        // What was accepted once is not refused by newer rules.
-        if new.spec == old.spec { ErrorList::new() } else { self.validate_create(new, ctx) }
+        self.validate_create(new, ctx)
     }
 
     fn has_generation(&self) -> bool {
@@ -137,9 +136,20 @@ fn validate_status(of: &ValidatingAdmissionPolicyStatus) -> ErrorList {
     condition::conditions(&of.conditions, &status().child("conditions"), &mut errs);
     if let Some(checked) = &of.type_checking {
         for (path, found) in items(&checked.expression_warnings, &status().child("typeChecking.expressionWarnings")) {
-            required(&found.field_ref, &path.child("fieldRef"), &mut errs);
+            field_ref(&found.field_ref, &path.child("fieldRef"), &mut errs);
             required(&found.warning, &path.child("warning"), &mut errs);
         }
     }
     errs
 }
+
+/// Of this JSONPath only the beginnings of words are checked, up to the first bracket or quote.
+fn field_ref(given: &str, path: &Path, errs: &mut ErrorList) {
+required(given, path, errs);
+let words = given.split(['[', '\'', '"']).take(1).flat_map(str::split_whitespace);
+let mut firsts = words.filter_map(|word| word.chars().next());
+if let Some(sign) = firsts.find(|sign| !sign.is_alphanumeric() && !"._$@+-".contains(*sign)) {
+let why = format!("invalid JSONPath: unrecognized character in action: U+{:04X} '{sign}'", u32::from(sign));
+errs.push(Error::invalid(path, given, &why));
+}}
+

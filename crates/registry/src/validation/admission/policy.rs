@@ -104,7 +104,9 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
             &path.child("expression"),
             errs,
         );
-        known.models.define(name, &variable.expression);
+        if !variable.expression.trim().is_empty() {
+            known.models.define(name, &variable.expression);
+        }
     }
     known
 }
