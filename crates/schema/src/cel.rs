@@ -11,8 +11,11 @@ mod evaluate;
 mod formats;
 mod infer;
 mod lazy;
+mod literals;
 pub(crate) mod macros;
+mod models;
 mod operators;
+mod overloads;
 mod printing;
 mod quantity;
 pub(crate) mod shapes;
@@ -37,9 +40,10 @@ use serde_json::Value as Json;
 pub use authorizer::{Check, Decide, Decision};
 use authorizer::{Question, Stage};
 use budget::Budget;
-pub use infer::{Misfit, Models, Wanted};
 use lazy::{Lazy, Visible};
+pub use models::{Misfit, Models, Wanted};
 use shapes::Shapes;
+pub(crate) use types::is_typed;
 
 /// The longest message that an expression may make.
 const MAX_MESSAGE: usize = 5 << 10;

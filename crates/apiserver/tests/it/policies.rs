@@ -211,7 +211,7 @@ async fn a_policy_names_only_variables_defined_before() {
         "validations": [{"expression": "variables.b == 1"}]}});
     let (code, refused) = h.admin().post(&format!("{GROUP}/validatingadmissionpolicies"), &policy).await;
     assert!(
-        code == 422 && refused["message"].as_str().is_some_and(|said| said.ends_with("undefined field 'b'")),
+        code == 422 && refused["message"].as_str().is_some_and(|said| said.contains("undefined field 'b'")),
         "{refused}"
     );
 }

@@ -78,8 +78,8 @@ fn an_expression_must_compile() {
     check(
         "ValidatingAdmissionPolicy",
         with(policy(), "/spec/validations/0/expression", json!("params.x")),
-        "spec.validations[0].expression: Invalid value: \"params.x\": compilation failed: ERROR: undeclared reference to \
-         'params' (in container '')",
+        "spec.validations[0].expression: Invalid value: \"params.x\": compilation failed: ERROR: <input>:1:1: \
+         undeclared reference to 'params' (in container '')\n | params.x\n | ^",
     );
 }
 

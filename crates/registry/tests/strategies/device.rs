@@ -54,8 +54,8 @@ fn classes() {
     one(
         "/spec/selectors/0/cel/expression",
         json!("object.spec"),
-        "spec.selectors[0].cel.expression: Invalid value: \"object.spec\": compilation failed: ERROR: undeclared reference \
-         to 'object' (in container '')",
+        "spec.selectors[0].cel.expression: Invalid value: \"object.spec\": compilation failed: ERROR: <input>:1:1: \
+         undeclared reference to 'object' (in container '')\n | object.spec\n | ^",
     );
     one(
         "/spec/selectors/0/cel/expression",

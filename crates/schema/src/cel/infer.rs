@@ -2,133 +2,55 @@
 
 use std::collections::BTreeMap;
 
-use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
+use kube_cel::cel::common::ast::operators::OPT_SELECT;
 use kube_cel::cel::common::ast::{
-    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, LiteralValue, MapExpr, SelectExpr,
+    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, MapExpr, SelectExpr,
 };
 
-use super::tree::is_operator;
-use super::types::{self, BOOL, INT, STRING, Type};
-use super::{CompileError, Expression, Scope, VARIABLES, duration, macros, source, standard};
-use crate::node::Node;
-use crate::re2::Pattern;
+use super::tree::{exists, undeclared};
+use super::types::{BOOL, LIST, MAP, OPTIONAL, Type, listed};
+use super::{Scope, VARIABLES, literals, macros, overloads, standard};
 
-/// The models of what an expression names; names without one can be anything.
-#[derive(Clone, Default)]
-pub struct Models<'n> {
-    names: BTreeMap<String, Type<'n>>,
-    variables: BTreeMap<String, Type<'n>>,
-}
+/// Each `.map(a, {a: a})` doubles a type; one of more parts than this is forgotten.
+const MAX_TYPE_SIZE: usize = 32;
 
-/// What the answer of an expression is used as.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
-    Bool,
-    String,
-    StringOrNull,
-    Any,
-}
+type Names<'n> = BTreeMap<String, Type<'n>>;
 
-impl Wanted {
-    fn takes(self, found: &Type<'_>) -> bool {
-        match self {
-            Wanted::Bool => found.fits(&BOOL),
-            Wanted::String => found.fits(&STRING),
-            Wanted::StringOrNull => found.fits(&STRING) || matches!(found, Type::Null),
-            Wanted::Any => true,
-        }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Wanted::Bool => "bool",
-            Wanted::String => "string",
-            Wanted::StringOrNull => "one of [string null_type]",
-            Wanted::Any => "any",
-        }
-    }
-}
-
-/// Why an expression is not taken.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
-    #[error(transparent)]
-    Compile(#[from] CompileError),
-    #[error("must evaluate to {} but got {found}", wanted.name())]
-    Answer { wanted: Wanted, found: String },
-}
-
-impl<'n> Models<'n> {
-    pub fn name(&mut self, name: &str, model: &'n Node) {
-        self.names.insert(name.to_owned(), Type::of(model));
-    }
-
-    pub(crate) fn name_by_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
-        self.names.insert(name.to_owned(), Type::of_schema(schema));
-    }
-
-    /// Judges an expression that is about to be stored. What is stored already is compiled without regard to types.
-    pub fn admit(&self, text: &str, scope: Scope, wanted: Wanted) -> Result<(), Misfit> {
-        Expression::compile(text, scope)?;
-        let (found, errors) = self.infer(text);
-        match (errors.first(), found) {
-            (Some(error), _) => Err(CompileError(format!("ERROR: {error}")).into()),
-            (None, found) if wanted.takes(&found) => Ok(()),
-            (None, Type::Null) => Err(Misfit::Answer { wanted, found: "null_type".to_owned() }),
-            (None, found) => Err(Misfit::Answer { wanted, found: found.to_string() }),
-        }
-    }
-
-    /// `variables.name` from here on, and what is wrong with it.
-    pub fn define(&mut self, name: &str, text: &str) -> Vec<String> {
-        let (found, errors) = self.infer(text);
-        self.variables.insert(name.to_owned(), found);
-        errors
-    }
-
-    /// What is wrong with an expression.
-    pub fn check(&self, text: &str, wanted: Wanted) -> Vec<String> {
-        let (found, mut errors) = self.infer(text);
-        if errors.is_empty() && !wanted.takes(&found) {
-            errors.push(format!("must evaluate to {}", wanted.name()));
-        }
-        errors
-    }
-
-    fn infer(&self, text: &str) -> (Type<'n>, Vec<String>) {
-        // What cannot be read has been refused before.
-        let Ok(tree) = source::parse(text) else {
-            return (Type::Dyn, Vec::new());
-        };
-        let mut walk = Walk { names: self.names.clone(), variables: &self.variables, errors: Vec::new() };
-        let found = walk.visit(&tree);
-        (found, walk.errors)
-    }
-}
-
-struct Walk<'n, 'v> {
-    names: BTreeMap<String, Type<'n>>,
-    variables: &'v BTreeMap<String, Type<'n>>,
+pub(super) struct Walk<'n, 'v> {
+    names: Names<'n>,
+    variables: &'v Names<'n>,
+    /// `None`: the functions of all scopes are known.
+    scope: Option<Scope>,
+    /// Within a call of `format` a list or a map may mix types.
+    formats: bool,
     errors: Vec<String>,
 }
 
-impl<'n> Walk<'n, '_> {
+impl<'n, 'v> Walk<'n, 'v> {
+    pub fn new(names: Names<'n>, variables: &'v Names<'n>, scope: Option<Scope>) -> Self {
+        Self { names, variables, scope, formats: false, errors: Vec::new() }
+    }
+
+    pub fn run(mut self, tree: &IdedExpr) -> (Type<'n>, Vec<String>) {
+        (self.visit(tree), self.errors)
+    }
+
     /// What is wrong in one place is no reason for complaints about others.
     fn refuse(&mut self, why: String) -> Type<'n> {
         self.errors.push(why);
-        Type::Dyn
+        Type::Unknown
     }
 
     fn visit(&mut self, node: &IdedExpr) -> Type<'n> {
-        match &node.expr {
-            Expr::Ident(name) => self.names.get(name).cloned().unwrap_or(Type::Dyn),
-            Expr::Literal(literal) => of_literal(literal),
+        let found = match &node.expr {
+            Expr::Ident(name) => self.ident(name),
+            Expr::Literal(literal) => literals::type_of(literal),
             Expr::Select(select) => self.select(select),
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
             Expr::List(list) => {
-                let items: Vec<Type<'n>> = list.elements.iter().map(|item| self.visit(item)).collect();
-                Type::List(Box::new(common(items)))
+                let items = self.items(list);
+                Type::list(self.common(items))
             }
             Expr::Map(map) => self.map(map),
             Expr::Struct(made) => {
@@ -137,23 +59,54 @@ impl<'n> Walk<'n, '_> {
                         self.visit(&field.value);
                     }
                 }
-                Type::Dyn
+                Type::Unknown
             }
-            Expr::Unspecified => Type::Dyn,
+            Expr::Unspecified => Type::Unknown,
+        };
+        if found.size() > MAX_TYPE_SIZE { Type::Unknown } else { found }
+    }
+
+    fn ident(&self, name: &str) -> Type<'n> {
+        match self.names.get(name) {
+            Some(known) => known.clone(),
+            None if matches!(name, "object" | "oldObject" | "params") => Type::Dyn,
+            None if standard::is_type(name) => Type::Plain("type"),
+            None => Type::Unknown,
+        }
+    }
+
+    fn items(&mut self, list: &ListExpr) -> Vec<Type<'n>> {
+        let items = list.elements.iter().enumerate();
+        items.map(|(at, item)| self.item(item, list.optional_indices.binary_search(&at).is_ok())).collect()
+    }
+
+    /// `[?a]` has the value of `a`, if there is one.
+    fn item(&mut self, item: &IdedExpr, optional: bool) -> Type<'n> {
+        match self.visit(item) {
+            found if !optional => found,
+            Type::Of(OPTIONAL, parts) => parts[0].clone(),
+            Type::Dyn | Type::Unknown => Type::Unknown,
+            other => self.refuse(format!("expected type 'optional_type({other})' but found '{other}'")),
         }
     }
 
     fn map(&mut self, map: &MapExpr) -> Type<'n> {
-        let mut values = Vec::new();
+        let (mut keys, mut values) = (Vec::new(), Vec::new());
         for entry in &map.entries {
             if let EntryExpr::MapEntry(entry) = &entry.expr {
-                if !matches!(self.visit(&entry.key), Type::Plain("string")) {
-                    return Type::Dyn;
-                }
-                values.push(self.visit(&entry.value));
+                keys.push(self.visit(&entry.key));
+                values.push(self.item(&entry.value, entry.optional));
             }
         }
-        if values.is_empty() { Type::Dyn } else { Type::Map(Box::new(common(values))) }
+        Type::Of(MAP, vec![self.common(keys), self.common(values)])
+    }
+
+    /// What is written out in a list or a map must all be of one type.
+    fn common(&mut self, items: Vec<Type<'n>>) -> Type<'n> {
+        match items.iter().find(|item| !self.formats && !item.may_equal(&items[0])) {
+            Some(other) => self.refuse(format!("expected type '{}' but found '{other}'", items[0])),
+            None => items.into_iter().reduce(|a, b| a.or(&b)).unwrap_or(Type::Unknown),
+        }
     }
 
     fn select(&mut self, select: &SelectExpr) -> Type<'n> {
@@ -162,65 +115,112 @@ impl<'n> Walk<'n, '_> {
             Expr::Ident(name) if name == VARIABLES && !self.names.contains_key(name) => {
                 self.variables.get(field).cloned().unwrap_or_else(|| self.refuse(format!("undefined field '{field}'")))
             }
-            _ => match self.visit(&select.operand) {
-                Type::Object(fields) => match fields.get(field) {
-                    Some(found) => found,
-                    None => self.refuse(format!("undefined field '{field}'")),
-                },
-                Type::Map(of) => *of,
-                Type::Dyn | Type::Null => Type::Dyn,
-                other => self.refuse(format!("type '{other}' does not support field selection")),
-            },
+            _ => {
+                let of = self.visit(&select.operand);
+                self.field(&of, field)
+            }
         };
         if select.test { BOOL } else { found }
     }
 
-    fn call(&mut self, call: &CallExpr) -> Type<'n> {
-        let name = call.func_name.as_str();
-        if is_operator(name) {
-            return self.operator(name, &call.args);
-        }
-        if let Ok(Some(expanded)) = macros::expand(call) {
-            return self.visit(&expanded);
-        }
-        if has_bad_literal(call) {
-            return self.refuse(format!("invalid {name} argument"));
-        }
-        // `sets.contains(a, b)`: a family of functions is nobody's value.
-        let family = |target: &IdedExpr| matches!(&target.expr, Expr::Ident(name) if !self.names.contains_key(name));
-        if let Some(target) = &call.target
-            && family(target)
-        {
-            return Type::Dyn;
-        }
-        let whose = call.target.as_deref().map(|target| self.visit(target));
-        let with: Vec<Type<'n>> = call.args.iter().map(|argument| self.visit(argument)).collect();
-        match types::function(name, whose.as_ref(), &with) {
-            Ok(found) => found,
-            Err(called) => self.refuse(unfit(name, &called)),
+    fn field(&mut self, of: &Type<'n>, name: &str) -> Type<'n> {
+        match of {
+            _ if name.starts_with('`') => self.refuse("unsupported syntax: '`'".to_owned()),
+            Type::Object(fields) => {
+                fields.get(name).unwrap_or_else(|| self.refuse(format!("undefined field '{name}'")))
+            }
+            Type::Of(MAP, parts) => parts[1].clone(),
+            Type::Of(OPTIONAL, parts) => Type::optional(self.field(&parts[0], name)),
+            Type::Dyn | Type::Unknown => of.clone(),
+            other => self.refuse(format!("type '{other}' does not support field selection")),
         }
     }
 
-    fn operator(&mut self, name: &str, operands: &[IdedExpr]) -> Type<'n> {
-        let of: Vec<Type<'n>> = operands.iter().map(|operand| self.visit(operand)).collect();
-        let is_collected = |at: usize| matches!(&operands[at].expr, Expr::Ident(name) if name == macros::RESULT);
-        let found = match (name, &of[..]) {
-            // A loop's list begins empty, and is of what is added to it.
-            ("_+_", [Type::List(_), added]) if is_collected(0) => Some(added.clone()),
-            ("_?_:_", [only, more, _]) if is_collected(2) && only.fits(&BOOL) => Some(more.clone()),
-            ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.fits(&BOOL)) {
-                Some(other) => return self.refuse(format!("expected type 'bool' but found '{other}'")),
-                None => Some(BOOL),
-            },
-            _ => types::operator(name, &of),
-        };
-        match found {
-            Some(found) => found,
-            None => {
-                let of: Vec<String> = of.iter().map(ToString::to_string).collect();
-                self.refuse(unfit(name, &format!("({})", of.join(", "))))
+    fn call(&mut self, call: &CallExpr) -> Type<'n> {
+        let name = call.func_name.as_str();
+        let family = self.family(call);
+        if let Some(family) = family.filter(|family| !self.offers(family, name)) {
+            return self.refuse(undeclared(family));
+        }
+        if let Ok(Some(expanded)) = macros::expand(call) {
+            self.errors.extend(macros::misnamed(call));
+            let found = self.visit(&expanded);
+            // It gives what its argument gives, which need not be known as an optional.
+            return if name == "optFlatMap" && !found.is_known() { Type::Unknown } else { found };
+        }
+        if literals::has_bad_argument(call) {
+            return self.refuse(format!("invalid {name} argument"));
+        }
+        match (family, call.target.as_deref(), &call.args[..]) {
+            (None, Some(template), [with]) if name == "format" => self.format(template, with),
+            (None, target, args) => {
+                let of: Vec<_> = target.into_iter().chain(args).map(|operand| self.visit(operand)).collect();
+                self.operator(name, args, &of).unwrap_or_else(|| self.resolve(name, target.is_some(), &of))
+            }
+            (Some(family), _, args) => {
+                let of: Vec<_> = args.iter().map(|operand| self.visit(operand)).collect();
+                self.resolve(&format!("{family}.{name}"), false, &of)
             }
         }
+    }
+
+    /// `sets` of `sets.contains(a, b)`: a family of functions is nobody's value.
+    fn family<'c>(&self, call: &'c CallExpr) -> Option<&'c str> {
+        let Expr::Ident(name) = &call.target.as_ref()?.expr else { return None };
+        let is_family = (name == "cel" && call.func_name == "bind")
+            || (!standard::is_type(name) && exists(Some(name), &call.func_name));
+        is_family.then_some(name)
+    }
+
+    fn offers(&self, family: &str, name: &str) -> bool {
+        match family {
+            "cel" => self.scope.is_none_or(|scope| scope.device),
+            "jsonpatch" => self.scope.is_none_or(|scope| !scope.device && !scope.rule),
+            _ => overloads::is_declared(&format!("{family}.{name}")),
+        }
+    }
+
+    fn resolve(&mut self, name: &str, is_method: bool, of: &[Type<'n>]) -> Type<'n> {
+        if !overloads::is_declared(name) {
+            return self.refuse(undeclared(name));
+        }
+        overloads::resolve(name, is_method, of).unwrap_or_else(|| {
+            let called =
+                if is_method { format!("{}.({})", of[0], listed(&of[1..])) } else { format!("({})", listed(of)) };
+            self.refuse(format!("found no matching overload for '{name}' applied to '{called}'"))
+        })
+    }
+
+    /// Those that no signature describes.
+    fn operator(&mut self, name: &str, operands: &[IdedExpr], of: &[Type<'n>]) -> Option<Type<'n>> {
+        let is_collected = |at: usize| matches!(&operands[at].expr, Expr::Ident(name) if name == macros::RESULT);
+        Some(match (name, of) {
+            // A loop's list begins empty, and is of what is added to it.
+            ("_+_", [Type::Of(LIST, _), added]) if is_collected(0) => added.clone(),
+            ("_?_:_", [only, more, _]) if is_collected(2) && only.fits(&BOOL) => more.clone(),
+            ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.fits(&BOOL)) {
+                Some(other) => self.refuse(format!("expected type 'bool' but found '{other}'")),
+                None => BOOL,
+            },
+            (OPT_SELECT, [of @ Type::Of(OPTIONAL, _), _]) => self.field(of, literals::text(&operands[1])?),
+            (OPT_SELECT, [of, _]) => Type::optional(self.field(of, literals::text(&operands[1])?)),
+            _ => return None,
+        })
+    }
+
+    fn format(&mut self, template: &IdedExpr, with: &IdedExpr) -> Type<'n> {
+        let outside = std::mem::replace(&mut self.formats, true);
+        let list = match (literals::text(template), &with.expr) {
+            (Some(template), Expr::List(list)) => {
+                let items = self.items(list);
+                self.errors.extend(literals::check_template(template, &items).err());
+                Type::Unknown
+            }
+            _ => self.visit(with),
+        };
+        let of = [self.visit(template), list];
+        self.formats = outside;
+        self.resolve("format", true, &of)
     }
 
     fn comprehension(&mut self, of: &ComprehensionExpr) -> Type<'n> {
@@ -229,113 +229,24 @@ impl<'n> Walk<'n, '_> {
         let outer = self.names.clone();
         // A map is gone through by its keys.
         let item = match range {
-            Type::List(item) => *item,
-            Type::Map(_) | Type::Object(_) => STRING,
-            Type::Plain(name) => {
+            Type::Of(LIST | MAP, parts) => parts[0].clone(),
+            Type::Dyn | Type::Unknown => range,
+            other => {
                 let must = "must be list, map, or dynamic";
-                self.refuse(format!("expression of type '{name}' cannot be range of a comprehension ({must})"))
+                self.refuse(format!("expression of type '{other}' cannot be range of a comprehension ({must})"))
             }
-            Type::Dyn | Type::Null => Type::Dyn,
         };
         self.names.insert(of.iter_var.clone(), item);
-        self.names.extend(of.iter_var2.clone().map(|name| (name, Type::Dyn)));
+        self.names.extend(of.iter_var2.clone().map(|name| (name, Type::Unknown)));
         self.names.insert(of.accu_var.clone(), collected.clone());
         self.visit(&of.loop_cond);
         let step = self.visit(&of.loop_step);
-        if matches!(collected, Type::List(_)) {
+        if matches!(collected, Type::Of(LIST, _)) {
             collected = step;
         }
         self.names.insert(of.accu_var.clone(), collected);
         let result = self.visit(&of.result);
         self.names = outer;
         result
-    }
-}
-
-fn has_bad_literal(call: &CallExpr) -> bool {
-    let [IdedExpr { expr: Expr::Literal(LiteralValue::String(text)), .. }] = &call.args[..] else { return false };
-    match call.func_name.as_str() {
-        "matches" | "find" | "findAll" => !Pattern::is_well_formed(text.inner()),
-        "duration" => duration::strict(text.inner()).is_none(),
-        "timestamp" => standard::evaluators_own("timestamp", text.inner().into()).is_err(),
-        _ => false,
-    }
-}
-
-fn unfit(name: &str, called: &str) -> String {
-    format!("found no matching overload for '{name}' applied to '{called}'")
-}
-
-fn of_literal(literal: &LiteralValue) -> Type<'static> {
-    match literal {
-        LiteralValue::Boolean(_) => BOOL,
-        LiteralValue::Bytes(_) => Type::Plain("bytes"),
-        LiteralValue::Double(_) => Type::Plain("double"),
-        LiteralValue::Int(_) => INT,
-        LiteralValue::Null => Type::Null,
-        LiteralValue::String(_) => STRING,
-        LiteralValue::UInt(_) => Type::Plain("uint"),
-    }
-}
-
-/// Of all items; of none, or of different ones, nothing is known.
-fn common(items: Vec<Type<'_>>) -> Type<'_> {
-    items.into_iter().reduce(|a, b| a.or(&b)).unwrap_or(Type::Dyn)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Schemas;
-
-    fn check(text: &str, wanted: Wanted, expected: &[&str]) {
-        let schemas = Schemas::builtin();
-        let mut models = Models::default();
-        models.name("object", schemas.kind("apps", "v1", "Deployment").expect("a kind"));
-        assert_eq!(models.define("replicas", "object.spec.replicas"), [""; 0]);
-        assert_eq!(models.check(text, wanted), expected, "{text}");
-    }
-
-    #[test]
-    fn what_fits() {
-        for text in [
-            "object.spec.replicas > 1 && object.metadata.name.startsWith('a')",
-            "object.spec.template.spec.containers.all(c, c.image.contains('/') && size(c.args) < 3)",
-            "object.metadata.labels['a'] == 'b' || object.metadata.labels.a == 'b'",
-            "has(object.spec.paused) && !object.spec.paused",
-            "object.spec.template.spec.containers.map(c, c.name).exists(n, n == 'a')",
-            "object.spec.template.spec.containers.filter(c, c.tty).size() == 0",
-            "object.metadata.creationTimestamp + duration('1h') > timestamp('2026-01-01T00:00:00Z')",
-            "variables.replicas * 2 == 4",
-            "authorizer.group('').resource('pods').check('get').allowed()",
-            "object == null || oldObject.whatever > 3",
-            "sets.contains(['a'], ['b']) && quantity('1Gi').isGreaterThan(quantity('1Mi'))",
-            "object.?spec.replicas.orValue(1) == 1",
-            "cel.bind(r, object.spec.replicas, r > 1)",
-            "object.metadata.__namespace__ == object.metadata.namespace",
-            "(object.spec.paused ? 'a' : 'b') in ['a'] && 1.5 > 1 && string(1) + 'a' != ''",
-        ] {
-            check(text, Wanted::Bool, &[]);
-        }
-        check("'wants more, got ' + string(object.spec.replicas)", Wanted::String, &[]);
-    }
-
-    #[test]
-    fn what_cannot_be() {
-        let overload = |of: &str| format!("found no matching overload for {of}");
-        let check = |text: &str, of: &str| check(text, Wanted::Bool, &[of]);
-        check("object.spec.replicas > '1'", &overload("'_>_' applied to '(int, string)'"));
-        check("variables.replicas == 'a'", &overload("'_==_' applied to '(int, string)'"));
-        check("object.spec.replicas.startsWith('1')", &overload("'startsWith' applied to 'int.(string)'"));
-        check("object.spec.template.spec.containers.all(c, c.name > 1)", &overload("'_>_' applied to '(string, int)'"));
-        check("variables.replica > 1", "undefined field 'replica'");
-        check("object.spec.replica > 1", "undefined field 'replica'");
-        check("object.spec.replicas.count > 1", "type 'int' does not support field selection");
-        check("object.spec.replicas", "must evaluate to bool");
-        super::tests::check(
-            "'wants more, got ' + object.spec.replicas",
-            Wanted::String,
-            &[&overload("'_+_' applied to '(string, int)'")],
-        );
     }
 }

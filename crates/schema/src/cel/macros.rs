@@ -60,6 +60,16 @@ pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
     Ok(Some(bind(TARGET, target.clone(), within)))
 }
 
+/// What is wrong with the names that a macro of two variables gives them.
+pub(super) fn misnamed(call: &CallExpr) -> Option<String> {
+    let [key, value, _, ..] = &call.args[..] else { return None };
+    match (variable(key).ok()?, variable(value).ok()?) {
+        _ if call.func_name == "bind" => None,
+        ("__result__", _) | (_, "__result__") => Some("iteration variable overwrites accumulator variable".to_owned()),
+        (key, value) => (key == value).then(|| format!("duplicate variable name: {key}")),
+    }
+}
+
 pub(super) fn register(context: &mut Context<'_>) {
     context.add_function(LISTED, |optional: Value| present(&[optional]));
     context.add_function("optional.unwrap", |optionals: Arc<Vec<Value>>| present(&optionals));

@@ -30,7 +30,7 @@ pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -
 }
 
 /// Precision, verb, and the text that follows.
-fn clause(text: &str) -> Option<(u16, char, &str)> {
+pub(super) fn clause(text: &str) -> Option<(u16, char, &str)> {
     let (precision, rest) = match text.strip_prefix('.') {
         Some(text) => text.split_at(text.find(|sign: char| !sign.is_ascii_digit())?),
         None => ("6", text),

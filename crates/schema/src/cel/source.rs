@@ -27,6 +27,29 @@ pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
     parsed.unwrap_or_else(|_| Err("ERROR: Syntax error".to_owned()))
 }
 
+/// An error about an unknown name, with a mark under that name. The parser keeps no positions, so there is one only if the
+/// name is written once.
+pub(super) fn located(error: &str, text: &str) -> String {
+    let marked = || {
+        let said = error.strip_prefix("ERROR: ")?;
+        let name = said.strip_prefix("undeclared reference to '").or_else(|| said.strip_prefix("undefined field '"))?;
+        let at = position(name.split('\'').next()?, text)?;
+        let (row, before) = text[..at].split('\n').enumerate().last()?;
+        let (line, column) = (text.lines().nth(row)?, before.chars().count());
+        Some(format!("ERROR: <input>:{}:{}: {said}\n | {line}\n | {}^", row + 1, column + 1, ".".repeat(column)))
+    };
+    marked().unwrap_or_else(|| error.to_owned())
+}
+
+/// A call is at its parenthesis, a field at its dot.
+fn position(name: &str, text: &str) -> Option<usize> {
+    let in_word = |sign: char| sign.is_alphanumeric() || sign == '_';
+    let around = text.match_indices(name).map(|(at, _)| (&text[..at], &text[at + name.len()..]));
+    let mut words = around.filter(|(before, after)| !before.ends_with(in_word) && !after.starts_with(in_word));
+    let (before, after) = words.next().filter(|_| words.next().is_none())?;
+    Some(if after.starts_with('(') { before.len() + name.len() } else { before.trim_end_matches(['.', '?']).len() })
+}
+
 /// From the next token on.
 fn skip_blank(mut text: &str) -> &str {
     while let Some(comment) = text.trim_start().strip_prefix("//") {

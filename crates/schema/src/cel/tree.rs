@@ -175,7 +175,7 @@ fn text(text: &str) -> IdedExpr {
     IdedExpr { id: 0, expr: Expr::Literal(LiteralValue::String(text.into())) }
 }
 
-fn undeclared(name: &str) -> String {
+pub(super) fn undeclared(name: &str) -> String {
     format!("undeclared reference to '{name}' (in container '')")
 }
 
@@ -188,12 +188,12 @@ fn dotted(select: &SelectExpr) -> Option<String> {
     }
 }
 
-pub(super) fn is_operator(name: &str) -> bool {
+fn is_operator(name: &str) -> bool {
     !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 /// Nobody tells which functions there are, but a call of one that is missing says so.
-fn exists(family: Option<&str>, name: &str) -> bool {
+pub(super) fn exists(family: Option<&str>, name: &str) -> bool {
     let target = family.map(|family| Box::new(IdedExpr { id: 0, expr: Expr::Ident(family.to_owned()) }));
     let call = CallExpr { func_name: name.to_owned(), target, args: Vec::new() };
     let answer = Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, functions());

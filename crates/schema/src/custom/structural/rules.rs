@@ -8,7 +8,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JS
 use super::bounds;
 use super::costs::Costs;
 use super::expression::look;
-use crate::cel::{Expression, Misfit, Models, Wanted, source};
+use crate::cel::{Expression, Misfit, Models, Wanted, is_typed, source};
 use crate::custom::rules::SCOPE;
 
 const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
@@ -115,7 +115,9 @@ fn below<'s>(schema: &'s JSONSchemaProps, path: &str) -> Option<&'s JSONSchemaPr
 fn models<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> Models<'s> {
     let mut models = Models::default();
     models.name_by_schema("self", schema);
-    if rule.optional_old_self != Some(true) {
+    if rule.optional_old_self == Some(true) {
+        models.optional_by_schema("oldSelf", schema);
+    } else {
         models.name_by_schema("oldSelf", schema);
     }
     models
@@ -133,6 +135,9 @@ fn compile(text: &str, wanted: Wanted, models: &Models<'_>) -> Result<(), String
 
 /// Of one evaluation, if the rule can run at all.
 fn cost(text: &str, wanted: Wanted, models: &Models<'_>, schema: &JSONSchemaProps, root: bool) -> Result<u64, String> {
+    if !root && !is_typed(schema) {
+        return Err("failed to construct type information for x-kubernetes-validations rules".to_owned());
+    }
     compile(text, wanted, models)?;
     let seen = look(&source::parse(text)?, schema, root);
     seen.error.map_or(Ok(seen.cost), |error| Err(format!("compilation failed: ERROR: {error}")))
@@ -148,12 +153,13 @@ mod tests {
 
     use super::*;
 
-    /// How the refusal ends; nothing if there is none.
+    /// A part of the refusal; nothing if there is none.
     fn check(rule: Value, expected: &str) {
         let schema = json!({"type": "object", "x-kubernetes-validations": [rule], "properties": {
             "n": {"type": "integer"}, "port": {"x-kubernetes-int-or-string": true},
             "at": {"type": "string", "format": "date-time"}, "long": {"type": "string", "format": "duration"},
             "refs": {"type": "array", "maxItems": 8, "items": {"type": "object", "properties": {"a": {"type": "string"}}}},
+            "any": {"x-kubernetes-preserve-unknown-fields": true},
             "counts": {"type": "object", "maxProperties": 8, "additionalProperties": {"type": "integer"}},
         }});
         let mut found = ErrorList::new();
@@ -165,7 +171,7 @@ mod tests {
             &mut Costs::default(),
             &mut found,
         );
-        assert!(found.is_empty() == expected.is_empty() && found.to_string().ends_with(expected), "{rule}: {found}");
+        assert!(found.is_empty() == expected.is_empty() && found.to_string().contains(expected), "{rule}: {found}");
     }
 
     #[test]
@@ -176,6 +182,7 @@ mod tests {
             "(self.n > 0 ? self.port : 1) == 'a' && !(self.n in {})",
             "self.refs.all(v, self.counts.all(k, v, v > 0))",
             "self.?n.optMap(n, n + 1).orValue(0) == 0",
+            "self.?n.optFlatMap(n, self.port) == 1 && self.port[?'a'] == 1",
         ] {
             check(json!({"rule": rule}), "");
         }
@@ -201,5 +208,29 @@ mod tests {
         check(json!({"rule": "true", "fieldPath": ".refs.a"}), "must be a valid path");
         check(json!({"rule": "true", "optionalOldSelf": true}), "may not be set if oldSelf is not used in rule");
         check(json!({"rule": "true", "messageExpression": "self.n"}), "messageExpression must evaluate to a string");
+    }
+
+    #[test]
+    fn what_upstream_cannot_compile_is_refused() {
+        for (rule, expected) in [
+            ("self.port", "must evaluate to a bool"),
+            ("has(self.any)", "undefined field 'any'"),
+            ("self.refs[0] == self", "applied to '(object, object)'"),
+            ("self.?n == 1", "applied to '(optional_type(int), int)'"),
+            ("self.n in [1, self.port]", "expected type 'int' but found 'dyn'"),
+            ("isIP(cidr('10.0.0.0/8'))", "'isIP' applied to '(net.CIDR)'"),
+            ("['a'].sum() == 'a'", "'sum' applied to 'list(string).()'"),
+            ("math.abs(self.n) > 1", "undeclared reference to 'math'"),
+            ("cel.bind(a, true, a)", "undeclared reference to 'cel'"),
+            ("self.refs.all(i, i, true)", "duplicate variable name: i"),
+            ("int('a') == 1", "invalid int argument"),
+            ("'a'.matches('a++')", "invalid matches argument"),
+            ("'%d'.format(['a']) == ''", "decimal clause can only be used on integers, was given string"),
+            ("'%d'.format([1, 2]) == ''", "(expected 1, got 2)"),
+            ("self.z > 1", "<input>:1:5: undefined field 'z'\n | self.z > 1\n | ....^"),
+        ] {
+            check(json!({"rule": rule}), expected);
+        }
+        check(json!({"rule": r"'%s%% %d'.format(['a', self.port]).matches(r'\++[*+]')"}), "");
     }
 }

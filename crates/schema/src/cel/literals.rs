@@ -1,0 +1,93 @@
+//! Arguments that are written out, and so can be found wrong before an expression runs.
+
+use std::sync::LazyLock;
+
+use kube_cel::cel::Value;
+use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue};
+use regex::Regex;
+
+use super::budget::Budget;
+use super::types::{BOOL, INT, OPTIONAL, STRING, Type};
+use super::{calls, functions, printing};
+use crate::re2::Pattern;
+
+pub(super) fn type_of(literal: &LiteralValue) -> Type<'static> {
+    match literal {
+        LiteralValue::Boolean(_) => BOOL,
+        LiteralValue::Bytes(_) => Type::Plain("bytes"),
+        LiteralValue::Double(_) => Type::Plain("double"),
+        LiteralValue::Int(_) => INT,
+        LiteralValue::Null => Type::Null,
+        LiteralValue::String(_) => STRING,
+        LiteralValue::UInt(_) => Type::Plain("uint"),
+    }
+}
+
+pub(super) fn text(node: &IdedExpr) -> Option<&str> {
+    match &node.expr {
+        Expr::Literal(LiteralValue::String(text)) => Some(text.inner()),
+        _ => None,
+    }
+}
+
+/// A pattern that is none, or a constant that cannot be converted.
+pub(super) fn has_bad_argument(call: &CallExpr) -> bool {
+    let name = call.func_name.as_str();
+    match (name, &call.target, &call.args[..]) {
+        ("matches" | "find" | "findAll", Some(_), [pattern, ..]) | ("matches", None, [_, pattern]) => {
+            text(pattern).is_some_and(|pattern| !Pattern::is_well_formed(pattern) || repeats_twice(pattern))
+        }
+        ("bool" | "int" | "uint" | "double" | "duration" | "timestamp", None, [given])
+            if matches!(given.expr, Expr::Literal(_)) =>
+        {
+            let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0));
+            !std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).is_ok()).unwrap_or(false)
+        }
+        _ => false,
+    }
+}
+
+/// `a++`, which the `regex` crate takes and RE2 does not. Quoted text, escapes and classes are passed over.
+fn repeats_twice(pattern: &str) -> bool {
+    const PIECE: &str = r"(?s)\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]|([*+?][*+])";
+    static PIECES: LazyLock<Regex> = LazyLock::new(|| Regex::new(PIECE).expect("a pattern written here compiles"));
+    PIECES.captures_iter(pattern).any(|piece| piece.get(1).is_some())
+}
+
+/// The clauses of `'%s has %d'.format([a, b])` against its arguments.
+pub(super) fn check_template(mut template: &str, arguments: &[Type<'_>]) -> Result<(), String> {
+    let mut used = 0;
+    while let Some((_, after)) = template.split_once('%') {
+        let (_, verb, behind) = printing::clause(after).ok_or("unexpected end of string")?;
+        template = behind;
+        if verb != '%' {
+            check_clause(verb, arguments.get(used).ok_or_else(|| format!("index {used} out of range"))?)?;
+            used += 1;
+        }
+    }
+    if used < arguments.len() {
+        return Err(format!("too many arguments supplied to string.format (expected {used}, got {})", arguments.len()));
+    }
+    Ok(())
+}
+
+fn check_clause(verb: char, of: &Type<'_>) -> Result<(), String> {
+    const PRINTABLE: &str = "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, \
+                             durations, and timestamps";
+    let is = |names: &[&'static str]| names.iter().any(|name| of.fits(&Type::Plain(name)));
+    let (fits, why) = match (verb, of) {
+        ('s', Type::Plain(name)) => (!name.contains('.'), PRINTABLE),
+        ('s', _) => (!matches!(of, Type::Object(_) | Type::Of(OPTIONAL, _)), PRINTABLE),
+        ('d', _) => (is(&["int", "uint"]), "decimal clause can only be used on integers"),
+        ('o', _) => (is(&["int", "uint"]), "octal clause can only be used on integers"),
+        ('b', _) => (is(&["int", "uint", "bool"]), "only integers and bools can be formatted as binary"),
+        ('f', _) => (is(&["double", "string"]), "fixed-point clause can only be used on doubles"),
+        ('e', _) => (is(&["double", "string"]), "scientific clause can only be used on doubles"),
+        ('x' | 'X', _) => (
+            is(&["int", "uint", "string", "bytes"]),
+            "only integers, byte buffers, and strings can be formatted as hex",
+        ),
+        _ => return Err(format!("could not parse formatting clause: unrecognized formatting clause \"{verb}\"")),
+    };
+    if fits { Ok(()) } else { Err(format!("error during formatting: {why}, was given {of}")) }
+}

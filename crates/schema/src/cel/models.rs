@@ -1,0 +1,164 @@
+//! Judges an expression by the types of what it names.
+
+use std::collections::BTreeMap;
+
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
+
+use super::infer::Walk;
+use super::types::{BOOL, STRING, Type};
+use super::{CompileError, Expression, Scope, source};
+use crate::node::Node;
+
+/// The models of what an expression names; names without one can be anything.
+#[derive(Clone, Default)]
+pub struct Models<'n> {
+    names: BTreeMap<String, Type<'n>>,
+    variables: BTreeMap<String, Type<'n>>,
+}
+
+/// What the answer of an expression is used as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    Bool,
+    String,
+    StringOrNull,
+    Any,
+}
+
+impl Wanted {
+    fn takes(self, found: &Type<'_>) -> bool {
+        match self {
+            Wanted::Bool => found.may_equal(&BOOL),
+            Wanted::String => found.may_equal(&STRING),
+            Wanted::StringOrNull => found.may_equal(&STRING) || matches!(found, Type::Null),
+            Wanted::Any => true,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Wanted::Bool => "bool",
+            Wanted::String => "string",
+            Wanted::StringOrNull => "one of [string null_type]",
+            Wanted::Any => "any",
+        }
+    }
+}
+
+/// Why an expression is not taken.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Misfit {
+    #[error(transparent)]
+    Compile(#[from] CompileError),
+    #[error("must evaluate to {} but got {found}", wanted.name())]
+    Answer { wanted: Wanted, found: String },
+}
+
+impl<'n> Models<'n> {
+    pub fn name(&mut self, name: &str, model: &'n Node) {
+        self.names.insert(name.to_owned(), Type::of(model));
+    }
+
+    pub(crate) fn name_by_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
+        self.names.insert(name.to_owned(), Type::of_schema(schema));
+    }
+
+    pub(crate) fn optional_by_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
+        self.names.insert(name.to_owned(), Type::optional(Type::of_schema(schema)));
+    }
+
+    /// Judges an expression that is about to be stored. What is stored already is compiled without regard to types.
+    pub fn admit(&self, text: &str, scope: Scope, wanted: Wanted) -> Result<(), Misfit> {
+        let refusal = |error: &str| CompileError(source::located(error, text));
+        Expression::compile(text, scope).map_err(|error| refusal(&error.0))?;
+        let (found, errors) = self.infer(text, Some(scope));
+        match (errors.first(), found) {
+            (Some(error), _) => Err(refusal(&format!("ERROR: {error}")).into()),
+            (None, Type::Dyn) if scope.device => Ok(()),
+            (None, found) if wanted.takes(&found) => Ok(()),
+            (None, Type::Null) => Err(Misfit::Answer { wanted, found: "null_type".to_owned() }),
+            (None, found) => Err(Misfit::Answer { wanted, found: found.to_string() }),
+        }
+    }
+
+    /// `variables.name` from here on, and what is wrong with it.
+    pub fn define(&mut self, name: &str, text: &str) -> Vec<String> {
+        let (found, errors) = self.infer(text, None);
+        self.variables.insert(name.to_owned(), found.of_variable());
+        errors
+    }
+
+    /// What is wrong with an expression.
+    pub fn check(&self, text: &str, wanted: Wanted) -> Vec<String> {
+        let (found, mut errors) = self.infer(text, None);
+        if errors.is_empty() && !wanted.takes(&found) {
+            errors.push(format!("must evaluate to {}", wanted.name()));
+        }
+        errors
+    }
+
+    fn infer(&self, text: &str, scope: Option<Scope>) -> (Type<'n>, Vec<String>) {
+        // What cannot be read has been refused before.
+        let Ok(tree) = source::parse(text) else {
+            return (Type::Unknown, Vec::new());
+        };
+        Walk::new(self.names.clone(), &self.variables, scope).run(&tree)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Schemas;
+
+    fn check(text: &str, wanted: Wanted, expected: &[&str]) {
+        let schemas = Schemas::builtin();
+        let mut models = Models::default();
+        models.name("object", schemas.kind("apps", "v1", "Deployment").expect("a kind"));
+        assert_eq!(models.define("replicas", "object.spec.replicas"), [""; 0]);
+        assert_eq!(models.check(text, wanted), expected, "{text}");
+    }
+
+    #[test]
+    fn what_fits() {
+        for text in [
+            "object.spec.replicas > 1 && object.metadata.name.startsWith('a')",
+            "object.spec.template.spec.containers.all(c, c.image.contains('/') && size(c.args) < 3)",
+            "object.metadata.labels['a'] == 'b' || object.metadata.labels.a == 'b'",
+            "has(object.spec.paused) && !object.spec.paused",
+            "object.spec.template.spec.containers.map(c, c.name).exists(n, n == 'a')",
+            "object.spec.template.spec.containers.filter(c, c.tty).size() == 0",
+            "object.metadata.creationTimestamp + duration('1h') > timestamp('2026-01-01T00:00:00Z')",
+            "variables.replicas * 2 == 4",
+            "authorizer.group('').resource('pods').check('get').allowed()",
+            "object == null || oldObject.whatever > 3",
+            "sets.contains(['a'], ['b']) && quantity('1Gi').isGreaterThan(quantity('1Mi'))",
+            "object.?spec.replicas.orValue(1) == 1",
+            "cel.bind(r, object.spec.replicas, r > 1)",
+            "object.metadata.__namespace__ == object.metadata.namespace",
+            "(object.spec.paused ? 'a' : 'b') in ['a'] && 1.5 > 1 && string(1) + 'a' != ''",
+        ] {
+            check(text, Wanted::Bool, &[]);
+        }
+        check("'wants more, got ' + string(object.spec.replicas)", Wanted::String, &[]);
+    }
+
+    #[test]
+    fn what_cannot_be() {
+        let overload = |of: &str| format!("found no matching overload for {of}");
+        let check = |text: &str, of: &str| check(text, Wanted::Bool, &[of]);
+        check("object.spec.replicas > '1'", &overload("'_>_' applied to '(int, string)'"));
+        check("variables.replicas == 'a'", &overload("'_==_' applied to '(int, string)'"));
+        check("object.spec.replicas.startsWith('1')", &overload("'startsWith' applied to 'int.(string)'"));
+        check("object.spec.template.spec.containers.all(c, c.name > 1)", &overload("'_>_' applied to '(string, int)'"));
+        check("variables.replica > 1", "undefined field 'replica'");
+        check("object.spec.replica > 1", "undefined field 'replica'");
+        check("object.spec.replicas.count > 1", "type 'int' does not support field selection");
+        check("object.spec.replicas", "must evaluate to bool");
+        super::tests::check(
+            "'wants more, got ' + object.spec.replicas",
+            Wanted::String,
+            &[&overload("'_+_' applied to '(string, int)'")],
+        );
+    }
+}

@@ -1,0 +1,109 @@
+//! What operators and functions take and give, from `data/functions.txt`. The evaluator has more functions than are
+//! declared there; expressions that are stored already may go on using them.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use super::types::Type;
+
+const PARAMETERS: [&str; 2] = ["A", "B"];
+
+/// What the parameters stand for in one call.
+type Bound<'n> = [Option<Type<'n>>; 2];
+
+struct Overload {
+    is_method: bool,
+    /// The receiver first.
+    takes: Vec<Type<'static>>,
+    gives: Type<'static>,
+}
+
+/// One for each `X`.
+static LINES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let lines =
+        include_str!("../../data/functions.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = lines.map(|line| line.split_once(" for ").unwrap_or((line, "")));
+    lines.flat_map(|(line, each)| each.split(' ').map(|of| line.replace('X', of))).collect()
+});
+
+static OVERLOADS: LazyLock<HashMap<&str, Vec<Overload>>> = LazyLock::new(|| {
+    let mut found: HashMap<_, Vec<_>> = HashMap::new();
+    for line in LINES.iter() {
+        let (names, signature) = line.split_once(" :: ").expect("a line has names and a signature");
+        names.split(' ').for_each(|name| found.entry(name).or_default().push(Overload::parse(signature)));
+    }
+    found
+});
+
+pub(super) fn is_declared(name: &str) -> bool {
+    OVERLOADS.contains_key(name)
+}
+
+/// What a call gives; `None` if no overload takes such operands.
+pub(super) fn resolve<'n>(name: &str, is_method: bool, operands: &[Type<'n>]) -> Option<Type<'n>> {
+    let alike = OVERLOADS.get(name)?.iter().filter(|of| of.is_method == is_method && of.takes.len() == operands.len());
+    let mut results = alike.filter_map(|overload| overload.apply(operands));
+    let first = results.next()?;
+    if results.all(|other| first.is_known() && other.is_known() && other.may_equal(&first)) {
+        return Some(first);
+    }
+    Some(if operands.iter().all(Type::is_known) { Type::Dyn } else { Type::Unknown })
+}
+
+impl Overload {
+    fn parse(signature: &'static str) -> Self {
+        let (takes, gives) = signature.split_once(") -> ").expect("a signature has a result");
+        let (receiver, arguments) = takes.split_once(".(").unwrap_or(("", &takes[1..]));
+        let takes = [parse_types(receiver), parse_types(arguments)].concat();
+        Self { is_method: !receiver.is_empty(), takes, gives: parse_type(gives) }
+    }
+
+    fn apply<'n>(&self, operands: &[Type<'n>]) -> Option<Type<'n>> {
+        let mut bound = Bound::default();
+        let fits = self.takes.iter().zip(operands).all(|(wanted, given)| bind(wanted, given, &mut bound));
+        fits.then(|| filled(&self.gives, &bound))
+    }
+}
+
+fn parse_types(list: &'static str) -> Vec<Type<'static>> {
+    let mut depth = 0;
+    let separates = |sign: char| {
+        depth += i32::from(sign == '(') - i32::from(sign == ')');
+        sign == ',' && depth == 0
+    };
+    list.split_terminator(separates).map(str::trim).map(parse_type).collect()
+}
+
+fn parse_type(text: &'static str) -> Type<'static> {
+    match text.strip_suffix(')').and_then(|text| text.split_once('(')) {
+        Some((name, parts)) => Type::Of(name, parse_types(parts)),
+        None if text == "dyn" => Type::Dyn,
+        None => Type::Plain(text),
+    }
+}
+
+fn parameter(of: &Type<'_>) -> Option<usize> {
+    PARAMETERS.iter().position(|parameter| matches!(of, Type::Plain(name) if name == parameter))
+}
+
+fn bind<'n>(wanted: &Type<'n>, given: &Type<'n>, bound: &mut Bound<'n>) -> bool {
+    if let Some(at) = parameter(wanted) {
+        let known = bound[at].get_or_insert_with(|| given.clone());
+        let fits = known.fits(given);
+        *known = known.or(given);
+        return fits;
+    }
+    match (wanted, given) {
+        (Type::Of(_, parts), Type::Unknown) => parts.iter().all(|part| bind(part, given, bound)),
+        (Type::Of(a, wanted), Type::Of(b, given)) => a == b && wanted.iter().zip(given).all(|(a, b)| bind(a, b, bound)),
+        _ => wanted.fits(given),
+    }
+}
+
+fn filled<'n>(result: &Type<'n>, bound: &Bound<'n>) -> Type<'n> {
+    match (parameter(result), result) {
+        (Some(at), _) => bound[at].clone().unwrap_or(Type::Unknown),
+        (None, Type::Of(name, parts)) => Type::Of(name, parts.iter().map(|part| filled(part, bound)).collect()),
+        (None, _) => result.clone(),
+    }
+}
