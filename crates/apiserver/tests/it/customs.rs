@@ -306,3 +306,13 @@ async fn a_null_is_dropped_from_a_create_and_refused_in_an_apply() {
         assert_eq!(apply(name, json!({"cron": "*", "replicas": null})).await.1["spec"], kept);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_applied_in_place_of_all_fields_is_validated() {
+    let (_h, c) = defined().await;
+    for (spec, expected) in [(json!({"cron": "*"}), 201), (json!({}), 422), (Value::Null, 422)] {
+        let (path, config) = (format!("{TABS}/a?fieldManager=m"), tab("a", spec).to_string().into_bytes());
+        let (code, answer) = c.send(http::Method::PATCH, &path, "application/apply-patch+yaml", config).await;
+        assert_eq!(code, expected, "{answer}");
+    }
+}

@@ -165,6 +165,10 @@ pub fn apply(
 
     let merged = merge::merge(live, config, request.node);
     let object = match &last {
+        // A custom resource keeps the `{}` or `null` that is applied in place of what goes.
+        Some(last) if request.node.definition().is_none() && last.fields != own.fields => {
+            merge::merge(&take_back(merged, last, &own, &managed, request), config, request.node)
+        }
         Some(last) => take_back(merged, last, &own, &managed, request),
         None => merged,
     };
