@@ -78,6 +78,14 @@ pub fn controller(object: &Value) -> Option<&Value> {
     owners.iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)))
 }
 
+/// Makes a member of one object what it is in another, which may be absent.
+pub fn copy(to: &mut Value, from: &Value, member: &str) {
+    match from.get(member) {
+        Some(value) => as_object(to).insert(member.to_owned(), value.clone()),
+        None => as_object(to).remove(member),
+    };
+}
+
 /// `metadata`, made when absent.
 pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     let root = as_object(object);

@@ -151,7 +151,9 @@ fn check_kind(header: &go::Header, expected: &Gvk) -> Result<(), DecodeError> {
     };
     // Clients write the options of a delete in the version of what they delete.
     let options = kind == DELETE_OPTIONS && *kind == *expected.kind;
-    if found == *expected || options {
+    // Old drainers still send the beta of it, which has the same fields.
+    let eviction = found == Gvk::new("policy", "v1beta1", "Eviction") && found.kind == expected.kind;
+    if found == *expected || options || eviction {
         return Ok(());
     }
     let unfit = |cause: String| DecodeError::Unfit {

@@ -204,8 +204,8 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     policy_parameters::check(attributes, object)
 }
 
-/// What a kubelet may ask a token for.
-pub fn token(
+/// Where a token may be asked for, and what for by a kubelet.
+pub async fn token(
     api: &Api,
     kind: &Kind,
     writer: &Writer<'_>,
@@ -215,6 +215,9 @@ pub fn token(
 ) -> Result<(), ApiError> {
     let (operation, subresource) = (Operation::Create, "token");
     let attributes = Attributes { api, kind, writer, operation, subresource, old: None, options: None };
+    if attributes.is_on(Plugin::NamespaceLifecycle) {
+        namespace_lifecycle::admit(&attributes, token).await?;
+    }
     if !attributes.is_on(Plugin::NodeRestriction) {
         return Ok(());
     }

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::ErrorList;
 use api::table::{Resource, Sub};
+use api::{ErrorList, meta};
 use registry::{Context, Erased};
 use schema::Custom;
 use serde_json::{Error, Value};
@@ -33,14 +33,6 @@ impl CustomRules {
     }
 }
 
-fn take(from: &Value, field: &str, to: &mut Value) {
-    let Some(members) = to.as_object_mut() else { return };
-    match from.get(field) {
-        Some(value) => members.insert(field.to_owned(), value.clone()),
-        None => members.remove(field),
-    };
-}
-
 impl Erased for CustomRules {
     fn default(&self, object: &mut Value) -> Result<(), Error> {
         self.custom.default(object);
@@ -49,7 +41,7 @@ impl Erased for CustomRules {
 
     fn prepare_create(&self, object: &mut Value, _ctx: &Context) -> Result<(), Error> {
         if self.has_status {
-            take(&Value::Null, "status", object);
+            meta::copy(object, &Value::Null, "status");
             // A status may have a default, such as a Gateway's Pending conditions.
             self.custom.default(object);
         }
@@ -59,13 +51,13 @@ impl Erased for CustomRules {
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), Error> {
         if ctx.status {
             let mut changed = old.clone();
-            take(new, "status", &mut changed);
+            meta::copy(&mut changed, new, "status");
             if let Some(metadata) = changed.get_mut("metadata") {
-                take(&new["metadata"], "managedFields", metadata);
+                meta::copy(metadata, &new["metadata"], "managedFields");
             }
             *new = changed;
         } else if self.has_status {
-            take(old, "status", new);
+            meta::copy(new, old, "status");
         }
         Ok(())
     }
@@ -73,7 +65,7 @@ impl Erased for CustomRules {
     fn validate_create(&self, object: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
         let mut object = Cow::Borrowed(object);
         if self.has_status && object.get("status").is_some() {
-            take(&Value::Null, "status", object.to_mut());
+            meta::copy(object.to_mut(), &Value::Null, "status");
         }
         Ok(apart(|| self.custom.validate(&object, None)))
     }

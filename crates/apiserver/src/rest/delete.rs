@@ -125,7 +125,7 @@ async fn attempt(
         return Ok((done, true));
     }
     if marked == old.value {
-        return Ok((Swapped::Done(crate::object::with_revision(&crate::object::encode(&marked), old.revision)), false));
+        return Ok((write::leave(api, kind, old).await?, false));
     }
     Ok((write::swap(api, kind, &marked, old.revision, writer.dry_run).await?, false))
 }
@@ -156,11 +156,12 @@ pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> R
 fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>, ApiError> {
     let default = kind.strategy.grace_period_seconds(object).map_err(|e| decode::misfit(&kind.row, &e))?;
     let Some(default) = default else { return Ok(None) };
-    let asked = options.grace_period_seconds.unwrap_or(default);
+    let granted = object["metadata"]["deletionGracePeriodSeconds"].as_i64();
+    let asked = options.grace_period_seconds.or(granted).unwrap_or(default);
     // Nothing runs yet, or nothing runs any more.
     let phase = object.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
     let unscheduled = object.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default().is_empty();
-    if kind.is("", "pods") && (unscheduled || matches!(phase, "Succeeded" | "Failed")) {
+    if granted.is_none() && (unscheduled || matches!(phase, "Succeeded" | "Failed")) {
         return Ok(Some(0));
     }
     Ok(Some(if asked < 0 { 1 } else { asked.min(MAX_GRACE_SECONDS) }))
@@ -169,10 +170,15 @@ fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>,
 /// The object as it is marked for deletion.
 fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation, grace: Option<i64>) -> Value {
     let mut object = old.clone();
-    set_propagation(&mut object, propagation);
     let seconds = grace.unwrap_or(0);
     let before = old.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
     let since = meta::deletion_timestamp(old);
+    // What is on its way goes on as it was told, unless it is told to hurry.
+    let waits = before.map_or(kind.is("", "namespaces"), |before| before > 0 && seconds >= before);
+    if since.is_some() && waits {
+        return object;
+    }
+    set_propagation(&mut object, propagation);
     if let (Some(since), Some(before)) = (since, before) {
         // A later delete can shorten the grace period and never lengthens it.
         if grace.is_none() || seconds >= before {
@@ -186,7 +192,8 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
         return object;
     }
     set_deletion(&mut object, writer.now + SignedDuration::from_secs(seconds), seconds);
-    if meta::generation(&object) > 0 {
+    let is_definition = kind.is(extensions::GROUP, extensions::PLURAL);
+    if meta::generation(&object) > 0 && !is_definition {
         let generation = meta::generation(&object) + 1;
         meta::metadata_mut(&mut object).insert("generation".to_owned(), generation.into());
     }
@@ -194,7 +201,8 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
         object["status"]["phase"] = "Terminating".into();
         meta::metadata_mut(&mut object).remove("deletionGracePeriodSeconds");
     }
-    if kind.is(extensions::GROUP, extensions::PLURAL) {
+    if is_definition {
+        meta::metadata_mut(&mut object).remove("deletionGracePeriodSeconds");
         extensions::mark(&mut object, writer.now);
     }
     object
@@ -208,6 +216,10 @@ fn set_deletion(object: &mut Value, when: jiff::Timestamp, seconds: i64) {
 
 /// What was asked for; else what the object's finalizers say already; else what the kind has always done.
 fn propagation(kind: &Kind, object: &Value, writer: &Writer<'_>, options: &Deletion) -> Propagation {
+    // The garbage collector does not look at events, and would never take its finalizer off.
+    if kind.is("", "events") {
+        return Propagation::Default;
+    }
     let decided = meta::finalizers(object).iter().any(|f| *f == ORPHAN || *f == FOREGROUND);
     if options.propagation != Propagation::Default || decided || !kind.strategy.orphans_by_default() {
         return options.propagation;

@@ -88,6 +88,8 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
     let updated = update_served(api, &writer, &target, &|_| Ok(object.clone())).await;
     match updated {
         Err(error) if error.code() == 404 && !status && kind.strategy.allow_create_on_update() => {
+            // A copy of what was deleted meanwhile does not bring it back.
+            check_uid(kind, &object, "")?;
             // Whoever may only change must not make.
             let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
             api.authorizer.authorize(&request.user, &asked)?;
@@ -297,14 +299,7 @@ async fn finish(api: &Api, writer: &Writer<'_>, kind: &Kind, old: &Current, new:
         return Ok(done);
     }
     if !old.renewed && object::is_same(new, &old.value) {
-        // A change that changes nothing must hold against the newest object, too.
-        if !old.live {
-            let live = write::live(api, kind, meta::namespace(new), meta::name(new)).await?;
-            if live.as_ref().map(|l| l.revision) != Some(old.revision) {
-                return Ok(Swapped::Clash(live));
-            }
-        }
-        return Ok(Swapped::Done(object::with_revision(&object::encode(new), old.revision)));
+        return write::leave(api, kind, old).await;
     }
     write::swap(api, kind, new, old.revision, writer.dry_run).await
 }
@@ -316,15 +311,20 @@ fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {
     meta::is_deleting(&old.value) && meta::finalizers(new).is_empty() && grace == 0 && !namespace_kept
 }
 
+pub fn check_uid(kind: &Kind, sent: &Value, uid: &str) -> Result<(), ApiError> {
+    let given = meta::uid(sent);
+    if given.is_empty() || given == uid {
+        return Ok(());
+    }
+    let why = format!("Precondition failed: UID in precondition: {given}, UID in object meta: {uid}");
+    Err(ApiError::conflict(kind.row.group_resource(), meta::name(sent), &why))
+}
+
 /// The resourceVersion and uid that the client named must be the object's.
 fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), ApiError> {
     let gr = kind.row.group_resource();
     let name = meta::name(&old.value);
-    let (uid, given) = (meta::uid(&old.value), meta::uid(new));
-    if !given.is_empty() && given != uid {
-        let why = format!("Precondition failed: UID in precondition: {given}, UID in object meta: {uid}");
-        return Err(ApiError::conflict(gr, name, &why));
-    }
+    check_uid(kind, new, meta::uid(&old.value))?;
     match meta::resource_version(new) {
         "" | "0" if kind.strategy.allow_unconditional_update() => Ok(()),
         "" | "0" => {
@@ -351,7 +351,7 @@ fn keep_metadata(new: &mut Value, old: &Value) {
     let metadata = meta::metadata_mut(new);
     metadata.insert("resourceVersion".to_owned(), revision.into());
     for field in ["uid", "deletionTimestamp", "deletionGracePeriodSeconds"] {
-        if metadata.get(field).is_none_or(Value::is_null) {
+        if metadata.get(field).is_none_or(Value::is_null) || field == "deletionTimestamp" && meta::is_deleting(old) {
             keep(metadata, before, field);
         }
     }

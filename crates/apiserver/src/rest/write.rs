@@ -168,6 +168,17 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
     }
 }
 
+/// A write that changes nothing must hold against the newest object, too.
+pub async fn leave(api: &Api, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
+    if !old.live {
+        let live = live(api, kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
+        if live.as_ref().map(|live| live.revision) != Some(old.revision) {
+            return Ok(Swapped::Clash(live));
+        }
+    }
+    Ok(Swapped::Done(object::served(&old.value)))
+}
+
 /// A custom resource that is written in another one.
 async fn in_stored_version(api: &Api, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
     if kind.custom.is_none() || kind.kept.is_none() {
@@ -252,7 +263,15 @@ pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) ->
 }
 
 fn known_finalizers(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {
-    if kind.custom.is_some() || kind.row.group == extensions::GROUP {
+    const LENIENT: [&str; 6] = [
+        extensions::GROUP,
+        "admissionregistration.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    ];
+    if kind.custom.is_some() || LENIENT.contains(&&*kind.row.group) || kind.is("", "events") {
         return ErrorList::new();
     }
     api::objectmeta::validate_known_finalizers(metadata, &Path::new("metadata"))
@@ -300,9 +319,12 @@ pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
         _ => true,
     };
     let counted = |v| Value::as_object(v).into_iter().flatten().filter(|(name, _)| counts(name));
-    // A Deployment hands its annotations on to its ReplicaSets.
-    let annotated = kind.is("apps", "deployments") && new["metadata"]["annotations"] != old["metadata"]["annotations"];
+    let differ = |field: &str| new["metadata"][field] != old["metadata"][field];
+    // A Deployment hands its annotations on to its ReplicaSets; the labels of a slice say whose it is.
+    let annotated = kind.is("apps", "deployments") && differ("annotations");
+    let labelled = kind.is("discovery.k8s.io", "endpointslices") && differ("labels");
     annotated
+        || labelled
         || counted(new).count() != counted(old).count()
         || counted(new).any(|(name, value)| old.get(name) != Some(value))
 }

@@ -98,11 +98,14 @@ fn with_query(path: String, pairs: &[(&str, &str)]) -> String {
 pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = call;
     let (info, query) = (&request.info, &request.query);
-    check_log_options(query)?;
+    check_log_options(&info.name, query)?;
     let pod = pod(call).await?;
     let container = container(&pod, query.filled("container"))?;
     let Some(node) = node_of(&pod) else {
-        return websocket::log(request, Reply::stream(TEXT, futures::stream::empty()));
+        return websocket::log(
+            request,
+            Reply { code: StatusCode::NO_CONTENT, ..Reply::stream(TEXT, futures::stream::empty()) },
+        );
     };
     let to = kubelet(api, node)?;
     let pairs: Vec<(&str, &str)> = LOG_OPTIONS.iter().filter_map(|o| Some((*o, query.filled(o)?))).collect();
@@ -116,8 +119,11 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
     websocket::log(request, Reply::new(StatusCode::OK, TEXT, Payload::Stream(body)))
 }
 
-fn check_log_options(query: &Query) -> Result<(), ApiError> {
-    let refuse = |why: &str| Err(ApiError::new(422, "Invalid", format!("PodLogOptions \"\" is invalid: {why}")));
+fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
+    let refuse = |why: &str| Err(ApiError::new(422, "Invalid", format!("PodLogOptions {pod:?} is invalid: {why}")));
+    if query.get("stream").is_some() {
+        return refuse("stream: Forbidden: may not be specified");
+    }
     if let Some(lines) = query.integer("tailLines")?.filter(|n| *n < 0) {
         return refuse(&format!("tailLines: Invalid value: {lines}: must be greater than or equal to 0"));
     }

@@ -21,7 +21,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 
 fn added(old: &Value, new: &Value) -> Result<Value, ApiError> {
     let mut out = old.clone();
-    out["spec"][FIELD] = new["spec"][FIELD].as_array().cloned().unwrap_or_default().into();
+    meta::copy(&mut out["spec"], &new["spec"], FIELD);
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
     let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
     let (after, before) = (typed(&out)?, typed(old)?);

@@ -87,12 +87,17 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion) -> Resu
 
 fn marked(pod: &Value, now: &str) -> Value {
     let mut pod = pod.clone();
-    let known = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    let others = known.into_iter().filter(|condition| condition["type"] != "DisruptionTarget");
     let evicted = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastTransitionTime": now});
-    pod["status"]["conditions"] = others.chain([evicted]).collect();
+    set_condition(&mut pod, evicted);
     pod
+}
+
+fn set_condition(object: &mut Value, condition: Value) {
+    let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    all.retain(|other| other["type"] != condition["type"]);
+    all.push(condition);
+    object["status"]["conditions"] = all.into();
 }
 
 /// Takes the disruption from the one budget that covers the pod.
@@ -111,7 +116,9 @@ async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -
         [] => return Ok(()),
         [one] => one,
         _ => {
-            return Err(ApiError::internal(
+            return Err(ApiError::new(
+                500,
+                "",
                 "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
             ));
         }
@@ -164,6 +171,11 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
     let mut new = budget.clone();
     new["status"]["disruptionsAllowed"] = (allowed - 1).into();
     new["status"]["disruptedPods"][pod] = now.into();
+    if allowed == 1 {
+        let closed = json!({"type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods", "message": "",
+            "observedGeneration": status["observedGeneration"], "lastTransitionTime": now});
+        set_condition(&mut new, closed);
+    }
     Ok(new)
 }
 
@@ -194,6 +206,7 @@ mod tests {
         let once = spent(&budget, "p", "now").expect("allowed");
         assert_eq!(once["status"]["disruptionsAllowed"], 0);
         assert_eq!(once["status"]["disruptedPods"]["p"], "now");
+        assert_eq!(once["status"]["conditions"][0]["reason"], "InsufficientPods");
         let error = spent(&once, "q", "now").expect_err("refused");
         assert_eq!(error.code(), 429);
         assert_eq!(error.status().details.as_ref().and_then(|d| d.retry_after_seconds), None);

@@ -1,11 +1,11 @@
-//! `namespaces/finalize`: changes spec.finalizers; taking the last one off a namespace that is being deleted ends it.
+//! `namespaces/finalize`: changes finalizers; taking the last one off a namespace that is being deleted ends it.
 
-use api::ApiError;
+use api::{ApiError, meta};
 use serde_json::Value;
 
 use super::status;
 use crate::http::reply::Reply;
-use crate::rest::update::Rules;
+use crate::rest::update::{self, Rules};
 use crate::rest::write::{self, Writer};
 use crate::rest::{Call, decode};
 
@@ -15,21 +15,20 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         // All that is asked of a new Namespace is about these finalizers.
         let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
         let errors = kind.strategy.validate_create(&new, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;
-        write::refuse(kind, &new, &errors).map(|()| new)
+        write::refuse(kind, &new, &errors)?;
+        write::validate(kind, &new, Some(old), &ctx).map(|_| new)
     })
     .await
 }
 
 fn finalized(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
-    match new["spec"]["finalizers"].as_array().filter(|f| !f.is_empty()) {
-        Some(finalizers) => out["spec"]["finalizers"] = finalizers.clone().into(),
-        None => {
-            if let Some(spec) = out["spec"].as_object_mut() {
-                spec.remove("finalizers");
-            }
-        }
+    meta::copy(&mut out["spec"], &new["spec"], "finalizers");
+    for field in ["annotations", "finalizers", "labels"] {
+        meta::copy(&mut out["metadata"], &new["metadata"], field);
     }
-    out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
+    if update::names_version(new) {
+        meta::copy(&mut out["metadata"], &new["metadata"], "resourceVersion");
+    }
     out
 }

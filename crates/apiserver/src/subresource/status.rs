@@ -50,7 +50,7 @@ fn resized(old: &Value, new: &Value) -> Result<Value, ApiError> {
         }
     }
     if new["spec"]["resources"] != old["spec"]["resources"] {
-        out["spec"]["resources"] = new["spec"]["resources"].clone();
+        meta::copy(&mut out["spec"], &new["spec"], "resources");
     }
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
     let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
@@ -86,6 +86,7 @@ pub async fn change(
         let put = defaulted(put)?;
         let writer = Writer::of(request, options.dry_run);
         update::update_part(api, &writer, &target(update::names_version(&put), Owns::Changes), &fold, &|old| {
+            update::check_uid(kind, &put, meta::uid(old))?;
             fold(old, &put)
         })
         .await?

@@ -38,7 +38,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     meta::set_text(&mut token, "name", &info.name);
     let mut token = dynamic::ask(call, Operation::Create, token, options.dry_run).await?;
     api.caches.fresh().await?;
-    admission::token(api, kind, &Writer::of(request, options.dry_run), &info.namespace, &info.name, &token)?;
+    admission::token(api, kind, &Writer::of(request, options.dry_run), &info.namespace, &info.name, &token).await?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
     validate(seconds)?;
     let account = api

@@ -16,6 +16,7 @@ mod harness;
 mod hooks;
 mod kubectl;
 mod lenience;
+mod lifecycle;
 mod limits;
 mod pod_security;
 mod policies;

@@ -36,7 +36,8 @@ async fn pods_meet_the_standard_of_their_namespace() {
     let mut open = pod("open");
     open["spec"]["hostNetwork"] = true.into();
     let (code, refused) = c.post(&pods, &open).await;
-    let why = "pods \"open\" is forbidden: violates PodSecurity \"baseline:latest\": host namespaces (hostNetwork)";
+    let why =
+        "pods \"open\" is forbidden: violates PodSecurity \"baseline:latest\": host namespaces (hostNetwork=true)";
     assert_eq!((code, refused["message"].as_str()), (403, Some(why)));
 
     let would = "would violate PodSecurity \"restricted:latest\": allowPrivilegeEscalation != false (container \"c\" \

@@ -37,6 +37,10 @@ impl Strategy for Rules {
         super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn validate_create(&self, object: &APIService, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let of = object.spec.clone().unwrap_or_default();

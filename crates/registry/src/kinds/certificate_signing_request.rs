@@ -96,7 +96,7 @@ impl Strategy for Rules {
             if !ctx.status || ctx.approval {
                 errs.push(Error::forbidden(&path, "updates may not set certificate data"));
             } else if !before.is_empty() {
-                errs.push(Error::forbidden(&path, "updates may not modify existing certificate data"));
+                errs.push(Error::forbidden(&path, "updates may not modify existing certificate content"));
             }
         }
         errs

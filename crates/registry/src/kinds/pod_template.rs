@@ -34,7 +34,4 @@ impl Strategy for Rules {
         true
     }
 
-    fn allow_create_on_update(&self) -> bool {
-        true
-    }
 }

@@ -44,6 +44,10 @@ impl Strategy for Rules {
         labels.filter_map(|(key, _)| warnings::old_node_label(key, &Path::new("scheduling.nodeSelector"))).collect()
     }
 
+    fn allow_create_on_update(&self) -> bool {
+        true
+    }
+
     fn allow_unconditional_update(&self) -> bool {
         false
     }

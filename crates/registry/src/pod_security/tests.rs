@@ -61,7 +61,7 @@ fn baseline_of_pods() {
     let check = |spec: Value, expected: &str| {
         assert_eq!(found(standard(Level::Baseline, Version::Latest), &pod(spec)), expected);
     };
-    check(json!({"hostNetwork": true, "hostPID": true}), "host namespaces (hostNetwork, hostPID)");
+    check(json!({"hostNetwork": true, "hostPID": true}), "host namespaces (hostNetwork=true, hostPID=true)");
     let volumes = json!([{"name": "v", "hostPath": {"path": "/"}}, {"name": "w", "emptyDir": {}}]);
     check(json!({"volumes": volumes}), "hostPath volumes (volume \"v\")");
     let ports = json!([{"containerPort": 1, "hostPort": 80}, {"containerPort": 2, "hostPort": 443}]);

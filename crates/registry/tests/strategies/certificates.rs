@@ -94,7 +94,7 @@ fn a_certificate_is_given_once() {
     };
     assert_eq!(verdict(&old, &given, &status), Vec::<String>::new());
     let gone = with(given.clone(), "/status/certificate", Value::Null);
-    let fixed = "status.certificate: Forbidden: updates may not modify existing certificate data";
+    let fixed = "status.certificate: Forbidden: updates may not modify existing certificate content";
     assert_eq!(verdict(&given, &gone, &status), [fixed]);
     let garbage = with(old.clone(), "/status/certificate", json!(engine.encode("x")));
     let wrong =
