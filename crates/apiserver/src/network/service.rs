@@ -117,16 +117,16 @@ impl Services {
         }
         let before = old.map(|old| &old["spec"]);
         let released = before.and_then(|old| families::released(&service["spec"], old));
-        settle(service, old);
+        settle(service);
         if let Some(error) = released.or_else(|| families::unserved(&service["spec"], before)) {
             let errors = ErrorList::from_iter([error]);
             return Err(ApiError::invalid("", "Service", meta::name(service), &errors));
         }
         let had = old.map(Held::of).unwrap_or_default();
         let mut errors = ErrorList::new();
-        allocate_ports(&mut self.ports.lock(), service, &had.ports, &mut allocated.taken.ports, &mut errors);
+        allocate_ports(&mut self.ports.lock(), service, before, &mut allocated.taken.ports, &mut errors);
         if errors.is_empty() {
-            allocate_health_check(&mut self.ports.lock(), &mut service["spec"], &had.ports, &mut allocated.taken.ports)
+            allocate_health_check(&mut self.ports.lock(), &mut service["spec"], before, &mut allocated.taken.ports)
                 .map_err(ApiError::internal)?;
             allocated.taken.address = allocate_address(api, service, &had, dry_run, &mut errors).await?;
         }
@@ -185,31 +185,15 @@ async fn allocate_address(
     Ok(None)
 }
 
-/// Fields that follow from the type and from the old service.
-fn settle(service: &mut Value, old: Option<&Value>) {
+/// Fields that follow from the type. What an update keeps or gives up, the strategy has seen to.
+fn settle(service: &mut Value) {
     let spec = &mut service["spec"];
-    let external = spec["type"] == "ExternalName";
-    let fields = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
-    if external {
+    if spec["type"] == "ExternalName" {
         if let Some(map) = spec.as_object_mut() {
-            // Only a service that had addresses gives them up; any other that names some is refused.
-            if old.is_some_and(|old| old["spec"]["type"] != "ExternalName") {
-                map.retain(|field, _| !fields.contains(&field.as_str()));
-            }
             // A policy says nothing here; a misspelt one is left for validation to refuse.
             map.retain(|field, policy| field != "internalTrafficPolicy" || (policy != "Cluster" && policy != "Local"));
         }
         return;
-    }
-    // Absent in an update means unchanged, as long as the old service had an address.
-    if let Some(old) = old.map(|o| &o["spec"]).filter(|o| o["type"] != "ExternalName") {
-        for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy", "healthCheckNodePort"] {
-            let wanted = field != "healthCheckNodePort" || (wants_health_check(spec) && wants_health_check(old));
-            if spec[field].is_null() && !old[field].is_null() && wanted {
-                spec[field] = old[field].clone();
-            }
-        }
-        keep_ports(spec, old);
     }
     match (spec["clusterIP"].as_str().unwrap_or_default().to_owned(), spec["clusterIPs"][0].as_str().map(str::to_owned))
     {
@@ -227,25 +211,6 @@ fn settle(service: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// A port that names no node port keeps the one it had.
-fn keep_ports(spec: &mut Value, old: &Value) {
-    if !wants_ports(spec) || !wants_ports(old) {
-        return;
-    }
-    let before = old["ports"].as_array().cloned().unwrap_or_default();
-    for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-        if port["nodePort"].as_u64().unwrap_or(0) == 0 {
-            let same = |o: &&Value| o["port"] == port["port"] && o["protocol"] == port["protocol"];
-            if let Some(found) = before.iter().find(same).filter(|o| !o["nodePort"].is_null()) {
-                port["nodePort"] = found["nodePort"].clone();
-            }
-        }
-        if let Some(map) = port.as_object_mut() {
-            map.retain(|_, v| !v.is_null());
-        }
-    }
-}
-
 fn wants_ports(spec: &Value) -> bool {
     spec["type"] == "NodePort"
         || (spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] != Value::Bool(false))
@@ -260,7 +225,7 @@ fn wants_health_check(spec: &Value) -> bool {
 fn allocate_health_check(
     pool: &mut Allocator,
     spec: &mut Value,
-    had: &[u32],
+    old: Option<&Value>,
     taken: &mut Vec<u32>,
 ) -> Result<(), String> {
     if !wants_health_check(spec) {
@@ -270,18 +235,10 @@ fn allocate_health_check(
     let Ok(given) = u16::try_from(spec["healthCheckNodePort"].as_i64().unwrap_or(0)).map(u32::from) else {
         return Ok(());
     };
-    if had.contains(&given) {
+    if given != 0 && old.is_some_and(|old| old["healthCheckNodePort"] == given) {
         return Ok(());
     }
-    let allocated = if given == 0 { pool.next(rand::random()) } else { pool.take(given).map(|()| given) };
-    let number = allocated.map_err(|error| {
-        let why = match error {
-            allocator::Error::Taken => "provided port is already allocated".to_owned(),
-            allocator::Error::Full => "range is full".to_owned(),
-            allocator::Error::OutOfRange => {
-                format!("provided port is not in the valid range. The range of valid ports is {}", pool.range())
-            }
-        };
+    let number = take(pool, (given != 0).then_some(given)).map_err(|why| {
         let what = if given == 0 { "a" } else { "requested" };
         format!("failed to allocate {what} HealthCheck NodePort {given}: {why}")
     })?;
@@ -293,7 +250,7 @@ fn allocate_health_check(
 fn allocate_ports(
     pool: &mut Allocator,
     service: &mut Value,
-    had: &[u32],
+    old: Option<&Value>,
     taken: &mut Vec<u32>,
     errors: &mut ErrorList,
 ) {
@@ -302,46 +259,42 @@ fn allocate_ports(
         return;
     }
     let wanted = wants_ports(&service["spec"]);
-    let ports = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
-    // One number may serve two protocols of the same service.
-    let mut own: Vec<u32> = Vec::new();
-    for (at, port) in ports.into_iter().flatten().enumerate() {
+    let Some(ports) = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut) else { return };
+    let number = |port: &Value| port["nodePort"].as_u64().and_then(|n| u32::try_from(n).ok()).filter(|n| *n != 0);
+    let had: Vec<u32> = old.and_then(|old| old["ports"].as_array()).into_iter().flatten().filter_map(number).collect();
+    for at in 0..ports.len() {
+        // The protocols of one port of a new service share their node port.
+        let shared = || ports.iter().filter(|other| other["port"] == ports[at]["port"]).find_map(number);
+        let given = number(&ports[at]).or_else(|| (wanted && old.is_none()).then(shared).flatten());
+        let allocated = match given {
+            None if !wanted => continue,
+            Some(own) if had.contains(&own) || taken.contains(&own) => Ok(own),
+            _ => take(pool, given).inspect(|number| taken.push(*number)),
+        };
         let path = Path::new("spec").child("ports").index(at).child("nodePort");
-        let given = port["nodePort"].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0);
-        if given == 0 {
-            match wanted.then(|| pool.next(rand::random())) {
-                Some(Ok(number)) => {
-                    taken.push(number);
-                    port["nodePort"] = number.into();
-                }
-                Some(Err(_)) => errors.push(Error::internal(&path, "failed to allocate a nodePort: range is full")),
-                None => {
-                    if let Some(map) = port.as_object_mut() {
-                        map.retain(|_, v| !v.is_null());
-                    }
-                }
-            }
-            continue;
-        }
-        if had.contains(&given) || own.contains(&given) {
-            own.push(given);
-            continue;
-        }
-        match pool.take(given) {
-            Ok(()) => {
-                taken.push(given);
-                own.push(given);
-            }
-            Err(allocator::Error::Taken) => {
-                errors.push(Error::invalid(&path, given, "provided port is already allocated"));
-            }
-            Err(_) => {
-                let range = pool.range();
-                let outside = format!("provided port is not in the valid range. The range of valid ports is {range}");
-                errors.push(Error::invalid(&path, given, &outside));
+        match (allocated, given) {
+            (Ok(number), _) => ports[at]["nodePort"] = number.into(),
+            (Err(why), Some(given)) => errors.push(Error::invalid(&path, given, &why)),
+            (Err(why), None) => {
+                return errors.push(Error::internal(&path, &format!("failed to allocate a nodePort: {why}")));
             }
         }
     }
+}
+
+/// That one or any.
+fn take(pool: &mut Allocator, given: Option<u32>) -> Result<u32, String> {
+    let allocated = match given {
+        Some(given) => pool.take(given).map(|()| given),
+        None => pool.next(rand::random()),
+    };
+    allocated.map_err(|error| match error {
+        allocator::Error::Taken => "provided port is already allocated".to_owned(),
+        allocator::Error::Full => "range is full".to_owned(),
+        allocator::Error::OutOfRange => {
+            format!("provided port is not in the valid range. The range of valid ports is {}", pool.range())
+        }
+    })
 }
 
 /// Each once.

@@ -106,3 +106,26 @@ async fn allocation_hides_no_fault_from_validation() {
         assert!(refused["message"].as_str().is_some_and(|said| said.contains(expected)), "{refused}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_ports_stay_while_they_are_in_use() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let ports = |number: u16| json!([{"name": "t", "port": number}, {"name": "u", "port": number, "protocol": "UDP"}]);
+    let (_, made) = c
+        .post(SERVICES, &json!({"metadata": {"name": "a"}, "spec": {"type": "LoadBalancer", "ports": ports(53)}}))
+        .await;
+    let (one, node_port) = (format!("{SERVICES}/a"), &made["spec"]["ports"][0]["nodePort"]);
+    for spec in [json!({}), json!({"ports": ports(54)}), json!({"allocateLoadBalancerNodePorts": false})] {
+        assert_eq!(
+            c.patch(&one, "merge", &json!({"spec": spec})).await.1["spec"]["ports"][1]["nodePort"],
+            *node_port,
+            "{spec}"
+        );
+    }
+    let reached = json!({"status": {"loadBalancer": {"ingress": [{"ip": "1.2.3.4"}]}}});
+    assert_eq!(c.patch(&format!("{one}/status"), "merge", &reached).await.0, 200);
+    let (_, inner) = c.patch(&one, "merge", &json!({"spec": {"type": "ClusterIP"}})).await;
+    assert_eq!((&inner["status"]["loadBalancer"], inner["spec"]["ports"][0].get("nodePort")), (&json!({}), None));
+    assert_eq!(c.patch(&format!("{one}/status"), "merge", &reached).await.0, 422);
+}

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::keep_other_half;
 use crate::defaults::{fill, fill_text};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{ErrorList, balancer, items, spec, text};
+use crate::validation::{Error, status, ErrorList, balancer, items, spec, text};
 use crate::warnings;
 
 const CLIENT_IP_SECONDS: i32 = 3 * 60 * 60;
@@ -55,6 +55,9 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut Service, old: &Service, ctx: &Context) {
         keep_other_half!(new, old, ctx);
+        if !ctx.status && !is_balanced(new) {
+            new.status.get_or_insert_default().load_balancer = Some(LoadBalancerStatus::default());
+        }
         let (Some(new), Some(old)) = (&mut new.spec, &old.spec) else { return };
         if !ctx.status {
             one_ip_first(new, Some(old));
@@ -72,6 +75,11 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Service, old: &Service, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if ctx.status {
+            let ingress = new.status.as_ref().and_then(|of| of.load_balancer.as_ref()?.ingress.as_ref()?.first());
+            if ingress.is_some() && !is_balanced(new) {
+                let why = "may only be used when `spec.type` is 'LoadBalancer'";
+                return ErrorList::from_iter([Error::forbidden(&status().child("loadBalancer.ingress"), why)]);
+            }
             new.status.iter().for_each(|of| balancer::reported(of, &mut errs));
             return errs;
         }
@@ -131,6 +139,10 @@ fn default_port(p: &mut ServicePort) {
     }
 }
 
+fn is_balanced(service: &Service) -> bool {
+ service.spec.as_ref().is_some_and(|s| text(&s.type_) == "LoadBalancer")
+}
+
 fn is_headless(s: &ServiceSpec) -> bool {
     text(&s.cluster_ip) == "None"
 }
@@ -171,7 +183,7 @@ fn one_ip_first(new: &mut ServiceSpec, old: Option<&ServiceSpec>) {
     };
     let untouched = ips(new) == ips(old) || ips(new).is_empty();
     let changed = ip != text(&old.cluster_ip);
-    if changed && untouched {
+    if changed && untouched || ips(new).is_empty() {
         new.cluster_ips = (!ip.is_empty()).then(|| vec![ip]);
     }
 }
@@ -200,14 +212,16 @@ fn keep_allocated(new: &mut ServiceSpec, old: &ServiceSpec) {
     }
 }
 
+fn node_ports(s: &ServiceSpec) -> BTreeSet<i32> {
+    s.ports.iter().flatten().filter_map(|p| p.node_port).filter(|n| *n != 0).collect()
+}
+
+/// A port is known by its name.
 fn keep_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
-    let mut used: BTreeSet<i32> = new.ports.iter().flatten().filter_map(|p| p.node_port).filter(|n| *n != 0).collect();
+    let used = node_ports(new);
     for p in new.ports.iter_mut().flatten().filter(|p| p.node_port.unwrap_or(0) == 0) {
-        let same = |o: &&ServicePort| o.protocol == p.protocol && o.port == p.port;
-        let node_port = old.ports.iter().flatten().find(same).and_then(|o| o.node_port);
-        if let Some(node_port) = node_port.filter(|n| *n != 0 && used.insert(*n)) {
-            p.node_port = Some(node_port);
-        }
+        let before = old.ports.iter().flatten().find(|o| o.name == p.name);
+        p.node_port = before.and_then(|o| o.node_port).filter(|n| !used.contains(n));
     }
 }
 
@@ -221,8 +235,8 @@ fn drop_unneeded(new: &mut ServiceSpec, old: &ServiceSpec) {
         new.ip_families = None;
         new.ip_family_policy = None;
     }
-    let ports = |s: &ServiceSpec| -> Vec<i32> { s.ports.iter().flatten().filter_map(|p| p.node_port).collect() };
-    if needs_node_port(old) && !needs_node_port(new) && ports(new) == ports(old) {
+    let on_nodes = |s: &ServiceSpec| matches!(text(&s.type_), "NodePort" | "LoadBalancer");
+    if on_nodes(old) && !on_nodes(new) && node_ports(new).is_subset(&node_ports(old)) {
         new.ports.iter_mut().flatten().for_each(|p| p.node_port = None);
     }
     let was = old.health_check_node_port;
@@ -240,11 +254,5 @@ fn drop_unneeded(new: &mut ServiceSpec, old: &ServiceSpec) {
     let same_policy = new.external_traffic_policy == old.external_traffic_policy;
     if externally_accessible(old) && !externally_accessible(new) && same_policy {
         new.external_traffic_policy = None;
-    }
-    if text(&old.type_) == "ExternalName"
-        && text(&new.type_) != "ExternalName"
-        && new.external_name == old.external_name
-    {
-        new.external_name = None;
     }
 }

@@ -4,18 +4,16 @@ use super::*;
 
 #[test]
 fn what_follows_from_the_type() {
-    let check = |spec: Value, old: Option<Value>, expected: Value| {
+    let check = |spec: Value, expected: Value| {
         let mut service = json!({"spec": spec});
-        settle(&mut service, old.map(|o| json!({"spec": o})).as_ref());
+        settle(&mut service);
         assert_eq!(service["spec"], expected);
     };
     let settled = json!({"type": "ClusterIP", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"],
         "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack", "internalTrafficPolicy": "Cluster"});
-    check(json!({"type": "ClusterIP", "clusterIP": "10.0.0.5"}), None, settled.clone());
-    check(json!({"type": "ClusterIP"}), Some(settled.clone()), settled.clone());
+    check(json!({"type": "ClusterIP", "clusterIP": "10.0.0.5"}), settled);
     let external = json!({"type": "ExternalName", "clusterIP": "10.0.0.5"});
-    check(external.clone(), Some(settled), json!({"type": "ExternalName"}));
-    check(external.clone(), None, external);
+    check(external.clone(), external);
 }
 
 #[test]
@@ -32,7 +30,12 @@ fn load_balancers_ask_on_a_port_of_its_own() {
     let mut pool = Allocator::new(30000, 30001);
     let mut check = |policy: &str, given: u32, had: &[u32], expected: Result<u32, &str>| {
         let mut spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": policy, "healthCheckNodePort": given});
-        let found = allocate_health_check(&mut pool, &mut spec, had, &mut Vec::new());
+        let found = allocate_health_check(
+            &mut pool,
+            &mut spec,
+            Some(&json!({"healthCheckNodePort": had.first()})),
+            &mut Vec::new(),
+        );
         let number = spec["healthCheckNodePort"].as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0);
         assert_eq!(
             found.map(|()| number).map_err(|why| why.replace("failed to allocate ", "")),
