@@ -9,7 +9,7 @@ mod seats;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::ApiError;
 use arc_swap::ArcSwap;
@@ -20,9 +20,9 @@ use tokio::sync::oneshot;
 
 use crate::authn::User;
 use crate::http::info::RequestInfo;
-use crate::metrics::{FlowLabels, Metrics};
+use crate::metrics::{Counted, FlowLabels, Metrics};
 use classify::Schema;
-pub use keep::{bootstrap, keep};
+pub use keep::{bootstrap, check_mandatory, keep};
 pub use memory::Ceiling;
 use seats::{Limits, Offer, Queuing, Seats};
 
@@ -62,13 +62,19 @@ pub struct Classified {
 /// A place among the running, given back on drop.
 pub struct Seat {
     flow: Arc<Flow>,
-    metrics: FlowLabels,
+    level: String,
+    hash: u64,
     width: usize,
+    taken: Instant,
+    _counted: Counted,
 }
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let started = self.flow.seats.lock().release(&self.metrics.priority_level, self.width);
+        let mut seats = self.flow.seats.lock();
+        seats.charge(&self.level, self.hash, self.width, self.taken.elapsed());
+        let started = seats.release(&self.level, self.width);
+        drop(seats);
         self.flow.wake(started);
     }
 }
@@ -96,11 +102,12 @@ impl Flow {
             })
             .collect();
         let limits = levels.iter().filter_map(|(name, level)| Some((name.clone(), level.limits.clone()?)));
-        self.seats.lock().configure(limits.collect());
+        let started = self.seats.lock().configure(limits.collect());
+        self.wake(started);
         self.config.store(Arc::new(Config { schemas: classify::schemas(schemas), levels }));
     }
 
-    /// Waits for a seat; what runs long needs one only to begin. The answer says what the request was taken for, also
+    /// Waits for a seat; logs and other streams need none. The answer says what the request was taken for, also
     /// when it is refused.
     pub async fn enter(
         self: &Arc<Self>,
@@ -121,13 +128,13 @@ impl Flow {
         let header = |uid: &str| HeaderValue::from_str(uid).expect("a uid is a valid header value");
         let classified = Classified { schema_uid: header(&schema.uid), level_uid: header(&level.uid) };
         let labels = FlowLabels { priority_level: schema.level.clone(), flow_schema: schema.name.clone() };
-        let Some(limits) = &level.limits else {
+        let Some(limits) = level.limits.as_ref().filter(|_| info.verb == "watch" || !info.is_long_running()) else {
             metrics.dispatched(&labels);
             return (Some(classified), Ok(None));
         };
         let width = width(info, objects).min(limits.seats.max(1));
         let entered = self.seat(labels, schema.flow(user, info), width, patience / WAITING_PART, metrics).await;
-        (Some(classified), entered.map(|seat| Some(seat).filter(|_| !info.is_long_running())))
+        (Some(classified), entered.map(Some))
     }
 
     async fn seat(
@@ -139,7 +146,7 @@ impl Flow {
         metrics: &Metrics,
     ) -> Result<Seat, ApiError> {
         let id = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let (sender, started) = oneshot::channel();
+        let (came, (sender, started)) = (Instant::now(), oneshot::channel());
         // Whoever is started finds its sender: both are noted before the seats are let go.
         let offer = {
             let mut seats = self.seats.lock();
@@ -150,6 +157,7 @@ impl Flow {
             offer
         };
         let refused = |reason: &str| {
+            metrics.waited(&labels, false, came);
             metrics.rejected(&labels, reason);
             Err(ApiError::too_many_requests("Too many requests, please try again later.", 1))
         };
@@ -157,6 +165,7 @@ impl Flow {
             Offer::Run => {}
             Offer::Refused(reason) => return refused(reason),
             Offer::Wait => {
+                let _counted = metrics.queued(&labels);
                 let mut place = Place { flow: self, level: &labels.priority_level, id, width, settled: false };
                 let waited = tokio::time::timeout(patience, started).await;
                 if waited.is_err() && place.leave() {
@@ -166,7 +175,16 @@ impl Flow {
             }
         }
         metrics.dispatched(&labels);
-        Ok(Seat { flow: self.clone(), metrics: labels, width })
+        metrics.waited(&labels, true, came);
+        let counted = metrics.executing(&labels);
+        Ok(Seat {
+            flow: self.clone(),
+            level: labels.priority_level,
+            hash: flow,
+            width,
+            taken: Instant::now(),
+            _counted: counted,
+        })
     }
 
     fn wake(&self, started: Vec<u64>) {

@@ -59,6 +59,13 @@ struct RejectedLabels {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct WaitLabels {
+    priority_level: String,
+    flow_schema: String,
+    execute: bool,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct WatcherLabels {
     group: String,
     version: String,
@@ -82,6 +89,9 @@ pub struct Metrics {
     inflight: Family<KindLabels, Level>,
     dispatched: Family<FlowLabels, Counter>,
     rejected: Family<RejectedLabels, Counter>,
+    queued: Family<FlowLabels, Level>,
+    executing: Family<FlowLabels, Level>,
+    waited: Seconds<WaitLabels>,
     watchers: Family<WatcherLabels, Level>,
 }
 
@@ -94,6 +104,9 @@ impl Metrics {
             inflight: Family::default(),
             dispatched: Family::default(),
             rejected: Family::default(),
+            queued: Family::default(),
+            executing: Family::default(),
+            waited: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
             watchers: Family::default(),
         };
         registry.register(|r| {
@@ -103,6 +116,9 @@ impl Metrics {
             r.register("apiserver_current_inflight_requests", "Maximal number of currently used inflight request limit of this apiserver per request kind in last second", this.inflight.clone());
             r.register("apiserver_flowcontrol_dispatched_requests", "Number of requests executed by API Priority and Fairness subsystem", this.dispatched.clone());
             r.register("apiserver_flowcontrol_rejected_requests", "Number of requests rejected by API Priority and Fairness subsystem", this.rejected.clone());
+            r.register("apiserver_flowcontrol_current_inqueue_requests", "Requests that wait for a seat", this.queued.clone());
+            r.register("apiserver_flowcontrol_current_executing_requests", "Requests that have a seat", this.executing.clone());
+            r.register("apiserver_flowcontrol_request_wait_duration_seconds", "How long requests waited for a seat", this.waited.clone());
             r.register("apiserver_registered_watchers", "Number of currently registered watchers for a given resources", this.watchers.clone());
             r.register("etcd_request_duration_seconds", "How long writes wait for the store", this.store.clone());
         });
@@ -153,6 +169,21 @@ impl Metrics {
 
     pub fn dispatched(&self, labels: &FlowLabels) {
         self.dispatched.get_or_create(labels).inc();
+    }
+
+    pub fn queued(&self, labels: &FlowLabels) -> Counted {
+        Counted::new(self.queued.get_or_create(labels).clone())
+    }
+
+    pub fn executing(&self, labels: &FlowLabels) -> Counted {
+        Counted::new(self.executing.get_or_create(labels).clone())
+    }
+
+    pub fn waited(&self, labels: &FlowLabels, execute: bool, since: Instant) {
+        let FlowLabels { priority_level, flow_schema } = labels.clone();
+        self.waited
+            .get_or_create(&WaitLabels { priority_level, flow_schema, execute })
+            .observe(since.elapsed().as_secs_f64());
     }
 
     pub fn rejected(&self, labels: &FlowLabels, reason: &str) {

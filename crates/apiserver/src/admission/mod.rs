@@ -150,6 +150,7 @@ pub async fn validate(
     object: &Value,
 ) -> Result<(), ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
+    crate::flow::check_mandatory(kind, object)?;
     checks(&attributes, object).await?;
     custom_warnings::warn(&attributes, object);
     escalation::check(&api.authorizer, kind, writer, old, object)?;

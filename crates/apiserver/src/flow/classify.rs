@@ -108,7 +108,10 @@ fn covers(rule: &ResourcePolicyRule, info: &RequestInfo) -> bool {
 fn covers_path(rule: &NonResourcePolicyRule, info: &RequestInfo) -> bool {
     let fits = |url: &String| match url.strip_suffix('*') {
         Some(prefix) => info.path.starts_with(prefix),
-        None => *url == info.path,
+        None => info
+            .path
+            .strip_prefix(url)
+            .is_some_and(|below| below.is_empty() || below.starts_with('/') || url.ends_with('/')),
     };
     has(&rule.verbs, &info.verb) && rule.non_resource_urls.iter().any(fits)
 }

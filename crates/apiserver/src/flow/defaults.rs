@@ -35,14 +35,8 @@ pub fn schemas() -> Vec<Value> {
         resources(&["*"], "", &["nodes", "nodes/status"], true),
         resources(&["*"], "coordination.k8s.io", &["leases"], false)
     ]);
-    let endpoints = json!([resources(&["get", "create", "update"], "", &["endpoints"], false)]);
     let manager = users(&["system:kube-controller-manager"]);
     let leaders = json!([user("system:kube-controller-manager"), user("system:kube-scheduler"), account("*")]);
-    let endpoint_makers = json!([
-        user("system:kube-controller-manager"),
-        account("endpoint-controller"),
-        account("endpointslicemirroring-controller")
-    ]);
     let probes = json!([{"subjects": everybody(), "nonResourceRules":
         [{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]}]);
     vec![
@@ -50,8 +44,6 @@ pub fn schemas() -> Vec<Value> {
         schema("catch-all", "catch-all", 10_000, "ByUser", all(everybody())),
         schema("probes", "exempt", 2, "", probes),
         schema("system-leader-election", "leader-election", 100, "ByUser", of(leaders, json!([leases()]))),
-        schema("endpoint-controller", "workload-high", 150, "ByUser", of(endpoint_makers, endpoints)),
-        schema("workload-leader-election", "leader-election", 200, "ByUser", of(accounts(), json!([leases()]))),
         schema("system-node-high", "node-high", 400, "ByUser", of(groups(&["system:nodes"]), node_rules)),
         schema("system-nodes", "system", 500, "ByUser", all(groups(&["system:nodes"]))),
         schema("kube-controller-manager", "workload-high", 800, "ByNamespace", all(manager)),

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::{ApiError, meta};
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
 use daemon::CancellationToken;
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
@@ -12,15 +14,16 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::defaults;
-use crate::authn::User;
-use crate::rest::update::{self, Owns, Rules, Target};
-use crate::rest::write::{self, Writer};
-use crate::rest::{create, decode};
+use crate::catalog::Kind;
+use crate::rest::update::Rules;
+use crate::rest::{decode, own, write};
 use crate::state::Api;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 const SCHEMAS: &str = "flowschemas";
 const LEVELS: &str = "prioritylevelconfigurations";
+/// Suggested objects are put right when nothing has changed for so long: servers of two versions may disagree about them.
+const REPAIR_DELAY: Duration = Duration::from_secs(5);
 
 /// Makes what is missing of the built-in objects, and puts right those that are not as they must be.
 pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
@@ -34,50 +37,40 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
 }
 
 async fn ensure(api: &Api, plural: &str, wanted: Value) -> Result<(), ApiError> {
-    let kind = api.kind(GROUP, "v1", plural);
-    let name = meta::name(&wanted).to_owned();
-    let user = User::loopback();
-    let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-    let Some(current) = write::current(api, kind, "", &name).await? else {
-        return match create::new_object(api, kind, &writer, wanted).await {
-            Err(error) if error.reason() != "AlreadyExists" => Err(error),
-            _ => Ok(()),
-        };
-    };
-    let kept = meta::annotation(&current.value, defaults::AUTOUPDATE) == Some("false");
-    if kept && !defaults::MANDATORY.contains(&name.as_str()) {
-        return Ok(());
-    }
-    change(api, plural, &name, "", Rules::Main, &|old| {
+    own::ensure(api, api.kind(GROUP, "v1", plural), wanted, &|old, wanted| {
+        let follows =
+            meta::annotation(old, defaults::AUTOUPDATE).map_or(meta::generation(old) == 1, |said| said != "false");
         let mut new = old.clone();
-        new["spec"] = wanted["spec"].clone();
+        if follows || defaults::MANDATORY.contains(&meta::name(old)) {
+            new["spec"] = fixed_spec(wanted, old);
+        }
         new
     })
     .await
 }
 
-async fn change(
-    api: &Api,
-    plural: &str,
-    name: &str,
-    subresource: &str,
-    rules: Rules,
-    mutate: &(dyn Fn(&Value) -> Value + Send + Sync),
-) -> Result<(), ApiError> {
-    let kind = api.kind(GROUP, "v1", plural);
-    let user = User::loopback();
-    let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-    let target = Target { kind, namespace: "", name, subresource, rules, conditional: false, owns: Owns::Changes };
-    let changed = update::update(api, &writer, &target, &|old| {
-        let mut new = mutate(old);
-        kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
-        Ok(new)
-    })
-    .await;
-    match changed {
-        Err(error) if error.code() != 404 => Err(error),
-        _ => Ok(()),
+/// The shares of the exempt level are the administrator's.
+fn fixed_spec(wanted: &Value, given: &Value) -> Value {
+    let mut spec = wanted["spec"].clone();
+    if spec["type"] == "Exempt" {
+        meta::copy(&mut spec, &given["spec"], "exempt");
     }
+    spec
+}
+
+/// Refuses a change of the objects by which administrators always get in, and everybody gets somewhere.
+pub fn check_mandatory(kind: &Kind, object: &Value) -> Result<(), ApiError> {
+    let name = meta::name(object);
+    if kind.row.group != GROUP || !defaults::MANDATORY.contains(&name) {
+        return Ok(());
+    }
+    let all = if kind.row.plural == LEVELS { defaults::levels() } else { defaults::schemas() };
+    let mut wanted = all.into_iter().find(|wanted| meta::name(wanted) == name).expect("it is built in");
+    kind.strategy.default(&mut wanted).map_err(|e| decode::misfit(&kind.row, &e))?;
+    let why = format!("spec of '{name}' must equal the fixed value");
+    let changed = (object["spec"] != fixed_spec(&wanted, object))
+        .then(|| Error::invalid(&Path::new("spec"), object["spec"].clone(), &why));
+    write::refuse(kind, object, &ErrorList::from_iter(changed))
 }
 
 /// Runs until stopped.
@@ -90,7 +83,15 @@ pub async fn keep(api: Arc<Api>, stop: CancellationToken) {
         if let Err(error) = settle(&api).await {
             tracing::warn!(%error, "keeping the objects of flow control");
         }
+        let repair = async {
+            tokio::time::sleep(REPAIR_DELAY).await;
+            if let Err(error) = bootstrap(&api).await {
+                return tracing::warn!(%error, "restoring the objects of flow control");
+            }
+            std::future::pending().await
+        };
         tokio::select! {
+            () = repair => {}
             () = stop.cancelled() => return,
             seen = schemas.changed() => if seen.is_err() { return },
             seen = levels.changed() => if seen.is_err() { return },
@@ -121,12 +122,13 @@ async fn settle(api: &Api) -> Result<(), ApiError> {
             schema.spec.as_ref().map(|spec| spec.priority_level_configuration.name.as_str()).unwrap_or_default();
         let condition = dangling(level, known.contains(level));
         let told = schema.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let status = condition["status"].as_str();
-        let is_told = |c: &_| matches!(c, k8s_openapi::api::flowcontrol::v1::FlowSchemaCondition { type_: Some(kind), status: told, .. } if kind == "Dangling" && told.as_deref() == status);
-        if told.into_iter().any(is_told) {
+        let mut told = told.filter(|told| told.type_.as_deref() == Some("Dangling"));
+        if told.any(|told| {
+            [told.status.as_deref(), told.message.as_deref()] == ["status", "message"].map(|of| condition[of].as_str())
+        }) {
             continue;
         }
-        change(api, SCHEMAS, name, "status", Rules::Status, &|old| {
+        own::change(api, api.kind(GROUP, "v1", SCHEMAS), "", name, Rules::Status, &|old| {
             let mut new = old.clone();
             let others =
                 old["status"]["conditions"].as_array().into_iter().flatten().filter(|c| c["type"] != "Dangling");

@@ -4,9 +4,13 @@
 //! it may borrow; the seats that others do not lend stay reserved for them, so that all together never exceed the total.
 //!
 //! The requests of one flow go to few queues, chosen by its hash, and there to the shortest: a flow that floods its queues
-//! leaves others most of theirs. The next to run comes from the queue that has had the least.
+//! leaves others most of theirs. The next to run comes from the queue that has had the least time on seats.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// What a seat costs in advance, before anybody knows for how long it is taken.
+const ADVANCE_US: u64 = 1000;
 
 /// What a level is allowed, by its configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +39,7 @@ struct Waiting<T> {
 #[derive(Debug)]
 struct Queue<T> {
     waiting: VecDeque<Waiting<T>>,
-    /// Seats that it has had, counted on from the level's clock when it was empty.
+    /// Microseconds of seats that it has had, counted on from the level's clock when it was empty.
     had: u64,
 }
 
@@ -43,6 +47,8 @@ struct Queue<T> {
 struct Level<T> {
     limits: Limits,
     used: usize,
+    /// In all queues together.
+    waiting: usize,
     queues: Vec<Queue<T>>,
     /// What the queue had that was served last.
     clock: u64,
@@ -70,8 +76,8 @@ impl<T: PartialEq> Seats<T> {
         Self { total, levels: BTreeMap::new() }
     }
 
-    /// Levels as they are configured now. What waits keeps its place.
-    pub fn configure(&mut self, limits: BTreeMap<String, Limits>) {
+    /// Levels as they are configured now. What waits keeps its place; the tickets of those who may run now come back.
+    pub fn configure(&mut self, limits: BTreeMap<String, Limits>) -> Vec<T> {
         for (name, level) in &mut self.levels {
             level.leaving = !limits.contains_key(name);
         }
@@ -80,6 +86,7 @@ impl<T: PartialEq> Seats<T> {
             let level = self.levels.entry(name).or_insert_with(|| Level {
                 limits: limits.clone(),
                 used: 0,
+                waiting: 0,
                 queues: Vec::new(),
                 clock: 0,
                 leaving: false,
@@ -90,20 +97,21 @@ impl<T: PartialEq> Seats<T> {
             }
         }
         self.levels.retain(|_, level| !level.is_over());
+        self.start()
     }
 
     /// A request of a flow, so many seats wide, asks for its place.
     pub fn offer(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> Offer {
         let free = self.free_for(level, width);
         let Some(found) = self.levels.get_mut(level) else { return Offer::Run };
-        let waits = found.queues.iter().any(|queue| !queue.waiting.is_empty());
-        if free && !waits {
+        if free && found.waiting == 0 {
             found.used += width;
             return Offer::Run;
         }
         let Some(queuing) = found.limits.queuing else { return Offer::Refused("concurrency-limit") };
         let hand = deal(flow, queuing.queues, queuing.hand);
-        let Some(at) = hand.into_iter().min_by_key(|at| found.queues[*at].waiting.len()) else {
+        let Some(at) = hand.into_iter().min_by_key(|at| (found.queues[*at].waiting.len(), found.queues[*at].had))
+        else {
             return Offer::Refused("concurrency-limit");
         };
         let (clock, queue) = (found.clock, &mut found.queues[at]);
@@ -114,7 +122,16 @@ impl<T: PartialEq> Seats<T> {
             queue.had = queue.had.max(clock);
         }
         queue.waiting.push_back(Waiting { ticket: ticket(), width });
+        found.waiting += 1;
         Offer::Wait
+    }
+
+    /// A request of a flow had so many seats for so long. That counts against its queues if others wait for them.
+    pub fn charge(&mut self, level: &str, flow: u64, width: usize, took: Duration) {
+        let Some(level) = self.levels.get_mut(level).filter(|level| level.waiting > 0) else { return };
+        let Some(Queuing { queues, hand, .. }) = level.limits.queuing else { return };
+        let each = (took.as_micros() * width as u128 / hand as u128) as u64;
+        deal(flow, queues, hand).into_iter().for_each(|at| level.queues[at].had += each);
     }
 
     /// A request has ended; the tickets of those who may run now come back.
@@ -128,10 +145,11 @@ impl<T: PartialEq> Seats<T> {
 
     /// Takes a request out of its queue; whether it still waited.
     pub fn leave(&mut self, level: &str, ticket: &T) -> bool {
-        let queues = self.levels.get_mut(level).into_iter().flat_map(|level| level.queues.iter_mut());
-        for queue in queues {
+        let Some(level) = self.levels.get_mut(level) else { return false };
+        for queue in &mut level.queues {
             if let Some(at) = queue.waiting.iter().position(|waiting| waiting.ticket == *ticket) {
                 queue.waiting.remove(at);
+                level.waiting -= 1;
                 return true;
             }
         }
@@ -141,8 +159,7 @@ impl<T: PartialEq> Seats<T> {
     /// Seats in use, and requests that wait.
     #[cfg(test)]
     pub fn counts(&self, level: &str) -> (usize, usize) {
-        let waiting = |level: &Level<T>| level.queues.iter().map(|queue| queue.waiting.len()).sum();
-        self.levels.get(level).map_or((0, 0), |level| (level.used, waiting(level)))
+        self.levels.get(level).map_or((0, 0), |level| (level.used, level.waiting))
     }
 
     /// The level that uses the least of its seats goes first.
@@ -150,7 +167,7 @@ impl<T: PartialEq> Seats<T> {
         let mut started = Vec::new();
         loop {
             let mut waiting: Vec<(&String, &Level<T>)> =
-                self.levels.iter().filter(|(_, level)| level.next().is_some()).collect();
+                self.levels.iter().filter(|(_, level)| level.waiting > 0).collect();
             waiting.sort_by_key(|(_, level)| level.used * self.total / level.limits.seats.max(1));
             let next = waiting.into_iter().find_map(|(name, level)| {
                 let at = level.next()?;
@@ -184,7 +201,7 @@ impl<T> Level<T> {
     }
 
     fn is_over(&self) -> bool {
-        self.leaving && self.used == 0 && self.next().is_none()
+        self.leaving && self.used == 0 && self.waiting == 0
     }
 
     /// The queue whose turn it is.
@@ -197,8 +214,13 @@ impl<T> Level<T> {
         let queue = &mut self.queues[at];
         let Waiting { ticket, width } = queue.waiting.pop_front()?;
         self.clock = queue.had;
-        queue.had += width as u64;
+        queue.had += width as u64 * ADVANCE_US;
+        self.waiting -= 1;
         self.used += width;
+        if self.waiting == 0 {
+            // Nobody takes a debt into the next rush.
+            self.clock = self.queues.iter().map(|queue| queue.had).fold(0, u64::max);
+        }
         Some(ticket)
     }
 }
@@ -299,5 +321,25 @@ mod tests {
         assert_eq!(seats.offer("a", 2, 1, || 2), Offer::Wait, "it does not overtake");
         assert_eq!(seats.release("a", 3), [1]);
         assert_eq!(seats.release("a", 10), [2]);
+    }
+
+    #[test]
+    fn flows_share_time_and_not_turns() {
+        let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 8, hand: 1, length: 9 })))]);
+        // A flow, its tickets and the milliseconds of its requests are one number.
+        let (mut running, mut slow) = (100, 0);
+        [100, 100, 100, 10, 10].into_iter().for_each(|flow| _ = seats.offer("a", flow.into(), 1, || flow));
+        for _ in 0..100 {
+            slow += usize::from(running == 100);
+            seats.charge("a", running.into(), 1, Duration::from_millis(running.into()));
+            seats.offer("a", running.into(), 1, || running);
+            running = seats.release("a", 1)[0];
+        }
+        assert!((9..=11).contains(&slow), "{slow}");
+        assert_eq!(
+            seats.configure([("a".to_owned(), limits(9, 0, None))].into()).len(),
+            4,
+            "new seats are taken at once"
+        );
     }
 }

@@ -74,7 +74,7 @@ impl Chain {
         let audit_id = audit_id(&incoming);
         let mut request = Request::new(incoming, caller, info, query, audit_id);
         let result = self.admitted(&mut request, certificate).await;
-        let seat = request.seat.take().filter(|_| result.is_ok() && request.info.is_listing());
+        let seat = request.seat.get_mut().take().filter(|_| result.is_ok() && request.info.is_listing());
         if let Err(error) = &result {
             tracing::debug!(path = request.info.path, verb = request.info.verb, user = request.user.name, %error, "refused");
         }
@@ -131,11 +131,11 @@ impl Chain {
         }
         request.user = impersonation::apply(user, &request.headers, &api.authorizer)?;
         api.memory.check(&request.info, &request.query)?;
-        let objects = self.listed(&request.info);
+        let objects = self.listed(request);
         let patience = self.timeout(request);
         let (classified, seat) = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics).await;
         request.classified = classified;
-        request.seat = seat?;
+        *request.seat.get_mut() = seat?;
         api.authorizer.authorize(&request.user, &Attributes::from(&request.info))?;
         if let Some(remote) = api.aggregated.find(&request.info) {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
@@ -172,13 +172,17 @@ impl Chain {
     }
 
     /// How many objects a list may have to go through.
-    fn listed(&self, info: &RequestInfo) -> usize {
-        if info.verb != "list" {
+    fn listed(&self, Request { info, query, .. }: &Request) -> usize {
+        if info.verb != "list" || !info.name.is_empty() {
             return 0;
         }
         let catalog = self.api.catalog();
         let kind = catalog.find(&info.group, &info.version, &info.resource);
-        kind.and_then(|kind| self.api.cache(kind)).map_or(0, |cache| cache.len())
+        let all = kind.and_then(|kind| self.api.cache(kind)).map_or(0, |cache| cache.len());
+        let is_paged = ["labelSelector", "fieldSelector"].iter().all(|of| query.filled(of).is_none())
+            && query.get("resourceVersion") != Some("0");
+        let limit = query.get("limit").and_then(|limit| limit.parse().ok()).filter(|limit| is_paged && *limit > 0);
+        all.min(limit.unwrap_or(all))
     }
 }
 

@@ -41,7 +41,8 @@ pub struct Request {
     pub audit_id: HeaderValue,
     /// What flow control takes it for.
     pub classified: Option<Classified>,
-    pub seat: Option<Seat>,
+    /// Whoever goes on after the answer has begun takes it along.
+    pub seat: Mutex<Option<Seat>>,
     pub conversions: Conversions,
     is_heavy: AtomicBool,
     body: Mutex<Option<Incoming>>,
@@ -72,7 +73,7 @@ impl Request {
             now: Timestamp::now(),
             audit_id,
             classified: None,
-            seat: None,
+            seat: Mutex::default(),
             conversions: Conversions::default(),
             body: Mutex::new(Some(body)),
             upgrade: Mutex::new(upgrade),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use bytes::Bytes;
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
@@ -31,6 +31,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// What the query asks of a watch.
 struct Options {
     start: Start,
+    /// As it was asked for, else zero.
+    revision: u64,
     fresh: Fresh,
     bookmarks: bool,
     /// After the initial state comes a bookmark that says so.
@@ -74,7 +76,7 @@ impl Options {
             .and_then(|s| u64::try_from(s).ok())
             .map_or_else(|| MIN_TIMEOUT + MIN_TIMEOUT.mul_f64(rand::random::<f64>()), Duration::from_secs)
             .min(MAX_TIMEOUT);
-        Ok(Self { start, fresh, bookmarks, initial_end: bookmarks && initial == Some(true), timeout })
+        Ok(Self { start, revision, fresh, bookmarks, initial_end: bookmarks && initial == Some(true), timeout })
     }
 }
 
@@ -107,7 +109,10 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     match Watcher::open(&cache, start, &first) {
         Ok((watcher, initial, revision)) => {
             let revision = revision.max(reached);
-            let due = cache.left_behind(revision, api.config.request_timeout);
+            // The initial state is a list, and has a seat for as long as one may.
+            let (seat, timeout) = (request.seat.lock().take(), api.config.request_timeout);
+            let seated = tokio::time::sleep(timeout).map(move |()| drop(seat));
+            let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
             let initial = (!initial.is_empty()).then(|| Loan::until(due, initial.into_iter()));
             let session = Session::new(api, watcher, selection, encoder, &options, initial, revision);
             Ok(Reply::stream(content_type, session.stream()))
@@ -138,7 +143,8 @@ struct Session {
     watcher: Watcher,
     selection: Selection,
     encoder: Encoder,
-    bookmarks: bool,
+    /// The least revision of a bookmark, if any are wanted: the client may come from a server that is ahead.
+    bookmarks_from: Option<u64>,
     deadline: Instant,
     /// For the next bookmark, or the deadline.
     timer: Pin<Box<Sleep>>,
@@ -166,7 +172,7 @@ impl Session {
             api: api.clone(),
             watcher,
             selection,
-            bookmarks: options.bookmarks,
+            bookmarks_from: options.bookmarks.then_some(options.revision),
             deadline: now + options.timeout,
             timer: Box::pin(tokio::time::sleep_until(now + BOOKMARK_INTERVAL.min(options.timeout))),
             // One of its own: to look at a token takes its lock.
@@ -255,10 +261,10 @@ impl Session {
     fn tick(&mut self) {
         let now = Instant::now();
         self.done = now >= self.deadline;
-        if self.bookmarks {
+        if let Some(least) = self.bookmarks_from {
             // The revision is read first: a cursor that is at the end after that has seen everything up to it.
             let revision = self.api.caches.revision();
-            if self.watcher.is_drained() {
+            if revision >= least && self.watcher.is_drained() {
                 self.ready.push_back(self.encoder.bookmark(revision, false));
             }
         }

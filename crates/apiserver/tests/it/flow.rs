@@ -51,6 +51,10 @@ async fn what_must_be_there_comes_back() {
     let path = format!("{SCHEMAS}/catch-all");
     let (code, before) = c.get(&path).await;
     assert_eq!((code, &before["spec"]["matchingPrecedence"]), (200, &json!(10_000)), "{before}");
+    assert_eq!(c.patch(&path, "merge", &json!({"spec": {"matchingPrecedence": 5}})).await.0, 422);
+    let suggested = format!("{SCHEMAS}/kube-scheduler");
+    assert_eq!(c.delete(&suggested, &json!({})).await.0, 200);
+    until(&c, &suggested, 200).await;
     assert_eq!(c.delete(&path, &json!({})).await.0, 200);
     let uid = &before["metadata"]["uid"];
     until_that(&c, &path, |code, again| code == 200 && again["metadata"]["uid"] != *uid).await;
@@ -66,7 +70,17 @@ async fn what_must_be_there_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_that_is_not_read_has_its_seat_until_its_time_is_up() {
-    let h = Harness::start().await;
+    assert!(stall("timeout=8s").await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn so_has_the_initial_state_of_a_watch() {
+    assert!(stall("watch=1&timeoutSeconds=1").await.is_ok());
+}
+
+/// Fills a level with answers that nobody reads, waits until it has room again, and reads the first.
+async fn stall(query: &str) -> kube::Result<bytes::Bytes> {
+    let h = Harness::with_flags(&["--request-timeout=12s"]).await;
     let (c, maps) = (h.admin(), "/api/v1/namespaces/default/configmaps");
     for n in 0..24 {
         c.post(maps, &config_map(&format!("m{n}"), json!({"k": "v".repeat(1_000_000)}))).await;
@@ -84,7 +98,7 @@ async fn a_list_that_is_not_read_has_its_seat_until_its_time_is_up() {
 
     let mut stalled = Vec::new();
     loop {
-        let request = http::Request::get(format!("{maps}?timeout=8s")).header("accept-encoding", "identity");
+        let request = http::Request::get(format!("{maps}?{query}")).header("accept-encoding", "identity");
         let answer =
             h.user("ann", None).0.send(request.body(Vec::new().into()).expect("a request")).await.expect("a head");
         if answer.status() == 429 {
@@ -94,5 +108,5 @@ async fn a_list_that_is_not_read_has_its_seat_until_its_time_is_up() {
         assert!(stalled.len() < 50, "the level has three seats");
     }
     until(&h.user("ann", None), &format!("{maps}/none"), 404).await;
-    assert!(stalled.remove(0).collect_bytes().await.is_err());
+    stalled.remove(0).collect_bytes().await
 }
