@@ -45,11 +45,18 @@ impl Document {
 /// Made on first use: a server at rest that nobody has asked holds none.
 #[derive(Default)]
 pub struct Documents {
-    openapi_v2: OnceLock<Document>,
-    openapi_v2_protobuf: OnceLock<Document>,
+    openapi_v2: Mutex<Arc<V2>>,
     /// By path below `/openapi/v3/`.
     openapi_v3: OnceLock<(Document, HashMap<String, Document>)>,
     made: Arc<Mutex<Made>>,
+}
+
+#[derive(Default)]
+struct V2 {
+    /// What other API servers add.
+    others: Vec<Arc<openapi::Foreign>>,
+    json: OnceLock<Document>,
+    protobuf: OnceLock<Document>,
 }
 
 /// The documents of group versions with the rows that each was made of: when a custom resource comes or goes, all others
@@ -79,7 +86,7 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
         ["api", "v1"] => found(discovery::resources(table, "", "v1")),
         ["apis", group] => found(discovery::group(&groups(api, table), group)),
         ["apis", group, version] => found(discovery::resources(table, group, version)),
-        ["openapi", "v2"] => openapi_v2(&catalog, request),
+        ["openapi", "v2"] => openapi_v2(api, &catalog, request),
         ["openapi", "v3"] => openapi_v3(api, &catalog, request),
         ["openapi", "v3", ..] => {
             let below = trimmed.trim_start_matches("/openapi/v3/");
@@ -219,16 +226,18 @@ fn found(value: Option<Value>) -> Reply {
 }
 
 /// kubectl asks for protobuf, under a name with `@` or, in newer versions, without.
-fn openapi_v2(catalog: &Catalog, request: &Request) -> Reply {
+fn openapi_v2(api: &Api, catalog: &Catalog, request: &Request) -> Reply {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
     let accept = request.header("accept");
     let protobuf = accept.contains("proto-openapi.spec.v2@v1.0+protobuf")
         || accept.contains("proto-openapi.spec.v2.v1.0+protobuf");
-    let mut reply = if protobuf {
-        document(request, catalog.documents.openapi_v2_protobuf(catalog), None)
-    } else {
-        document(request, catalog.documents.openapi_v2(catalog), None)
-    };
+    let others = api.aggregated.versions().remotes().filter_map(|remote| remote.known().openapi_v2.clone()).collect();
+    let v2 = catalog.documents.openapi_v2(others);
+    let make = if protobuf { openapi::v2_protobuf } else { openapi::v2 };
+    let made = once(if protobuf { &v2.protobuf } else { &v2.json }, || {
+        Document::new(make(Schemas::builtin(), &catalog.table, &v2.others))
+    });
+    let mut reply = document(request, made, None);
     if protobuf {
         reply.content_type = HeaderValue::from_static(PROTOBUF);
     }
@@ -272,12 +281,12 @@ impl Documents {
         Self { made: self.made.clone(), ..Self::default() }
     }
 
-    fn openapi_v2(&self, catalog: &Catalog) -> &Document {
-        once(&self.openapi_v2, || Document::new(openapi::v2(Schemas::builtin(), &catalog.table)))
-    }
-
-    fn openapi_v2_protobuf(&self, catalog: &Catalog) -> &Document {
-        once(&self.openapi_v2_protobuf, || Document::new(openapi::v2_protobuf(Schemas::builtin(), &catalog.table)))
+    fn openapi_v2(&self, others: Vec<Arc<openapi::Foreign>>) -> Arc<V2> {
+        let mut known = self.openapi_v2.lock();
+        if !known.others.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr)) {
+            *known = Arc::new(V2 { others, ..V2::default() });
+        }
+        known.clone()
     }
 
     fn openapi_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, Document>) {

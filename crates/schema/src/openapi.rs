@@ -3,16 +3,19 @@
 mod custom;
 mod definitions;
 mod discovery;
+mod foreign;
 mod paths;
 mod protobuf;
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use api::table::Table;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha512};
 
 use crate::builtin::Schemas;
+pub use foreign::Foreign;
 
 /// The version that the documents name.
 const VERSION: &str = "v1.36.0";
@@ -73,26 +76,28 @@ pub fn v3(schemas: &Schemas, table: &Table, group: &str, version: &str) -> Vec<u
 }
 
 /// `/openapi/v2` as JSON: everything in one document.
-pub fn v2(schemas: &Schemas, table: &Table) -> Vec<u8> {
-    bytes(&v2_document(schemas, table))
+pub fn v2(schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Vec<u8> {
+    bytes(&v2_document(schemas, table, others))
 }
 
 /// `/openapi/v2` as `application/com.github.proto-openapi.spec.v2.v1.0+protobuf`, the one form in which clients built on
 /// client-go ask for it (they spell it `...spec.v2@v1.0+protobuf`).
-pub fn v2_protobuf(schemas: &Schemas, table: &Table) -> Vec<u8> {
-    protobuf::encode(&v2_document(schemas, table))
+pub fn v2_protobuf(schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Vec<u8> {
+    protobuf::encode(&v2_document(schemas, table, others))
 }
 
-fn v2_document(schemas: &Schemas, table: &Table) -> Value {
+fn v2_document(schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Value {
     let rows: Vec<_> = table.rows().iter().collect();
-    json!({
+    let mut document = json!({
         "swagger": "2.0",
         "info": {"title": "Kubernetes", "version": VERSION},
         "paths": paths::render(Dialect::V2, schemas, &rows),
         "definitions": definitions::render(Dialect::V2, schemas, &rows, table),
         "securityDefinitions": {"BearerToken": bearer_token()},
         "security": [{"BearerToken": []}],
-    })
+    });
+    others.iter().for_each(|part| part.add_to(&mut document));
+    document
 }
 
 fn bearer_token() -> Value {

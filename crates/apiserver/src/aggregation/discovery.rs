@@ -26,7 +26,11 @@ pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
         let name = listed["name"].as_str().unwrap_or_default();
         let (resource, sub) = name.split_once('/').map_or((name, None), |(resource, sub)| (resource, Some(sub)));
         let at = found.iter().position(|known| known["resource"] == resource).unwrap_or_else(|| {
-            found.push(json!({"resource": resource}));
+            // Adapters of metrics list only subresources.
+            let none = json!({"group": "", "version": "", "kind": ""});
+            found.push(
+                json!({"resource": resource, "responseKind": none, "scope": scope(listed), "singularResource": ""}),
+            );
             found.len() - 1
         });
         let own = |field: &str, instead: &str| match listed[field].as_str() {
@@ -48,10 +52,13 @@ pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
     found
 }
 
+fn scope(listed: &Value) -> &str {
+    if listed["namespaced"] == true { "Namespaced" } else { "Cluster" }
+}
+
 fn describe(entry: &mut Map<String, Value>, listed: &Value, kind: Value) {
-    let scope = if listed["namespaced"] == true { "Namespaced" } else { "Cluster" };
     entry.insert("responseKind".to_owned(), kind);
-    entry.insert("scope".to_owned(), scope.into());
+    entry.insert("scope".to_owned(), scope(listed).into());
     for (from, to) in [("singularName", "singularResource"), ("verbs", "verbs")] {
         entry.insert(to.to_owned(), listed[from].clone());
     }
@@ -193,5 +200,11 @@ mod tests {
             "verbs": ["list"], "shortNames": ["x"],
             "subresources": [{"subresource": "status", "responseKind": kind, "verbs": ["get"]}]}]);
         assert_eq!(Value::from(resources(&list, "g", "v1")), expected);
+    }
+
+    #[test]
+    fn a_parent_that_is_not_listed_has_the_scope_of_its_subresource() {
+        let list = json!({"resources": [{"name": "pods/cpu", "namespaced": true}]});
+        assert_eq!(resources(&list, "g", "v1")[0]["scope"], "Namespaced");
     }
 }

@@ -7,6 +7,7 @@ use daemon::tls::{self, ReloadingCert};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
+use schema::openapi::Foreign;
 use serde_json::Value;
 
 use super::availability::Reference;
@@ -34,6 +35,8 @@ pub struct Known {
     pub resources: Option<Vec<Value>>,
     /// Where its OpenAPI v3 document is.
     pub openapi: Option<String>,
+    /// Its part of the one document of v2.
+    pub openapi_v2: Option<Arc<Foreign>>,
 }
 
 impl Remote {

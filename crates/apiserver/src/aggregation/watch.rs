@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{Request, header};
 use http_body_util::{BodyExt as _, Limited};
 use jiff::Timestamp;
+use schema::openapi::Foreign;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Behind a service there may be several, of which one is enough.
 const ATTEMPTS: usize = 3;
 /// Documents of other servers, which are held in memory, are no larger.
-const MAX_DOCUMENT: usize = 4 << 20;
+const MAX_DOCUMENT: usize = 16 << 20;
 
 /// Runs until it is aborted.
 pub async fn run(api: Arc<Api>, remote: Arc<Remote>) {
@@ -50,6 +51,9 @@ pub async fn run(api: Arc<Api>, remote: Arc<Remote>) {
             if let Err(error) = tell(&api, &remote, &finding).await {
                 tracing::warn!(name = remote.name, %error, "telling whether an APIService is available");
                 due = Instant::now() + RETRY;
+            }
+            if finding.available && remote.known().openapi_v2.is_none() {
+                learn_openapi_v2(&api, &remote).await;
             }
         }
         tokio::select! {
@@ -80,17 +84,31 @@ async fn ask(api: &Api, remote: &Remote) -> Finding {
         match fetch(api, remote, &discovery::path(&remote.group, &remote.version)).await {
             Ok(listed) => {
                 let documents = fetch(api, remote, "/openapi/v3").await.unwrap_or_default();
-                remote.learn(Known {
-                    available: true,
-                    resources: Some(discovery::resources(&listed, &remote.group, &remote.version)),
-                    openapi: discovery::document(&documents, &remote.group, &remote.version),
-                });
+                let resources = Some(discovery::resources(&listed, &remote.group, &remote.version));
+                let (openapi, known) =
+                    (discovery::document(&documents, &remote.group, &remote.version), remote.known());
+                // It is large: the same resources and the same hash of v3 are taken for the same document.
+                let is_same = known.available && known.resources == resources && known.openapi == openapi;
+                let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
+                remote.learn(Known { available: true, resources, openapi, openapi_v2 });
                 return Finding::passed();
             }
             Err(error) => why = error,
         }
     }
     silent(remote, Finding::failed("FailedDiscoveryCheck", why))
+}
+
+async fn learn_openapi_v2(api: &Api, remote: &Remote) {
+    let document = match fetch(api, remote, "/openapi/v2").await {
+        Ok(document) => document,
+        Err(why) => return tracing::debug!(name = remote.name, why, "an APIService has no OpenAPI v2"),
+    };
+    let part = Foreign::of(&document, &remote.group, &remote.version).unwrap_or_else(|| {
+        tracing::warn!(name = remote.name, "the OpenAPI v2 of an APIService is incomplete, and left out");
+        Foreign::default()
+    });
+    remote.learn(Known { openapi_v2: Some(part.into()), ..(*remote.known()).clone() });
 }
 
 async fn fetch(api: &Api, remote: &Remote, path: &str) -> Result<Value, String> {

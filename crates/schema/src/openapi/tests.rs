@@ -34,8 +34,8 @@ fn every_reference_of_every_document_leads_somewhere() {
     for (group, version) in table.group_versions() {
         check(&document(group, version));
     }
-    check(&serde_json::from_slice(&v2(Schemas::builtin(), &table)).expect("JSON"));
-    assert!(!v2_protobuf(Schemas::builtin(), &table).is_empty());
+    check(&serde_json::from_slice(&v2(Schemas::builtin(), &table, &[])).expect("JSON"));
+    assert!(!v2_protobuf(Schemas::builtin(), &table, &[]).is_empty());
 }
 
 #[test]
