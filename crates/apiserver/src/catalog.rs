@@ -54,6 +54,12 @@ impl Deref for Strategy {
 }
 
 impl Kind {
+    /// Makes the versions of one kind known to each other, unless they are.
+    pub fn introduce(versions: &[Arc<Kind>]) {
+        let all: Vec<Weak<Kind>> = versions.iter().map(Arc::downgrade).collect();
+        versions.iter().for_each(|kind| drop(kind.siblings.set(all.clone())));
+    }
+
     /// One of its versions, when it has several.
     pub fn sibling(&self, api_version: &str) -> Option<Arc<Kind>> {
         self.siblings.get()?.iter().filter_map(Weak::upgrade).find(|kind| kind.row.api_version() == api_version)
@@ -133,7 +139,14 @@ impl Kind {
             return None;
         }
         let mut object = stored.clone();
-        custom.refresh(&mut object);
+        match stored["apiVersion"].as_str().filter(|_| !same_version).and_then(|own| self.sibling(own)?.custom.clone())
+        {
+            Some(own) => {
+                own.refresh(&mut object);
+                custom.prune(&mut object);
+            }
+            None => custom.refresh(&mut object),
+        }
         meta::set_type(&mut object, &self.row);
         (object != *stored).then_some(object)
     }
@@ -294,9 +307,7 @@ fn versions(kinds: impl Iterator<Item = Arc<Kind>>) -> HashMap<String, Vec<Arc<K
     found.retain(|_, versions| versions.len() > 1);
     for versions in found.values_mut() {
         versions.sort_by(|a, b| (&a.row.group, &a.row.version).cmp(&(&b.row.group, &b.row.version)));
-        let all: Vec<Weak<Kind>> = versions.iter().map(Arc::downgrade).collect();
-        // Those that were in a catalog before know each other.
-        versions.iter().for_each(|kind| drop(kind.siblings.set(all.clone())));
+        Kind::introduce(versions);
     }
     found
 }

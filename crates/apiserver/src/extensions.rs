@@ -39,7 +39,7 @@ pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Which definition, and in which state of its spec.
-type Identity = (String, i64);
+type Identity = (String, i64, bool);
 
 /// Runs until stopped; `served` is told once everything that was defined before is served.
 pub async fn keep(api: Arc<Api>, served: oneshot::Sender<()>, stop: CancellationToken) {
@@ -163,11 +163,11 @@ impl Keeper {
     }
 }
 
-/// A definition that is being deleted counts one generation more, but is the same.
+/// Its names may be accepted later than they were asked for.
 fn identity(definition: &CustomResourceDefinition) -> Identity {
     let metadata = &definition.metadata;
-    let generation = metadata.generation.unwrap_or_default() - i64::from(metadata.deletion_timestamp.is_some());
-    (metadata.uid.clone().unwrap_or_default(), generation)
+    let accepted = names::is_true(definition.status.as_ref(), names::ACCEPTED);
+    (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default(), accepted)
 }
 
 /// Writes a status.

@@ -52,7 +52,7 @@ impl Defined {
             }
             kind(definition, version, Some(stored.clone()), converter.clone()).map(Arc::new)
         };
-        let served = versions.iter().filter(|version| version.served).map(made).collect::<Result<_, _>>()?;
+        let served: Vec<_> = versions.iter().filter(|version| version.served).map(made).collect::<Result<_, _>>()?;
         let (mut unserved, mut faults) = (Vec::new(), Vec::new());
         for version in versions.iter().filter(|version| !version.served) {
             unserved.push(made(version).or_else(|fault| {
@@ -60,6 +60,7 @@ impl Defined {
                 made(&schemaless(version))
             })?);
         }
+        Kind::introduce(&[&served[..], &unserved].concat());
         Ok(Self { stored, served, unserved, faults })
     }
 }
@@ -87,7 +88,8 @@ fn kind(
 }
 
 fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Result<Resource, BadPath> {
-    let (spec, names) = (&definition.spec, &definition.spec.names);
+    let accepted = definition.status.as_ref().and_then(|status| status.accepted_names.as_ref());
+    let (spec, names) = (&definition.spec, accepted.unwrap_or(&definition.spec.names));
     let texts = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| text.clone().into()).collect();
     let subresources = version.subresources.as_ref();
     let scale = subresources.and_then(|sub| sub.scale.as_ref());
@@ -107,8 +109,9 @@ fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinition
     Ok(Resource {
         group: spec.group.clone().into(),
         version: version.name.clone().into(),
-        kind: names.kind.clone().into(),
-        plural: names.plural.clone().into(),
+        // These two cannot change, and a written status must not lead to the objects of another definition.
+        kind: spec.names.kind.clone().into(),
+        plural: spec.names.plural.clone().into(),
         singular: names.singular.clone().unwrap_or_else(|| names.kind.to_lowercase()).into(),
         short_names: texts(&names.short_names),
         categories: texts(&names.categories),
@@ -149,7 +152,11 @@ fn field_name(field: &SelectableField) -> Text {
 
 fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Option<Text> {
     let (group, kind) = (&definition.spec.group, &definition.spec.names.kind);
-    let usual = || format!("{group}/{} {kind} is deprecated", version.name);
+    let current = definition.spec.versions.iter().filter(|other| other.served && other.deprecated != Some(true));
+    let newest =
+        current.map(|other| &other.name).max_by_key(|name| age(name)).filter(|name| age(name) > age(&version.name));
+    let advice = newest.map(|name| format!("; use {group}/{name} {kind}")).unwrap_or_default();
+    let usual = || format!("{group}/{} {kind} is deprecated{advice}", version.name);
     let warning = version.deprecation_warning.clone();
     (version.deprecated == Some(true)).then(|| warning.unwrap_or_else(usual).into())
 }
@@ -208,5 +215,22 @@ mod tests {
         let catalog = Catalog::builtin().with(&defined.served, &defined.unserved);
         let shown = catalog.versions(&defined.stored)[0].served(json!({"a": "b"}));
         assert_eq!(shown, json!({"apiVersion": "a.io/v1", "kind": "X", "a": "b"}));
+    }
+
+    #[test]
+    fn an_object_has_the_defaults_of_the_version_that_it_is_stored_in() {
+        let version = |name: &str, storage: bool| {
+            let schema = json!({"type": "object", "properties": {"a": {"type": "string", "default": name}}});
+            json!({"name": name, "served": true, "storage": storage, "deprecated": !storage, "schema": {"openAPIV3Schema": schema}})
+        };
+        let names = |short: &str| json!({"plural": short, "kind": "X", "shortNames": [short]});
+        let spec =
+            json!({"group": "a.io", "names": names("taken"), "versions": [version("v1", false), version("v2", true)]});
+        let definition = json!({"spec": spec, "status": {"acceptedNames": names("x")}});
+        let defined = Defined::new(&serde_json::from_value(definition).expect("a definition")).expect("usable");
+        assert_eq!(defined.stored.refreshed(&json!({"apiVersion": "a.io/v1"})).expect("it changes")["a"], "v1");
+        assert_eq!(defined.stored.row.plural, "taken");
+        assert_eq!(defined.stored.row.short_names, ["x"]);
+        assert_eq!(defined.served[0].row.deprecated.as_deref(), Some("a.io/v1 X is deprecated; use a.io/v2 X"));
     }
 }

@@ -8,7 +8,7 @@ use api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use jiff::Timestamp;
 
 pub const ESTABLISHED: &str = "Established";
-const ACCEPTED: &str = "NamesAccepted";
+pub const ACCEPTED: &str = "NamesAccepted";
 const CONFORMANT: &str = "KubernetesAPIApprovalPolicyConformant";
 const APPROVED: &str = "api-approved.kubernetes.io";
 
