@@ -39,7 +39,7 @@ class Comparison:
 
     def ask(self, what, method, path, body=None, media_type="application/json", headers=None):
         answers = [server.send(method, path, body, media_type, headers) for server in self.servers]
-        (status, sent, text), (our_status, our_sent, our_text) = answers
+        (status, sent, text), (our_status, our_sent, our_text) = [(a.code, a.headers, a.text) for a in answers]
         found = [f"status: {status}, ours {our_status}"] if status != our_status else []
         headers = [(name, sent.get_all(name), our_sent.get_all(name)) for name in HEADERS]
         found += [f"{name}: {theirs}, ours {ours}" for name, theirs, ours in headers if theirs != ours]
@@ -93,4 +93,5 @@ def main():
         print(f"{comparison.asked} requests, {comparison.differing} answered otherwise")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -12,7 +12,11 @@ from collections import namedtuple
 from pathlib import Path
 
 
-class Answer(namedtuple("Answer", "code headers text")):
+class Answer(namedtuple("Answer", "code headers data")):
+    @property
+    def text(self):
+        return self.data.decode()
+
     @property
     def body(self):
         return json.loads(self.text) if self.text.startswith("{") else {"message": self.text}
@@ -23,24 +27,37 @@ class Answer(namedtuple("Answer", "code headers text")):
 
 
 class Server:
-    def __init__(self, directory, port):
+    def __init__(self, directory, port, pid):
+        self.pid = pid
         context = ssl.create_default_context(cafile=directory / "ca.crt")
         context.load_cert_chain(directory / "admin.crt", directory / "admin.key")
-        self.connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=30)
+        self.connect = lambda: http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=30)
+        self.connection = self.connect()
 
     def send(self, method, path, body=None, media_type="application/json", headers=None):
         """The answer, with code 0 if the connection broke."""
         headers = {"Accept": "application/json", "User-Agent": "compare/1", **(headers or {})}
         if body is not None:
             headers["Content-Type"] = media_type
-            body = body if isinstance(body, str) else json.dumps(body)
+            body = body if isinstance(body, (str, bytes)) else json.dumps(body, separators=",:")  # As Go writes it.
         try:
             self.connection.request(method, path, body, headers)
             answer = self.connection.getresponse()
-            return Answer(answer.status, answer.headers, answer.read().decode())
+            return Answer(answer.status, answer.headers, answer.read())
         except (OSError, http.client.HTTPException) as error:
             self.connection.close()
-            return Answer(0, http.client.HTTPMessage(), repr(error))
+            return Answer(0, http.client.HTTPMessage(), repr(error).encode())
+
+    def watch(self, path, is_last):
+        """The events up to the one that `is_last`, over a connection of their own."""
+        events = []
+        with contextlib.closing(self.connect()) as connection, contextlib.suppress(TimeoutError):
+            connection.request("GET", path)
+            for line in connection.getresponse():
+                events.append(json.loads(line))
+                if is_last(events[-1]):
+                    return events
+        sys.exit(f"{path}: the awaited event did not come after {events[-1:]}")
 
     def ready(self, name):
         for _ in range(120):
@@ -50,11 +67,11 @@ class Server:
         sys.exit(f"{name} is not ready: see {name}.log")
 
 
-def arguments(description):
+def arguments(description, required=("upstream", "ours")):
     """A parser of what `running` needs."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--upstream", required=True, type=Path, help="upstream's kube-apiserver")
-    parser.add_argument("--ours", required=True, type=Path, help="Coxswain's kube-apiserver")
+    parser.add_argument("--upstream", required="upstream" in required, type=Path, help="upstream's kube-apiserver")
+    parser.add_argument("--ours", required="ours" in required, type=Path, help="Coxswain's kube-apiserver")
     parser.add_argument("--dir", required=True, type=Path, help="an empty directory for data, certificates and logs")
     parser.add_argument("--port", default=24443, type=int, help="the first of four ports")
     return parser
@@ -62,15 +79,18 @@ def arguments(description):
 
 @contextlib.contextmanager
 def running(options, upstream_flags=()):
-    """Both servers, upstream first."""
+    """The servers that `options` name, upstream first."""
     options.dir.mkdir(parents=True, exist_ok=True)
     certificates(options.dir)
     with contextlib.ExitStack() as stack:
+        pids = {}
         for name, command in commands(options, upstream_flags).items():
             log = stack.enter_context(open(options.dir / f"{name}.log", "w"))
             process = stack.enter_context(subprocess.Popen(command, cwd=options.dir, stdout=log, stderr=log))
             stack.callback(process.kill)
-        yield [Server(options.dir, options.port + at).ready(name) for at, name in enumerate(["upstream", "ours"])]
+            pids[name] = process.pid
+        ports = {"upstream": options.port, "ours": options.port + 1}
+        yield [Server(options.dir, port, pids[name]).ready(name) for name, port in ports.items() if name in pids]
 
 
 def run(line, **options):
@@ -110,7 +130,8 @@ def commands(options, upstream_flags):
         "--kubelet-client-key=admin.key",
         "--advertise-address=10.77.0.1",
     ]
-    upstream = [options.upstream.resolve(), f"--secure-port={options.port}", "--etcd-prefix=/upstream", *flags]
+    upstream = [f"--secure-port={options.port}", "--etcd-prefix=/upstream", *flags]
     upstream += ["--cert-dir=upstream", *upstream_flags]
-    ours = [options.ours.resolve(), f"--secure-port={options.port + 1}", "--etcd-prefix=/ours", *flags]
-    return {"etcd": etcd, "upstream": upstream, "ours": ours}
+    ours = [f"--secure-port={options.port + 1}", "--etcd-prefix=/ours", *flags]
+    servers = [("upstream", options.upstream, upstream), ("ours", options.ours, ours)]
+    return {"etcd": etcd} | {name: [binary.resolve(), *own] for name, binary, own in servers if binary}
