@@ -6,6 +6,12 @@ exceptions:
 - 'ServiceCIDR, update: \.object\.(status\.conditions|.*\.f:status): .*, ours has none$'
 - 'ServiceCIDR, status: \.object\.metadata\.managedFields\.status Update status: none'
 - 'ServiceCIDR, watch: .*, ours .*"update"\], \["MODIFIED", "status"\]'
+# docs/api-differences.md, "Bookkeeping".
+- '^autoscaling/v1 .*(/current-metrics|currentAverageValue|\.f:targetCPUUtilizationPercentage: )'
+- 'FlowSchema, .*managedFields\.(api-priority-and-fairness-config-consumer-v1 Apply|kube-apiserver Update) status: '
+- 'ValidatingAdmissionPolicy, .*((status\.(observedGeneration|typeChecking)|\.3\[0\]\.1): none|f:typeChecking\.\.: )'
+- '\.f:(parentRef|validationActions)\.\.: \{\}, ours has none$'
+- 'IPAddress, table: .*"AGE"\], ours \["10.5.0.1", "rs.a.io/ns/p"\]$'
 
 # Off in 1.34 and on in 1.36, besides those of mutate.py. Mutating policies are recorded from v1beta1.
 gates: [MutatingAdmissionPolicy]

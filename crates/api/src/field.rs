@@ -12,6 +12,8 @@ use serde_json::Value;
 const MAX_TEXT: usize = 512;
 /// Errors after so many are shortened.
 const WHOLE_ERRORS: usize = 16;
+/// And after so many, dropped.
+const MAX_ERRORS: usize = 1000;
 
 pub fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_TEXT)]
@@ -228,6 +230,9 @@ impl ErrorList {
     }
 
     pub fn push(&mut self, mut error: Error) {
+        if self.is_full() {
+            return;
+        }
         if self.0.len() >= WHOLE_ERRORS && error.body.len() > 4 * MAX_TEXT {
             error.body = format!("{}...", shortened(&error.body));
         }
@@ -242,6 +247,11 @@ impl ErrorList {
         self.0.is_empty()
     }
 
+    /// There may have been more.
+    pub fn is_full(&self) -> bool {
+        self.0.len() >= MAX_ERRORS
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &Error> {
         self.0.iter()
     }
@@ -253,7 +263,9 @@ impl ErrorList {
 
 impl FromIterator<Error> for ErrorList {
     fn from_iter<I: IntoIterator<Item = Error>>(iter: I) -> Self {
-        Self(iter.into_iter().collect())
+        let mut list = Self::new();
+        iter.into_iter().take(MAX_ERRORS).for_each(|error| list.push(error));
+        list
     }
 }
 

@@ -134,8 +134,6 @@ impl ApiError {
 
     /// `kind` is the Kind (`Deployment`), `group` its group: upstream words it `Deployment.apps "x" is invalid: ...`.
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &ErrorList) -> Self {
-        const MAX_CAUSES: usize = 1000;
-        let errors: ErrorList = errors.iter().take(MAX_CAUSES).cloned().collect();
         let gk = GroupResource { group, resource: kind };
         let mut error = Self::new(422, "Invalid", format!("{gk} {name:?} is invalid: {errors}")).about(gk, name);
         error.0.details.get_or_insert_default().causes = Some(errors.iter().map(|e| e.cause()).collect());

@@ -66,9 +66,16 @@ impl<'de> Visitor<'de> for Members<'_> {
             let node = &self.object.fields[at].node;
             members.next_value_seed(Field { number: *number, node, out, is_item: false })?;
         }
-        for (path, inner) in embedded.into_iter().filter(|(_, inner)| !inner.0.is_empty()) {
-            let message = path.iter().rev().fold(inner.0, |message, number| crate::frame::field(*number, &message));
-            self.out.0.extend(message);
+        // Innermost first, each into the one around it.
+        embedded.sort_by_key(|(path, _)| path.len());
+        while let Some((path, inner)) = embedded.pop() {
+            let around = embedded.iter_mut().rfind(|(outer, _)| path.starts_with(outer));
+            let (depth, out) = around.map_or((0, &mut *self.out), |(outer, out)| (outer.len(), out));
+            if !inner.0.is_empty() {
+                out.0.extend(
+                    path[depth..].iter().rev().fold(inner.0, |message, number| crate::frame::field(*number, &message)),
+                );
+            }
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ impl<S: Strategy> Strategy for Ratchet<S> {
         self.0.default(&mut old);
         let known: BTreeSet<_> = self.0.validate_update(&old, &old, ctx).iter().map(ToString::to_string).collect();
         let found = self.0.validate_update(&new, &old, ctx);
-        found.iter().filter(|error| !known.contains(&error.to_string())).cloned().collect()
+        found.iter().filter(|error| found.is_full() || !known.contains(&error.to_string())).cloned().collect()
     }
 
     fn default(&self, object: &mut S::Object) {

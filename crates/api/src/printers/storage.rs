@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{UNSET, age, age_column, boolean, column, list, printer, text, text_or, wide};
 use crate::meta;
-use crate::table::Printer;
+use crate::table::{Column, Printer};
 
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const NONE: &str = "<none>";
@@ -143,7 +143,7 @@ pub fn csi_driver() -> Printer {
 
 pub fn volume_attachment() -> Printer {
     let columns = vec![
-        column("Attacher", "string", "The driver that is to attach the volume."),
+        Column { format: "name".into(), ..column("Attacher", "string", "The driver that is to attach the volume.") },
         column("PV", "string", "The persistent volume."),
         column("Node", "string", "The node that the volume is attached to."),
         column("Attached", "boolean", "Whether the volume is attached."),

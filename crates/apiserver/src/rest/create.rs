@@ -107,7 +107,7 @@ async fn check_and_write(
 ) -> Result<Result<Bytes, String>, ApiError> {
     write::validate(kind, object, None, ctx)?.into_iter().for_each(|warning| writer.warn(warning));
     admission::validate(api, kind, writer, Operation::Create, "", None, object).await?;
-    if writer.dry_run && write::current(api, kind, meta::namespace(object), meta::name(object)).await?.is_some() {
+    if writer.dry_run && write::live(api, kind, meta::namespace(object), meta::name(object)).await?.is_some() {
         return Ok(Err(meta::name(object).to_owned()));
     }
     let charge = admission::charge(api, kind, writer, Operation::Create, "", None, object).await?;

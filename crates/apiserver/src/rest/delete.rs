@@ -87,7 +87,7 @@ pub async fn one(
     let gr = kind.row.group_resource();
     let key = write::store_key(api, kind, namespace, name);
     let mut turn = if options.resource_version.is_some() { None } else { Some(api.turns.begin(&key).await) };
-    let mut current = write::current(api, kind, namespace, name).await?;
+    let mut current = write::first(api, kind, namespace, name, writer.dry_run).await?;
     loop {
         let Some(old) = current else { return Err(ApiError::not_found(gr, name)) };
         match attempt(api, kind, writer, &old, options).await {

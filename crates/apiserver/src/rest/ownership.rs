@@ -36,9 +36,17 @@ pub struct Resets {
 impl Resets {
     pub fn of(row: &Resource) -> Self {
         let has_status = row.subresources.contains(&Sub::Status);
-        let main = if has_status { &["status"][..] } else { &[] };
+        let is_request = row.custom.is_none() && row.kind == "CertificateSigningRequest";
+        let main: &[&str] = if is_request {
+            &["spec", "status"]
+        } else if has_status {
+            &["status"]
+        } else {
+            &[]
+        };
         let status = match &*row.kind {
             _ if row.custom.is_some() => &["spec"][..],
+            _ if is_request => &["spec", "status.conditions"],
             "Pod" => &["spec", "metadata.deletionTimestamp", "metadata.ownerReferences"],
             "Deployment" => &["spec", "metadata.labels"],
             "APIService"

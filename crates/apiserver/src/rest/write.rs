@@ -98,6 +98,17 @@ pub async fn current(api: &Api, kind: &Kind, namespace: &str, name: &str) -> Res
     }
 }
 
+/// What a write starts from. A real one finds out when the cache was behind; a dry run would not.
+pub async fn first(
+    api: &Api,
+    kind: &Kind,
+    namespace: &str,
+    name: &str,
+    dry_run: bool,
+) -> Result<Option<Current>, ApiError> {
+    if dry_run { live(api, kind, namespace, name).await } else { current(api, kind, namespace, name).await }
+}
+
 pub async fn live(api: &Api, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
     let (stored, _) = api.store.get(&store_key(api, kind, namespace, name)).await?;
     Current::from_stored(api, kind, stored).await

@@ -28,7 +28,8 @@ fn added(old: &Value, new: &Value) -> Result<Value, ApiError> {
     // A pod that today's rules would refuse can still be debugged.
     let known = validate_ephemeral_containers(&before, &before);
     let found = validate_ephemeral_containers(&after, &before);
-    let errors: ErrorList = found.iter().filter(|error| known.iter().all(|old| old != *error)).cloned().collect();
+    let errors: ErrorList =
+        found.iter().filter(|error| found.is_full() || known.iter().all(|old| old != *error)).cloned().collect();
     if errors.is_empty() { Ok(out) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
 }
 

@@ -77,7 +77,8 @@ fn object(members: &Map<String, Value>, old: Option<&Value>, place: &Place, path
     }
 }
 
-fn join(path: &str, step: &str) -> String {
+pub(super) fn join(path: &str, step: &str) -> String {
+    let step = api::field::shortened(step);
     if path.is_empty() { step.to_owned() } else { format!("{path}.{step}") }
 }
 

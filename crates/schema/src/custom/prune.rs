@@ -3,8 +3,11 @@
 use api::field::Error;
 use serde_json::Value;
 
-use super::embedded;
 use super::place::{Others, Place};
+use super::{checks, embedded};
+
+/// Of unknown fields.
+const MAX_TOLD: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Taken {
@@ -24,9 +27,9 @@ pub(super) fn prune(object: &mut Value, root: &Place) -> Taken {
 fn walk(value: &mut Value, place: Option<&Place>, path: &str, taken: &mut Taken) {
     match value {
         Value::Object(members) => members.retain(|name, member| {
-            let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+            let path = checks::join(path, name);
             let kept = keep(name, member, place, &path, taken);
-            if !kept {
+            if !kept && taken.unknown.len() < MAX_TOLD {
                 taken.unknown.push(format!("unknown field {path:?}"));
             }
             kept
