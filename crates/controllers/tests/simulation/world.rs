@@ -93,6 +93,8 @@ impl World {
                     Some(_) => {
                         new = old.clone();
                         new["status"] = object["status"].clone();
+                        // As with the real server, a Deployment's revision can be written with its status.
+                        new["metadata"]["annotations"] = object["metadata"]["annotations"].clone();
                     }
                     None => new["status"] = old["status"].clone(),
                 }
