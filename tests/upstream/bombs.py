@@ -27,10 +27,12 @@ LONG = "k" * 100_000
 
 def definition(plural, rule):
     numbers = {"type": "array", "items": {"type": "integer"}}
+    long_default = {"type": "string", "default": LONG}
     properties = {
         "lists": {"type": "object", "additionalProperties": numbers},
         "objects": {"type": "object", "additionalProperties": {"type": "object"}},
         "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
+        "defaulted": {"type": "array", "items": {"type": "object", "properties": {"a": long_default}}},
         "ruled": numbers | {"maxItems": 1000, "x-kubernetes-validations": [{"rule": rule}]},
     }
     schema = {"openAPIV3Schema": {"type": "object", "properties": properties}}
@@ -43,8 +45,9 @@ def target(name="b", **fields):
     return {"apiVersion": "bombs.io/v1", "kind": "Target", "metadata": {"name": name}, **fields}
 
 
-def pod(containers):
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "b"}, "spec": {"containers": containers}}
+def pod(containers, annotations=None, **spec):
+    metadata = {"name": "b", "annotations": annotations}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": containers, **spec}}
 
 
 def nested_schema(levels):
@@ -79,15 +82,36 @@ def bombs():
     cubic = definition("cubes", "self.map(a, self.map(b, self.map(c, c))).size() > 0")
     yield "CEL that would be costly", "exceeds budget", ("POST", DEFINITIONS, cubic, JSON)
     yield "CEL that is costly", "cost limit", ("POST", TARGETS, target(ruled=[1] * 1000), JSON)
+    yield "a long default in every item", "defaults come to", ("POST", TARGETS, target(defaulted=[{}] * 3000), JSON)
+    many = [{"name": "c", "image": "i"}] * 3000
+    mounted = pod(many, volumes=[{"name": f"kube-api-access-{LONG}"}])
+    yield "a long volume in every container", "spec.volumes[0].name", ("POST", PODS, mounted, JSON)
+    confined = pod(many, {"container.apparmor.security.beta.kubernetes.io/c": f"localhost/{LONG}"})
+    yield "a long profile in every container", "Duplicate value", ("POST", PODS, confined, JSON)
+    limited = "/api/v1/namespaces/kube-public/pods"
+    yield "many defaults in every container", "more defaults", ("POST", limited, pod(many), JSON)
+    bounded = "/api/v1/namespaces/kube-system/pods"
+    distinct = pod([{"name": f"c{n}", "image": "i"} for n in range(3000)])
+    yield "many bounds for every container", "max limit to request", ("POST", bounded, distinct, JSON)
 
 
 def prepare(server):
-    """Defines targets and stores one, as soon as they are served."""
-    answer = server.send("POST", DEFINITIONS, definition("targets", "self.all(a, self.all(b, a == b))"))
-    assert answer.code == 201, answer.text
+    """Makes what the bombs are aimed at."""
+    make(server, DEFINITIONS, definition("targets", "self.all(a, self.all(b, a == b))"))
+    make(server, TARGETS, target("stored", free={"a": "b"}))
+    resources = {f"bombs.io/r{n}": "1" for n in range(2000)}
+    for namespace, field in [("default", None), ("kube-public", "default"), ("kube-system", "maxLimitRequestRatio")]:
+        make(server, f"/api/v1/namespaces/{namespace}/serviceaccounts", {"metadata": {"name": "default"}})
+        if field:
+            limits = {"metadata": {"name": "b"}, "spec": {"limits": [{"type": "Container", field: resources}]}}
+            make(server, f"/api/v1/namespaces/{namespace}/limitranges", limits)
+
+
+def make(server, path, body):
+    """As soon as there is a place for it."""
     deadline = time.monotonic() + 30
-    while (answer := server.send("POST", TARGETS, target("stored", free={"a": "b"}))).code != 201:
-        assert time.monotonic() < deadline, answer.text
+    while (answer := server.send("POST", path, body)).code != 201:
+        assert answer.code in (404, 503) and time.monotonic() < deadline, answer.text
 
 
 def peak_mb(server):

@@ -138,14 +138,11 @@ impl Kind {
         if !same_version && self.converter.is_some() {
             return None;
         }
-        let mut object = stored.clone();
-        match stored["apiVersion"].as_str().filter(|_| !same_version).and_then(|own| self.sibling(own)?.custom.clone())
-        {
-            Some(own) => {
-                own.refresh(&mut object);
-                custom.prune(&mut object);
-            }
-            None => custom.refresh(&mut object),
+        let own = stored["apiVersion"].as_str().filter(|_| !same_version);
+        let own = own.and_then(|own| self.sibling(own)?.custom.clone());
+        let mut object = own.as_ref().unwrap_or(custom).refreshed(stored);
+        if own.is_some() {
+            custom.prune(&mut object);
         }
         meta::set_type(&mut object, &self.row);
         (object != *stored).then_some(object)

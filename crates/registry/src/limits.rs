@@ -9,8 +9,18 @@ use crate::pod_amounts::{self, Count, PodAmounts};
 /// Says on the pod what it was given.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
+/// All annotations of an object together are not larger, so a pod that is given more would be refused anyway.
+const MAX_NOTE_BYTES: usize = 256 << 10;
+/// Every container may break every bound; no further one is looked at after so many findings.
+const MAX_FINDINGS: usize = 1000;
+
 /// Gives the pod's containers what they do not ask for themselves; true when that changed it.
-pub fn default(range: &LimitRange, pod: &mut Pod) -> bool {
+pub fn default(ranges: &[LimitRange], pod: &mut Pod) -> Result<bool, String> {
+    let mut room = MAX_NOTE_BYTES;
+    ranges.iter().try_fold(false, |changed, range| Ok(default_by(range, pod, &mut room)? || changed))
+}
+
+fn default_by(range: &LimitRange, pod: &mut Pod, room: &mut usize) -> Result<bool, String> {
     let mut given = Vec::new();
     let (mut requests, mut limits) = (ResourceList::new(), ResourceList::new());
     for item in items(range, "Container") {
@@ -18,28 +28,30 @@ pub fn default(range: &LimitRange, pod: &mut Pod) -> bool {
         limits.extend(item.default.clone().unwrap_or_default());
     }
     if let Some(spec) = &mut pod.spec {
-        for container in &mut spec.containers {
-            default_container(container, "container", &requests, &limits, &mut given);
-        }
-        for container in spec.init_containers.iter_mut().flatten() {
-            default_container(container, "init container", &requests, &limits, &mut given);
+        let inits = spec.init_containers.iter_mut().flatten().map(|container| (container, "init container"));
+        for (container, what) in spec.containers.iter_mut().map(|container| (container, "container")).chain(inits) {
+            let notes = default_container(container, what, &requests, &limits);
+            let left = room.checked_sub(notes.iter().map(String::len).sum());
+            *room = left.ok_or("its containers would be given more defaults than a pod can hold")?;
+            given.extend(notes);
         }
     }
     if given.is_empty() {
-        return false;
+        return Ok(false);
     }
     let text = format!("LimitRanger plugin set: {}", given.join("; "));
     pod.metadata.annotations.get_or_insert_default().insert(ANNOTATION.to_owned(), text);
-    true
+    Ok(true)
 }
 
+/// Says what it was given.
 fn default_container(
     container: &mut Container,
     what: &str,
     requests: &ResourceList,
     limits: &ResourceList,
-    given: &mut Vec<String>,
-) {
+) -> Vec<String> {
+    let mut given = Vec::new();
     let resources = container.resources.get_or_insert_default();
     for (field, defaults, word) in
         [(&mut resources.requests, requests, "request"), (&mut resources.limits, limits, "limit")]
@@ -55,6 +67,7 @@ fn default_container(
             *field = None;
         }
     }
+    given
 }
 
 /// What is wrong with the pod, in one sentence.
@@ -65,6 +78,9 @@ pub fn check_pod(range: &LimitRange, pod: &Pod) -> Result<(), String> {
         let containers = spec.into_iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
         for container in containers {
             within(item, &pod_amounts::of_requirements(container.resources.as_ref()), &mut wrong);
+            if wrong.len() >= MAX_FINDINGS {
+                return aggregate(&wrong);
+            }
         }
     }
     for item in items(range, "Pod") {
@@ -143,7 +159,7 @@ fn ratio(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<
 /// One finding stands alone; several are joined in brackets, none of them twice.
 fn aggregate(wrong: &[String]) -> Result<(), String> {
     let mut unique: Vec<&str> = Vec::new();
-    for text in wrong {
+    for text in wrong.iter().take(MAX_FINDINGS) {
         if !unique.contains(&text.as_str()) {
             unique.push(text);
         }
@@ -177,7 +193,7 @@ mod tests {
         }));
         let check = |resources: Value, expected: Value, note: Option<&str>| {
             let mut pod = pod(resources);
-            assert_eq!(default(&range, &mut pod), note.is_some());
+            assert_eq!(default(std::slice::from_ref(&range), &mut pod), Ok(note.is_some()));
             let got = pod.spec.as_ref().map(|s| serde_json::to_value(&s.containers[0].resources).expect("writes"));
             assert_eq!(got, Some(expected));
             let notes = pod.metadata.annotations.unwrap_or_default();

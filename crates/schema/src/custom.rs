@@ -25,6 +25,7 @@ use serde_json::Value;
 
 use crate::decode::{self, DecodeError, FieldValidation};
 use crate::node::{Gvk, Node};
+pub use defaults::TooManyDefaults;
 use place::Place;
 
 /// One kind in one version.
@@ -123,14 +124,20 @@ impl Custom {
     }
 
     /// Fills in defaults, also in place of a null where none may be.
-    pub fn default(&self, object: &mut Value) {
-        defaults::fill(object, &self.root);
+    pub fn default(&self, object: &mut Value) -> Result<(), TooManyDefaults> {
+        defaults::fill(object, &self.root)
     }
 
-    /// Of an object from the store: it may have been written under another schema.
-    pub fn refresh(&self, object: &mut Value) {
-        self.prune(object);
-        self.default(object);
+    /// An object from the store, which may have been written under another schema. One that has no room for today's
+    /// defaults goes without, so that it can still be read and deleted.
+    pub fn refreshed(&self, stored: &Value) -> Value {
+        let pruned = || {
+            let mut object = stored.clone();
+            self.prune(&mut object);
+            object
+        };
+        let mut object = pruned();
+        self.default(&mut object).map_or_else(|_| pruned(), |()| object)
     }
 
     /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.

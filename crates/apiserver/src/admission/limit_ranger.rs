@@ -18,11 +18,7 @@ pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiErro
         return Ok(());
     }
     let mut pod = Pod::deserialize(&*object).map_err(ApiError::internal)?;
-    let mut changed = false;
-    for range in &ranges {
-        changed |= limits::default(range, &mut pod);
-    }
-    if changed {
+    if limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))? {
         *object = serde_json::to_value(pod).map_err(ApiError::internal)?;
     }
     Ok(())

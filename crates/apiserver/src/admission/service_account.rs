@@ -93,7 +93,11 @@ fn mount(pod: &mut Value, seed: u64) {
 fn existing_volume(pod: &Value) -> Option<String> {
     let volumes = pod.pointer("/spec/volumes")?.as_array()?;
     let names = volumes.iter().filter_map(|v| v["name"].as_str());
-    names.into_iter().find(|n| n.starts_with("kube-api-access-")).map(str::to_owned)
+    // It has not been validated yet, and a long one would be copied into every container.
+    names
+        .into_iter()
+        .find(|n| n.starts_with("kube-api-access-") && names::dns_1123_label(n).is_empty())
+        .map(str::to_owned)
 }
 
 fn token_volume(name: &str) -> Value {

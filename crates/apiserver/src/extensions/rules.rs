@@ -35,15 +35,14 @@ impl CustomRules {
 
 impl Erased for CustomRules {
     fn default(&self, object: &mut Value) -> Result<(), Error> {
-        self.custom.default(object);
-        Ok(())
+        self.custom.default(object).map_err(serde::de::Error::custom)
     }
 
     fn prepare_create(&self, object: &mut Value, _ctx: &Context) -> Result<(), Error> {
         if self.has_status {
             meta::copy(object, &Value::Null, "status");
             // A status may have a default, such as a Gateway's Pending conditions.
-            self.custom.default(object);
+            self.default(object)?;
         }
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! The pod spec. Some defaults belong to pods alone and not to templates: a template keeps what its author wrote, so
 //! that a change of these defaults does not roll every workload.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{Container, PodSecurityContext, PodSpec};
 
 use super::{container, fill, fill_number, fill_text, volume};
@@ -94,7 +96,9 @@ pub fn app_armor(spec: &mut PodSpec, annotations: &Labels) {
         return;
     }
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
-    for c in containers(spec) {
+    // Names have not been checked yet, and a long profile would be copied into every container of the same one.
+    let mut seen = BTreeSet::new();
+    for c in containers(spec).filter(|c| seen.insert(c.name.clone())) {
         let profile = pod_annotations::app_armor_profile(annotations, &c.name);
         if let Some(profile) = profile.filter(|profile| Some(profile) != of_pod.as_ref()) {
             fill(&mut c.security_context.get_or_insert_default().app_armor_profile, profile);

@@ -4,21 +4,51 @@ use serde_json::{Map, Value};
 
 use super::place::Place;
 
-pub(super) fn fill(value: &mut Value, place: &Place) {
-    if let Some(default) = place.default.as_ref().filter(|_| value.is_null() && !place.nullable) {
-        value.clone_from(default);
+/// No larger object can be stored. Each item of a list may get the same long default, and each item of that one more.
+const MAX_FILLED_BYTES: usize = (3 << 20) / 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its defaults come to more than {MAX_FILLED_BYTES} bytes")]
+pub struct TooManyDefaults;
+
+#[derive(Debug)]
+pub(super) struct DefaultValue {
+    pub value: Value,
+    encoded_bytes: usize,
+}
+
+impl DefaultValue {
+    pub fn new(value: &Value) -> Self {
+        Self { value: value.clone(), encoded_bytes: value.to_string().len() }
     }
-    match value {
-        Value::Object(members) => {
+
+    fn copy(&self, name: &str, room: &mut usize) -> Result<Value, TooManyDefaults> {
+        *room = room.checked_sub(name.len() + self.encoded_bytes).ok_or(TooManyDefaults)?;
+        Ok(self.value.clone())
+    }
+}
+
+pub(super) fn fill(object: &mut Value, root: &Place) -> Result<(), TooManyDefaults> {
+    let mut room = MAX_FILLED_BYTES;
+    fill_within(object, root, &mut room)
+}
+
+fn fill_within(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), TooManyDefaults> {
+    if let Some(default) = place.default.as_ref().filter(|_| value.is_null() && !place.nullable) {
+        *value = default.copy("", room)?;
+    }
+    match (value, &place.items) {
+        (Value::Object(members), _) => {
             for (name, of) in &place.properties {
                 if let Some(default) = of.default.as_ref().filter(|_| !members.contains_key(name)) {
-                    members.insert(name.clone(), default.clone());
+                    members.insert(name.clone(), default.copy(name, room)?);
                 }
             }
-            each_member(members, place, fill);
+            let mut known = members.iter_mut().filter_map(|(name, member)| Some((member, place.member(name)?)));
+            known.try_for_each(|(member, of)| fill_within(member, of, room))
         }
-        Value::Array(items) => each_item(items, place, fill),
-        _ => {}
+        (Value::Array(items), Some(of)) => items.iter_mut().try_for_each(|item| fill_within(item, of, room)),
+        _ => Ok(()),
     }
 }
 

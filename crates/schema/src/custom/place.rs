@@ -9,6 +9,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use serde_json::Value;
 
 use super::BadSchema;
+use super::defaults::DefaultValue;
 use super::rules::Rule;
 use crate::cel::shapes::ListKeys;
 use crate::re2::Pattern;
@@ -23,7 +24,7 @@ pub(super) struct Place {
     pub preserves: bool,
     /// An object of its own, with kind, version and metadata.
     pub embedded: bool,
-    pub default: Option<Value>,
+    pub default: Option<DefaultValue>,
     pub properties: BTreeMap<String, Place>,
     pub others: Others,
     pub items: Option<Box<Place>>,
@@ -104,7 +105,7 @@ impl Place {
             nullable: is(schema.nullable),
             preserves: is(schema.x_kubernetes_preserve_unknown_fields),
             embedded: is(schema.x_kubernetes_embedded_resource),
-            default: schema.default.as_ref().map(|json| json.0.clone()),
+            default: schema.default.as_ref().map(|json| DefaultValue::new(&json.0)),
             properties: properties.collect::<Result<_, _>>()?,
             others,
             items,

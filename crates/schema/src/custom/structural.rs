@@ -241,7 +241,7 @@ impl Walk<'_> {
 
 /// A default is a value like any other, and complete. As upstream, those within a map's values are not looked at.
 fn check_defaults(place: &Place, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
-    if let Some(default) = &place.default {
+    if let Some(default) = place.default.as_ref().map(|default| &default.value) {
         found.extend(check_default(default, place, &path.child("default")));
     }
     for (name, member) in schema.properties.iter().flatten() {

@@ -63,7 +63,7 @@ fn strict_decoding_refuses() {
 fn defaults_stand_in_for_what_is_absent_or_null() {
     let check = |spec: Value, expected: Value| {
         let mut object = object(spec);
-        cron_tab().default(&mut object);
+        cron_tab().default(&mut object).expect("they are few");
         assert_eq!(object["spec"], expected);
     };
     check(json!({"cron": "1"}), json!({"cron": "1", "replicas": 1}));

@@ -124,9 +124,18 @@ fn updates() {
 #[test]
 fn nulls_in_maps_and_lists() {
     let one = || with(of("integer"), "default", 1);
-    let mut object = json!({"a": {"x": null}, "b": {"x": null}, "c": [null]});
-    custom(fields(json!({"a": map(of("integer")), "b": map(one()), "c": list(one())}))).refresh(&mut object);
-    assert_eq!(object, json!({"a": {}, "b": {"x": 1}, "c": [1]}));
+    let object = json!({"a": {"x": null}, "b": {"x": null}, "c": [null]});
+    let custom = custom(fields(json!({"a": map(of("integer")), "b": map(one()), "c": list(one())})));
+    assert_eq!(custom.refreshed(&object), json!({"a": {}, "b": {"x": 1}, "c": [1]}));
+}
+
+#[test]
+fn defaults_of_defaults_are_bounded() {
+    let many = |inner: Value| fields(json!({"a": with(list(inner), "default", vec![json!({}); 200])}));
+    let custom = custom(many(many(many(of("object")))));
+    assert_eq!(custom.default(&mut json!({})), Err(TooManyDefaults));
+    assert_eq!(custom.default(&mut json!({"a": [{}]})), Ok(()));
+    assert_eq!(custom.refreshed(&json!({"unknown": 1})), json!({}));
 }
 
 #[test]
