@@ -1,7 +1,7 @@
 //! The contract between a kind and the API server's generic store.
 //!
 //! Order on create: decode → `default` → admission → `prepare_create` → `validate_create` → write.
-//! Order on update: decode → `default` → `prepare_update(old)` → admission → `validate_update(old)` → write, for the main
+//! Order on update: decode → `default` → admission → `prepare_update(old)` → `validate_update(old)` → write, for the main
 //! resource and, with `status: true`, for the status subresource (which keeps the old spec).
 
 use api::ErrorList;

@@ -18,6 +18,7 @@ mod operators;
 mod overloads;
 mod printing;
 mod quantity;
+mod request;
 pub(crate) mod shapes;
 mod size;
 pub(crate) mod source;

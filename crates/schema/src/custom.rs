@@ -8,7 +8,7 @@ mod defaults;
 mod embedded;
 pub(crate) mod formats;
 mod lists;
-mod model;
+pub(crate) mod model;
 mod past;
 mod place;
 mod prune;

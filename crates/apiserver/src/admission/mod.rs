@@ -120,6 +120,10 @@ async fn plugins(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), 
     if attributes.is_on(Plugin::ServiceAccount) {
         service_account::admit(attributes, object).await?;
     }
+    // Before validation, whose refusals would show a node what other nodes' pods are like.
+    if attributes.is_on(Plugin::NodeRestriction) {
+        node_restriction::check(attributes, object).await?;
+    }
     if attributes.is_on(Plugin::TaintNodesByCondition) {
         taint_nodes::admit(attributes, object);
     }
@@ -170,6 +174,9 @@ pub async fn delete(
 ) -> Result<(), ApiError> {
     let (operation, options) = (Operation::Delete, Some(options));
     let attributes = Attributes { api, kind, writer, operation, subresource: "", old: Some(old), options };
+    if attributes.is_on(Plugin::NodeRestriction) {
+        node_restriction::check(&attributes, old).await?;
+    }
     checks(&attributes, old).await?;
     match Asking::of(&attributes, old).await? {
         Some(mut asking) => asking.delete().await,
@@ -183,9 +190,6 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     }
     if attributes.is_on(Plugin::LimitRanger) {
         limit_ranger::check(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::NodeRestriction) {
-        node_restriction::check(attributes, object)?;
     }
     if attributes.is_on(Plugin::Priority) {
         priority::check(attributes, object)?;

@@ -26,7 +26,7 @@ const OWN_LABELS: &[&str] = &[
     "topology.kubernetes.io/zone",
 ];
 
-pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let user = a.writer.user;
     if user.name == "system:node:" && user.in_group("system:nodes") {
         return Err(a.refuse(meta::name(object), &format!("could not determine node from user {:?}", user.name)));
@@ -35,7 +35,10 @@ pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let row = &a.kind.row;
     match (&*row.group, &*row.plural, a.subresource) {
         ("", "nodes", _) => check_node(a, object, node),
-        ("", "pods", "") => check_pod(a, object, node),
+        ("", "pods", "") => {
+            a.api.caches.own_writes(a.api.cached("minions")).await?;
+            check_pod(a, object, node)
+        }
         ("", "pods", "status") => check_status(a, object, node),
         ("", "pods", "eviction") => check_bound(a, object, node),
         ("", "pods", other) => {
@@ -64,10 +67,8 @@ fn check_node(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiE
     }
     let source = &object["spec"]["configSource"];
     if !source.is_null() && a.old.is_none_or(|old| old["spec"]["configSource"] != *source) {
-        return Err(a.refuse(
-            name,
-            &format!("node {node:?} is not allowed to update configSource to a new non-nil configSource"),
-        ));
+        let what = if a.old.is_some() { "update configSource to a new" } else { "create pods with a" };
+        return Err(a.refuse(name, &format!("node {node:?} is not allowed to {what} non-nil configSource")));
     }
     if a.operation == Operation::Create {
         return refuse_labels(a, name, &BTreeMap::new(), &meta::labels(object), "set the following labels");
@@ -137,7 +138,9 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
     if owner["apiVersion"] != "v1" || owner["kind"] != "Node" || owner["name"] != node {
         return refuse("can only create pods with an owner reference set to itself");
     }
-    if a.api.cached("minions").get(node).is_some_and(|own| owner["uid"] != *own.uid) {
+    let nodes = a.api.cached("minions");
+    let own = nodes.get(node).ok_or_else(|| ApiError::not_found(nodes.kind.row.group_resource(), node))?;
+    if owner["uid"] != *own.uid {
         return refuse("can only create pods with an owner reference that has its UID");
     }
     if owner["controller"] != true {

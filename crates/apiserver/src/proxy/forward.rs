@@ -61,10 +61,16 @@ fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) 
     request.map_err(|e| ApiError::bad_request(e.to_string()))
 }
 
+/// `Connection` may name further headers that end with this one.
+fn is_forwarded(name: &HeaderName, all: &HeaderMap) -> bool {
+    let lists = all.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let mut named = lists.flat_map(|list| list.split(','));
+    !NOT_FORWARDED.contains(&name.as_str()) && !named.any(|own| own.trim().eq_ignore_ascii_case(name.as_str()))
+}
+
 fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
     for (name, value) in &request.headers {
-        let name_text = name.as_str();
-        if !NOT_FORWARDED.contains(&name_text) && !name_text.starts_with("impersonate-") {
+        if is_forwarded(name, &request.headers) && !name.as_str().starts_with("impersonate-") {
             to.append(name.clone(), value.clone());
         }
     }
@@ -96,7 +102,7 @@ pub fn reply(response: Response<Incoming>) -> Reply {
         reply.content_type = content_type;
     }
     for (name, value) in &parts.headers {
-        let kept = !NOT_FORWARDED.contains(&name.as_str()) && name != header::CONTENT_TYPE && name != header::DATE;
+        let kept = is_forwarded(name, &parts.headers) && name != header::CONTENT_TYPE && name != header::DATE;
         if kept {
             reply.headers.push((name.clone(), value.clone()));
         }
@@ -187,5 +193,17 @@ async fn join(client: OnUpgrade, server: OnUpgrade) {
         Ok(Ok((client, server))) => daemon::join::join(TokioIo::new(client), TokioIo::new(server)).await,
         Ok(Err(error)) => tracing::debug!(%error, "an upgrade failed"),
         Err(_) => tracing::debug!("an upgrade took too long"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_of_one_connection_stay_behind() {
+        let all = HeaderMap::from_iter([(header::CONNECTION, HeaderValue::from_static("close, X-Hop"))]);
+        let forwarded = ["x-hop", "te", "x-other"].map(|name| is_forwarded(&HeaderName::from_static(name), &all));
+        assert_eq!(forwarded, [false, false, true]);
     }
 }

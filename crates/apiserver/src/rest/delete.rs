@@ -111,8 +111,9 @@ async fn attempt(
     options: &Deletion,
 ) -> Result<(Swapped, bool), ApiError> {
     check_preconditions(kind, &old.value, options)?;
-    admission::delete(api, kind, writer, &old.value, options).await?;
     let grace = grace(kind, &old.value, options)?;
+    let shown = Deletion { grace_period_seconds: grace.or(options.grace_period_seconds), ..options.clone() };
+    admission::delete(api, kind, writer, &old.value, &shown).await?;
     let propagation = propagation(kind, &old.value, writer, options);
     let marked = mark(kind, &old.value, writer, propagation, grace);
     if is_done(kind, &marked) {

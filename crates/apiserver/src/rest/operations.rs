@@ -2,7 +2,8 @@
 //! small object larger than any memory, and each may move all that there is further down, deeper than any stack.
 //!
 //! Kubernetes is more lenient than RFC 6902, and clients and webhooks count on it: a member that is not there can be replaced
-//! and is equal to null, an index may count from the end, and a value that is left out is null.
+//! and is equal to null, an index may count from the end, a value that is left out is null, and a path begins at its first
+//! slash.
 
 use json_patch::jsonptr::PointerBuf;
 use json_patch::{AddOperation, Patch, PatchOperation, ReplaceOperation, TestOperation, patch};
@@ -29,6 +30,11 @@ pub enum Refused {
 pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
     for operation in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         operation.entry("value").or_insert(Value::Null);
+        for field in ["path", "from"] {
+            if let Some(Value::String(path)) = operation.get_mut(field) {
+                path.drain(..path.find('/').unwrap_or(0));
+            }
+        }
     }
     serde_json::from_value(list).map(Option::unwrap_or_default)
 }
@@ -139,6 +145,8 @@ mod tests {
             assert_eq!(got.ok().map(|object| object[at].clone()), expected, "{op} {path}");
         };
         check("replace", "/new", json!(1), "new", Some(json!(1)));
+        check("add", "data/new", json!(1), "new", Some(json!(1)));
+        check("add", "new", json!(1), "new", None);
         check("replace", "/new/below", json!(1), "new", None);
         check("replace", "/list/2", json!(3), "list", None);
         check("test", "/new", Value::Null, "new", Some(Value::Null));

@@ -224,16 +224,18 @@ async fn attempt(
     }
     let status = target.rules == Rules::Status;
     let ctx = write::context(&old.value, writer, target.rules, target.subresource);
-    prepare(target, &mut new, &old.value, &ctx)?;
+    keep_metadata(&mut new, &old.value);
+    meta::set_type(&mut new, &kind.row);
+    // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
     let operation = Operation::Update;
-    if admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await? {
-        if let Some(fold) = change.fold {
-            let mutated = std::mem::take(&mut new);
-            new = fold(&old.value, &mutated)?;
-            keep(meta::metadata_mut(&mut new), &mutated["metadata"], "managedFields");
-        }
-        prepare(target, &mut new, &old.value, &ctx)?;
+    if admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await?
+        && let Some(fold) = change.fold
+    {
+        let mutated = std::mem::take(&mut new);
+        new = fold(&old.value, &mutated)?;
+        keep(meta::metadata_mut(&mut new), &mutated["metadata"], "managedFields");
     }
+    prepare(target, &mut new, &old.value, &ctx)?;
     // A binding completes the spec that was asked for; it is not another one.
     let binding = target.subresource == "binding";
     if kind.strategy.has_generation() && !status && !binding && write::spec_changed(kind, &new, &old.value) {

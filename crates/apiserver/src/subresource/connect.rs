@@ -6,6 +6,7 @@ use api::ApiError;
 use api::table::Sub;
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
 use crate::admission::{Operation, dynamic};
@@ -234,8 +235,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let info = &request.info;
     let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", kind.row.singular, info.name));
     let asked = named(&info.name).ok_or_else(invalid)?;
-    let path = proxied(request.uri.path(), info.rest.len());
-    let shown = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    let (shown, path) = cleaned(proxied(request.uri.path(), info.rest.len()));
     admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), shown.into())])).await?;
     api.caches.fresh().await?;
     let to = match &*kind.row.plural {
@@ -244,7 +244,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
         _ => pod_destination(call, &asked)?,
     };
     proxy::address::check(&to.host).await?;
-    let path = request.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    let path = request.uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
     if request.headers.contains_key(http::header::UPGRADE) {
         return proxy::tunnel(&api.backend, &to, &path, request).await;
     }
@@ -273,6 +273,27 @@ fn proxied(path: &str, segments: usize) -> &str {
     let whole = path.trim_end_matches('/');
     let from = whole.rmatch_indices('/').take(segments).last().map_or(whole.len(), |(at, _)| at);
     if path[from..].is_empty() { "/" } else { &path[from..] }
+}
+
+/// A path without empty segments, `.` and `..`, as admission sees it and as it is sent on: a rule about `/admin/` holds
+/// for `//admin/` and `/x/../admin/`. One that had none of these keeps its escapes.
+fn cleaned(written: &str) -> (String, String) {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    let decoded = percent_decode_str(written).decode_utf8_lossy();
+    let mut segments = vec![""];
+    for segment in decoded.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => segments.truncate((segments.len() - 1).max(1)),
+            _ => segments.push(segment),
+        }
+    }
+    if decoded.ends_with('/') || segments.len() == 1 {
+        segments.push("");
+    }
+    let clean = segments.join("/");
+    let sent = if clean == decoded { written.to_owned() } else { utf8_percent_encode(&clean, ESCAPED).to_string() };
+    (clean, sent)
 }
 
 fn node_destination(api: &Api, asked: &Named<'_>) -> Result<Destination, ApiError> {
@@ -341,6 +362,19 @@ mod tests {
         check("/logs/", "/logs/");
         check("/a%2Fb/proxy//c/", "/a%2Fb/proxy//c/");
         check("//x", "//x");
+    }
+
+    #[test]
+    fn admission_sees_the_path_that_is_sent() {
+        for (written, shown, sent) in [
+            ("/", "/", "/"),
+            ("/a%2Fb/c:d", "/a/b/c:d", "/a%2Fb/c:d"),
+            ("//admin//", "/admin/", "/admin/"),
+            ("/x/%2e%2e/./admin/a%3F", "/admin/a?", "/admin/a%3F"),
+            ("/admin/../..", "/", "/"),
+        ] {
+            assert_eq!(cleaned(written), (shown.to_owned(), sent.to_owned()));
+        }
     }
 
     #[test]

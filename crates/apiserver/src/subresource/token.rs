@@ -36,7 +36,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
     meta::set_text(&mut token, "name", &info.name);
-    let mut token = dynamic::ask(call, Operation::Create, token, options.dry_run).await?;
+    let mut token = dynamic::ask_for_changes(call, Operation::Create, token, options.dry_run).await?;
     api.caches.fresh().await?;
     admission::token(api, kind, &Writer::of(request, options.dry_run), &info.namespace, &info.name, &token).await?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
@@ -45,14 +45,15 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         .cached("serviceaccounts")
         .get(&kind.key(&info.namespace, &info.name))
         .ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
-    let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
     let mut audiences = strings(&token["spec"]["audiences"]);
     if audiences.is_empty() {
         audiences = api.tokens.audiences().to_vec();
     }
-    let signed = api.tokens.sign(private, audiences.clone(), request.now, seconds).map_err(ApiError::internal)?;
+    token["spec"]["audiences"] = audiences.clone().into();
+    dynamic::ask_for_verdict(call, Operation::Create, &token, options.dry_run).await?;
+    let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
+    let signed = api.tokens.sign(private, audiences, request.now, seconds).map_err(ApiError::internal)?;
     let expires = request.now + SignedDuration::from_secs(seconds);
-    token["spec"]["audiences"] = audiences.into();
     token["spec"]["expirationSeconds"] = seconds.into();
     token["metadata"] =
         json!({"name": info.name, "namespace": info.namespace, "creationTimestamp": meta::format_time(request.now)});
@@ -83,11 +84,15 @@ fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private,
     }
     let text = |field: &str| reference[field].as_str().unwrap_or_default();
     let (kind, name, uid) = (text("kind"), text("name"), text("uid"));
-    let (path, plural, key) = match kind {
-        "Pod" => ("pods", "pods", format!("{namespace}/{name}")),
-        "Secret" => ("secrets", "secrets", format!("{namespace}/{name}")),
-        "Node" => ("minions", "nodes", name.to_owned()),
-        _ => return Err(ApiError::bad_request(format!("cannot bind token for object of type v1, Kind={kind}"))),
+    let (group, version) = text("apiVersion").split_once('/').unwrap_or(("", text("apiVersion")));
+    let (path, plural, key) = match (group, kind) {
+        ("", "Pod") => ("pods", "pods", format!("{namespace}/{name}")),
+        ("", "Secret") => ("secrets", "secrets", format!("{namespace}/{name}")),
+        ("", "Node") => ("minions", "nodes", name.to_owned()),
+        _ => {
+            let why = format!("cannot bind token for object of type {group}/{version}, Kind={kind}");
+            return Err(ApiError::bad_request(why));
+        }
     };
     let gr = api::status::GroupResource { group: "", resource: plural };
     let found = api.cached(path).get(&key).ok_or_else(|| ApiError::not_found(gr, name))?;

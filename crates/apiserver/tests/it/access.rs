@@ -298,3 +298,22 @@ async fn an_account_keeps_its_pods_to_its_secrets() {
         assert_eq!(c.post("/api/v1/namespaces/default/pods", &pod).await.0, code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_restricted_before_anything_is_dropped_or_validated() {
+    let (h, pods) = (Harness::start().await, "/api/v1/namespaces/default/pods");
+    let (c, n1) = (h.admin(), h.user("system:node:n1", Some("system:nodes")));
+    let mut mirror = pod("mirror");
+    mirror["spec"]["nodeName"] = "n1".into();
+    mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
+    mirror["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": "any", "controller": true}]);
+    assert_eq!(n1.post(pods, &mirror).await.1["message"], r#"nodes "n1" not found"#);
+    let source = json!({"configMap": {"namespace": "a", "name": "b", "kubeletConfigKey": "c"}});
+    let node = json!({"metadata": {"name": "n1"}, "spec": {"configSource": source}});
+    assert_eq!(n1.post("/api/v1/nodes", &node).await.0, 403);
+    c.post(pods, &pod("other")).await;
+    let invalid = json!({"status": {"podIP": "none"}});
+    assert_eq!(n1.patch(&format!("{pods}/other/status"), "merge", &invalid).await.0, 403);
+    assert_eq!(token(&c, json!({"apiVersion": "a.io/v1", "kind": "Pod", "name": "other"})).await.0, 400);
+}

@@ -60,6 +60,10 @@ async fn answer(path: &str, request: &Value) -> Value {
         "/sidecar" => {
             patch(&json!([{"op": "add", "path": "/spec/initContainers", "value": [{"name": "i", "image": "busybox"}]}]))
         }
+        "/node-port" => patch(&json!([
+            {"op": "add", "path": "/spec/type", "value": "NodePort"},
+            {"op": "remove", "path": "/metadata/namespace"},
+        ])),
         "/nothing" => patch(&Value::Null),
         "/convert" => conversions::converted(request),
         "/replicas" => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
@@ -368,4 +372,33 @@ async fn a_name_is_generated_between_mutation_and_validation_and_reviews_are_adm
     assert_eq!(names, [Value::Null, made["metadata"]["name"].clone()]);
     assert_eq!(c.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await.0, 201);
     assert_eq!(hooks.take().len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_is_mutated_as_it_was_sent() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let (c, services) = (h.admin(), "/api/v1/namespaces/default/services");
+    let spec = json!({"type": "NodePort", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
+    let (_, made) = c.post(services, &json!({"metadata": {"name": "s"}, "spec": spec})).await;
+    register(&c, MUTATING, "back", &[hooks.hook("back", "/node-port", json!(["services"]))]).await;
+    let (code, kept) = c.patch(&format!("{services}/s"), "merge", &json!({"spec": {"type": "ClusterIP"}})).await;
+    assert_eq!(
+        (code, &kept["spec"], &kept["metadata"]["namespace"]),
+        (200, &made["spec"], &json!("default")),
+        "{kept}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_validating_webhook_is_shown_what_the_server_fills_in() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let (c, mut bound) = (h.admin(), pod("p"));
+    bound["spec"]["nodeName"] = "n1".into();
+    c.post(PODS, &bound).await;
+    register(&c, VALIDATING, "see", &[hooks.hook("see", "/allow", json!(["pods", "serviceaccounts/token"]))]).await;
+    c.delete(&format!("{PODS}/p"), &json!({})).await;
+    c.post("/api/v1/namespaces/default/serviceaccounts/default/token", &json!({})).await;
+    let [deletion, token] = &hooks.take()[..] else { panic!("asked once about each") };
+    assert_eq!(deletion["options"]["gracePeriodSeconds"], 30);
+    assert_eq!(token["object"]["spec"]["audiences"], json!(["https://kubernetes.default.svc"]));
 }

@@ -287,3 +287,34 @@ async fn policies_guard_webhooks_and_a_binding_needs_its_rights_in_advance() {
         "paramRef": {"namespace": "b", "name": "s", "parameterNotFoundAction": "Deny"}}});
     assert_eq!((jane.post(&bindings, &early).await.0, c.post(&bindings, &early).await.0), (422, 201));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broken_policy_refuses_where_it_would_only_warn() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let unknown =
+        json!({"paramKind": {"apiVersion": "a.io/v1", "kind": "None"}, "validations": [{"expression": "true"}]});
+    let annotation = json!({"auditAnnotations": [{"key": "k", "valueExpression": "string(object.none)"}]});
+    for (resource, mut policy, words) in [
+        ("secrets", unknown, "failed to find resource referenced by paramKind: 'a.io/v1, Kind=None'"),
+        ("configmaps", annotation, "no such key: none"),
+    ] {
+        policy["matchConstraints"] = about("", resource);
+        validate(&c, resource, policy).await;
+        bind(&c, resource, resource, json!({"validationActions": ["Warn"]})).await;
+        let path = format!("/api/v1/namespaces/default/{resource}");
+        let (code, refused) = c.post(&path, &json!({"metadata": {"name": "a"}})).await;
+        assert!(code == 422 && refused.to_string().contains(words), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_that_a_policy_asks_about_has_not_authenticated() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let may_discover = "authorizer.serviceAccount('default', 'a').path('/apis').check('get').allowed()";
+    let rules = json!([{"expression": may_discover}]);
+    validate(&c, "p", json!({"matchConstraints": about("", "configmaps"), "validations": rules})).await;
+    bind(&c, "p", "b", json!({"validationActions": ["Deny"]})).await;
+    assert_eq!(c.post(MAPS, &config_map("a", json!({}))).await.0, 422);
+}

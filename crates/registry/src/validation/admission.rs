@@ -24,7 +24,7 @@ pub struct Names {
 
 impl From<Scope> for Names {
     fn from(scope: Scope) -> Self {
-        Self { scope, models: Models::default() }
+        Self { scope, models: Models::of_admission() }
     }
 }
 

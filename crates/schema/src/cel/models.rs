@@ -7,6 +7,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSO
 use super::infer::Walk;
 use super::types::{BOOL, STRING, Type};
 use super::{CompileError, Expression, Scope, source};
+use crate::Schemas;
 use crate::node::Node;
 
 /// The models of what an expression names; names without one can be anything.
@@ -55,6 +56,14 @@ pub enum Misfit {
 }
 
 impl<'n> Models<'n> {
+    /// What the expressions of webhooks and policies name, whatever kind they are about.
+    pub fn of_admission() -> Self {
+        let mut models = Self::default();
+        models.name("request", &super::request::REQUEST);
+        models.name("namespaceObject", Schemas::builtin().kind("", "v1", "Namespace").expect("it is built in"));
+        models
+    }
+
     pub fn name(&mut self, name: &str, model: &'n Node) {
         self.names.insert(name.to_owned(), Type::of(model));
     }
@@ -109,11 +118,10 @@ impl<'n> Models<'n> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Schemas;
 
     fn check(text: &str, wanted: Wanted, expected: &[&str]) {
         let schemas = Schemas::builtin();
-        let mut models = Models::default();
+        let mut models = Models::of_admission();
         models.name("object", schemas.kind("apps", "v1", "Deployment").expect("a kind"));
         assert_eq!(models.define("replicas", "object.spec.replicas"), [""; 0]);
         assert_eq!(models.check(text, wanted), expected, "{text}");
@@ -130,6 +138,9 @@ mod tests {
             "object.spec.template.spec.containers.filter(c, c.tty).size() == 0",
             "object.metadata.creationTimestamp + duration('1h') > timestamp('2026-01-01T00:00:00Z')",
             "variables.replicas * 2 == 4",
+            "request.kind == request.requestKind && request.namespace != '' && request.options.anything > 1",
+            "'a' in request.userInfo.groups && request.userInfo.extra['a'][0] == 'b' && !request.dryRun",
+            "namespaceObject == null || namespaceObject.metadata.labels.a == 'b'",
             "authorizer.group('').resource('pods').check('get').allowed()",
             "object == null || oldObject.whatever > 3",
             "sets.contains(['a'], ['b']) && quantity('1Gi').isGreaterThan(quantity('1Mi'))",
@@ -151,6 +162,8 @@ mod tests {
         check("variables.replicas == 'a'", &overload("'_==_' applied to '(int, string)'"));
         check("object.spec.replicas.startsWith('1')", &overload("'startsWith' applied to 'int.(string)'"));
         check("object.spec.template.spec.containers.all(c, c.name > 1)", &overload("'_>_' applied to '(string, int)'"));
+        check("request.user.name == 'a'", "undefined field 'user'");
+        check("namespaceObject.name == 'a'", "undefined field 'name'");
         check("variables.replica > 1", "undefined field 'replica'");
         check("object.spec.replica > 1", "undefined field 'replica'");
         check("object.spec.replicas.count > 1", "type 'int' does not support field selection");

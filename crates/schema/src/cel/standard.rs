@@ -125,7 +125,7 @@ fn time_zone(name: &str) -> Option<TimeZone> {
     let Some((hours, minutes)) = name.split_once(':') else {
         return if name.is_empty() { Some(TimeZone::UTC) } else { TimeZone::get(name).ok() };
     };
-    let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
+    let (hours, minutes) = (i32::from(hours.parse::<i16>().ok()?), i32::from(minutes.parse::<i16>().ok()?));
     let minutes = if name.starts_with('-') { -minutes } else { minutes };
     Some(TimeZone::fixed(Offset::from_seconds(hours * 3600 + minutes * 60).ok()?))
 }

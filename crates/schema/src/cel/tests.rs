@@ -39,6 +39,7 @@ fn the_standard_library() {
     check("type(duration('1s')) == google.protobuf.Duration", Ok(true));
     check("dyn(object).metadata.name == 'a' && bool('true') && !bool('f')", Ok(true));
     check("timestamp('2020-02-03T04:05:06Z').getHours() == 4", Ok(true));
+    check("timestamp(0).getHours('1193047:00') == 0", Err("unknown time zone 1193047:00"));
     check("timestamp('2020-02-03T04:05:06Z').getHours('America/New_York') == 23", Ok(true));
     check("timestamp('2020-02-03T04:05:06Z').getDate('-05:00') == 2", Ok(true));
     check("timestamp('2020-02-03T06:05:06+02:00').getDayOfWeek() == 1", Ok(true));

@@ -63,7 +63,7 @@ fn fields(schema: &JSONSchemaProps) -> Vec<Field> {
     fields.map(described).collect()
 }
 
-fn below(schema: &JSONSchemaProps) -> Node {
+pub(crate) fn below(schema: &JSONSchemaProps) -> Node {
     let open = schema.x_kubernetes_preserve_unknown_fields == Some(true);
     let embedded = schema.x_kubernetes_embedded_resource == Some(true);
     if schema.x_kubernetes_int_or_string == Some(true) {

@@ -11,6 +11,7 @@ use super::conditions;
 use super::matching::Criteria;
 use super::review::{self, Answer};
 use super::subject::{Objects, Subject};
+use crate::rest::operations;
 use crate::webhook::Endpoint;
 
 const DEFAULT_TIMEOUT_SECONDS: i32 = 10;
@@ -91,13 +92,16 @@ impl Hook {
             Ok(answer) => answer,
             Err(failure) => return self.bear(failure).map(|()| false),
         };
-        let Some(patch) = answer.patch.filter(|patch| !patch.0.is_empty()) else { return Ok(false) };
+        if answer.patch.is_empty() {
+            return Ok(false);
+        }
         let Some(object) = &mut objects.object else {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
         };
         let mut patched = subject.shown(object, version).await?;
-        crate::rest::operations::carry_out(&mut patched, &patch).map_err(ApiError::internal)?;
+        let patch = operations::read(answer.patch.into()).map_err(ApiError::internal)?;
+        operations::carry_out(&mut patched, &patch).map_err(ApiError::internal)?;
         let new = subject.taken(&patched, version).await.map_err(ApiError::internal)?;
         let changed = new != *object;
         *object = new;

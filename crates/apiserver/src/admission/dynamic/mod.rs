@@ -94,7 +94,8 @@ impl<'a> Asking<'a> {
             None => versions::turned(self.subject.api, &self.subject.kinds[0], kind, object).await?,
         };
         kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
-        same_place(kept, &new)?;
+        // Nobody moves an object on its way.
+        write::settle_namespace(kind, &mut new, meta::namespace(kept))?;
         *kept = new;
         Ok(true)
     }
@@ -120,15 +121,6 @@ impl<'a> Asking<'a> {
     }
 }
 
-/// Nobody moves an object on its way.
-fn same_place(before: &Value, after: &Value) -> Result<(), ApiError> {
-    if meta::namespace(before) != meta::namespace(after) {
-        let why = "the namespace of the provided object does not match the namespace sent on the request";
-        return Err(ApiError::bad_request(why));
-    }
-    Ok(())
-}
-
 /// Whom there is to ask; mostly nobody, which is found out for next to nothing.
 async fn anybody(api: &Api) -> Result<Option<Arc<Prepared>>, ApiError> {
     let prepared = api.registered.current(&api.caches).await?;
@@ -142,24 +134,51 @@ async fn anybody(api: &Api) -> Result<Option<Arc<Prepared>>, ApiError> {
 
 /// Asks about an object that is kept nowhere: a binding, an eviction, the options of a stream. Comes back as it may have
 /// been changed.
-pub async fn ask(call: &Call<'_>, operation: Operation, mut object: Value, dry_run: bool) -> Result<Value, ApiError> {
-    let Call { api, kind, request } = call;
+pub async fn ask(call: &Call<'_>, operation: Operation, object: Value, dry_run: bool) -> Result<Value, ApiError> {
+    let object = ask_for_changes(call, operation, object, dry_run).await?;
+    ask_for_verdict(call, operation, &object, dry_run).await?;
+    Ok(object)
+}
+
+/// The first half of that.
+pub async fn ask_for_changes(
+    call: &Call<'_>,
+    operation: Operation,
+    mut object: Value,
+    dry_run: bool,
+) -> Result<Value, ApiError> {
     if operation == Operation::Create {
-        write::settle_namespace(kind, &mut object, &request.info.namespace)?;
+        write::settle_namespace(call.kind, &mut object, &call.request.info.namespace)?;
     }
-    let Some(prepared) = anybody(api).await? else { return Ok(object) };
-    let mut subject = Subject::new(api, request, operation, (*kind).clone(), &object);
-    subject.dry_run = dry_run;
-    if operation == Operation::Create {
-        subject.take_options("CreateOptions");
-    }
+    let Some(prepared) = anybody(call.api).await? else { return Ok(object) };
+    let subject = passing(call, operation, &object, dry_run);
     let (mut objects, mut rounds) = (Objects { object: Some(object), old: None }, Rounds::default());
     if mutate(&prepared, &subject, &mut objects, &mut rounds).await? {
         rounds.begin_second();
         mutate(&prepared, &subject, &mut objects, &mut rounds).await?;
     }
-    validate(&prepared, &subject, &objects).await?;
     Ok(objects.object.expect("a webhook changes an object and never takes it away"))
+}
+
+/// The second half.
+pub async fn ask_for_verdict(
+    call: &Call<'_>,
+    operation: Operation,
+    object: &Value,
+    dry_run: bool,
+) -> Result<(), ApiError> {
+    let Some(prepared) = anybody(call.api).await? else { return Ok(()) };
+    let objects = Objects { object: Some(object.clone()), old: None };
+    validate(&prepared, &passing(call, operation, object, dry_run), &objects).await
+}
+
+fn passing<'a>(call: &Call<'a>, operation: Operation, object: &Value, dry_run: bool) -> Subject<'a> {
+    let mut subject = Subject::new(call.api, call.request, operation, call.kind.clone(), object);
+    subject.dry_run = dry_run;
+    if operation == Operation::Create {
+        subject.take_options("CreateOptions");
+    }
+    subject
 }
 
 /// One after the other, each on what the last has left; policies first.

@@ -1,27 +1,37 @@
 //! The parameters that a policy is used with: objects of any kind, found by what a binding says.
 
+use std::sync::Arc;
+
 use api::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef};
 use serde_json::Value;
 
 use super::subject::Subject;
 use crate::cache::Entry;
+use crate::catalog::Kind;
 use crate::rest::versions;
+use crate::state::Api;
+
+/// The kind that a policy names.
+pub fn kind(api: &Api, named: &ParamKind) -> Result<Arc<Kind>, String> {
+    let (version, name) = (named.api_version.as_deref().unwrap_or_default(), named.kind.as_deref().unwrap_or_default());
+    let (group, version) = version.split_once('/').unwrap_or(("", version));
+    let catalog = api.catalog();
+    let found = catalog.table.by_kind(group, version, name).and_then(|row| catalog.find(group, version, &row.plural));
+    let unknown = || format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={name}'");
+    found.cloned().ok_or_else(unknown)
+}
 
 /// One use of the policy per parameter; the error says what is wrong with the binding. Without parameters there is one use,
 /// with `null`.
 pub async fn collect(
     subject: &Subject<'_>,
-    kind: Option<&ParamKind>,
+    kind: Option<&Kind>,
     reference: Option<&ParamRef>,
 ) -> Result<Vec<Value>, String> {
     let (Some(kind), Some(reference)) = (kind, reference) else { return Ok(vec![Value::Null]) };
-    let (version, name) = (kind.api_version.as_deref().unwrap_or_default(), kind.kind.as_deref().unwrap_or_default());
-    let (group, number) = version.split_once('/').unwrap_or(("", version));
-    let unknown = || format!("paramKind kind `{version}, Kind={name}` not known");
-    let (api, catalog) = (subject.api, subject.api.catalog());
-    let row = catalog.table.by_kind(group, number, name).ok_or_else(unknown)?;
-    let kind = catalog.find(group, number, &row.plural).ok_or_else(unknown)?;
+    let (api, row) = (subject.api, &kind.row);
+    let unknown = || format!("paramKind kind `{}, Kind={}` not known", row.api_version(), row.kind);
     let cache = api.cache(kind.kept_as()).ok_or_else(unknown)?;
     api.caches.own_writes(&cache).await.map_err(|e| e.to_string())?;
     let namespace = namespace(row.namespaced(), reference, &subject.namespace)?;
@@ -29,7 +39,7 @@ pub async fn collect(
         Some(name) => cache.get(&kind.key(namespace, name)).iter().map(|entry| entry.value()).collect(),
         None => {
             let selector = Selector::from_label_selector(reference.selector.as_ref()).map_err(|e| e.to_string())?;
-            let selected = |entry: &&std::sync::Arc<Entry>| selector.matches_by(|key| entry.label(key));
+            let selected = |entry: &&Arc<Entry>| selector.matches_by(|key| entry.label(key));
             cache.in_namespace(namespace).iter().filter(selected).map(|entry| entry.value()).collect()
         }
     };

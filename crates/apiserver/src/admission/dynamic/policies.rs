@@ -10,6 +10,7 @@ use super::rounds::Rounds;
 use super::subject::{Objects, Subject};
 use super::{conditions, params};
 use crate::busy::apart;
+use crate::catalog::Kind;
 use crate::rest::operations::{Refused, carry_out};
 
 /// Why a write is refused, and by the reason of which rule.
@@ -17,11 +18,13 @@ use crate::rest::operations::{Refused, carry_out};
 pub struct Finding {
     pub message: String,
     pub reason: Option<String>,
+    /// It refuses also where the binding only warns.
+    pub is_fatal: bool,
 }
 
 impl Finding {
     fn of(message: impl Into<String>) -> Self {
-        Self { message: message.into(), reason: None }
+        Self { message: message.into(), reason: None, is_fatal: false }
     }
 }
 
@@ -64,9 +67,13 @@ async fn uses<'a, R>(
         Ok(body) => body,
         Err(why) => return unusable(why.clone()),
     };
+    let param_kind = match body.param_kind.as_ref().map(|named| params::kind(subject.api, named)).transpose() {
+        Ok(kind) => kind,
+        Err(why) => return unusable(why),
+    };
     let mut found = Vec::new();
     for binding in &bound.bindings {
-        match params_of(binding, body, subject, objects).await {
+        match params_of(binding, param_kind.as_deref(), subject, objects).await {
             Ok(params) => found.extend(params.into_iter().enumerate().map(|(n, param)| {
                 let id = format!("{}/{}/{n}", bound.policy.name, binding.name);
                 Ok(Use { body, binding, param, version, id })
@@ -81,9 +88,9 @@ async fn uses<'a, R>(
 }
 
 /// None, when the binding is not about the write.
-async fn params_of<R>(
+async fn params_of(
     binding: &Binding,
-    body: &Body<R>,
+    param_kind: Option<&Kind>,
     subject: &Subject<'_>,
     objects: &Objects,
 ) -> Result<Vec<Value>, String> {
@@ -92,7 +99,7 @@ async fn params_of<R>(
     {
         return Ok(Vec::new());
     }
-    params::collect(subject, body.param_kind.as_ref(), binding.param_ref.as_ref()).await
+    params::collect(subject, param_kind, binding.param_ref.as_ref()).await
 }
 
 impl<R> Use<'_, R> {
@@ -131,13 +138,13 @@ pub async fn validate(
             };
             let binding = of.binding;
             for finding in judge(&of, policy, subject, objects).await {
-                if binding.warns {
+                if binding.warns && !finding.is_fatal {
                     let (policy, binding, why) = (&policy.name, &binding.name, &finding.message);
                     subject.request.warn(format!(
                         "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {why}"
                     ));
                 }
-                if binding.denies {
+                if binding.denies || finding.is_fatal {
                     verdict = verdict.and(Err(denied(subject, policy, Some(binding), finding)));
                 }
             }
@@ -160,7 +167,7 @@ async fn judge(
         let mut found = findings(&of.body.rules, &variables, policy.ignores_failure);
         if !policy.ignores_failure {
             let failed = of.body.annotations.iter().filter_map(|value| value.json(&variables).err());
-            found.extend(failed.map(|error| Finding::of(error.to_string())));
+            found.extend(failed.map(|error| Finding { is_fatal: true, ..Finding::of(error.to_string()) }));
         }
         Ok(found)
     };
@@ -176,7 +183,7 @@ fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) 
             let made = rule.message_expression.as_ref().and_then(|expression| expression.message(variables));
             let given = || rule.message.as_deref().map(|message| message.trim().to_owned());
             let usual = || format!("failed expression: {}", rule.expression.text().trim());
-            Some(Finding { message: made.or_else(given).unwrap_or_else(usual), reason: rule.reason.clone() })
+            Some(Finding { reason: rule.reason.clone(), ..Finding::of(made.or_else(given).unwrap_or_else(usual)) })
         }
         Err(_) if ignores_failure => None,
         Err(error) => Some(Finding::of(error.to_string())),

@@ -4,7 +4,7 @@ use api::ApiError;
 use base64::Engine as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
@@ -37,27 +37,29 @@ pub fn encode(version: Version, request: &Value) -> Vec<u8> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Review {
-    api_version: String,
-    kind: String,
+    api_version: Option<String>,
+    kind: Option<String>,
     response: Option<Response>,
 }
 
+/// Go reads a null as nothing. Were it an error here, a webhook that may fail would have its refusal ignored.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Response {
-    uid: String,
-    allowed: bool,
+    uid: Option<String>,
+    allowed: Option<bool>,
     status: Option<Status>,
     patch: Option<String>,
     patch_type: Option<String>,
-    warnings: Option<Vec<String>>,
+    warnings: Option<Vec<Option<String>>>,
 }
 
 #[derive(Debug)]
 pub struct Answer {
     pub allowed: bool,
     pub status: Option<Status>,
-    pub patch: Option<json_patch::Patch>,
+    /// Operations that may yet turn out to be none; a refusal has none.
+    pub patch: Vec<Map<String, Value>>,
     pub warnings: Vec<String>,
 }
 
@@ -66,42 +68,44 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
     let review: Review = serde_json::from_slice(bytes).map_err(|e| format!("json parse error: {e}"))?;
     let response = review.response.ok_or("webhook response was absent")?;
     if version == Version::V1 {
-        if response.uid != uid {
-            return Err(format!("expected response.uid={uid:?}, got {:?}", response.uid));
+        let [answered, found, kind] = [response.uid, review.api_version, review.kind].map(Option::unwrap_or_default);
+        if answered != uid {
+            return Err(format!("expected response.uid={uid:?}, got {answered:?}"));
         }
-        if (review.api_version.as_str(), review.kind.as_str()) != (version.name(), "AdmissionReview") {
-            let (wanted, found) = (version.name(), &review.api_version);
-            let kind = &review.kind;
+        let wanted = version.name();
+        if found != wanted || kind != "AdmissionReview" {
             return Err(format!(
                 "expected webhook response of {wanted}, Kind=AdmissionReview, got {found}, Kind={kind}"
             ));
         }
     }
-    let patch = match (response.patch.filter(|patch| !patch.is_empty()), response.patch_type) {
-        (None, None) => None,
-        _ if !mutating && version == Version::V1 => {
-            return Err("validating webhook may not return response.patch or response.patchType".to_owned());
-        }
-        (Some(patch), Some(of)) if of == "JSONPatch" => Some(patch),
-        (Some(patch), None) if version == Version::V1beta1 => Some(patch),
-        (Some(_), None) => return Err("webhook returned response.patch but not response.patchType".to_owned()),
-        (None, Some(_)) if version == Version::V1beta1 => None,
-        (None, Some(_)) => return Err("webhook returned response.patchType but not response.patch".to_owned()),
-        (Some(_), Some(of)) => return Err(format!("webhook returned invalid response.patchType of {of:?}")),
-    };
+    let allowed = response.allowed == Some(true);
+    let patch =
+        match (response.patch.filter(|patch| !patch.is_empty()), response.patch_type.filter(|of| !of.is_empty())) {
+            (None, None) => None,
+            _ if !mutating && version == Version::V1beta1 => None,
+            _ if !mutating => {
+                return Err("validating webhook may not return response.patch or response.patchType".to_owned());
+            }
+            (patch, _) if version == Version::V1beta1 => patch,
+            (Some(patch), Some(of)) if of == "JSONPatch" || !allowed => Some(patch),
+            (Some(_), None) => return Err("webhook returned response.patch but not response.patchType".to_owned()),
+            (None, Some(_)) => return Err("webhook returned response.patchType but not response.patch".to_owned()),
+            (Some(_), Some(of)) => return Err(format!("webhook returned invalid response.patchType of {of:?}")),
+        };
     Ok(Answer {
-        allowed: response.allowed,
+        allowed,
         status: response.status,
-        patch: patch.as_deref().map(operations).transpose()?,
-        warnings: response.warnings.unwrap_or_default(),
+        patch: patch.as_deref().filter(|_| allowed).map(operations).transpose()?.unwrap_or_default(),
+        warnings: response.warnings.into_iter().flatten().flatten().collect(),
     })
 }
 
-fn operations(patch: &str) -> Result<json_patch::Patch, String> {
+fn operations(patch: &str) -> Result<Vec<Map<String, Value>>, String> {
     let bytes = base64::prelude::BASE64_STANDARD
         .decode(patch.replace(['\r', '\n'], ""))
         .map_err(|e| format!("response.patch: {e}"))?;
-    serde_json::from_slice(&bytes).and_then(crate::rest::operations::read).map_err(|e| format!("response.patch: {e}"))
+    serde_json::from_slice(&bytes).map(Option::unwrap_or_default).map_err(|e| format!("response.patch: {e}"))
 }
 
 /// What the client is told of a webhook that says no.
@@ -125,7 +129,7 @@ mod tests {
     fn check(response: Value, mutating: bool, expected: Result<(bool, usize), &str>) {
         let review = json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response});
         let answer = decode(review.to_string().as_bytes(), Version::V1, "u", mutating);
-        let found = answer.map(|answer| (answer.allowed, answer.patch.map_or(0, |patch| patch.0.len())));
+        let found = answer.map(|answer| (answer.allowed, answer.patch.len()));
         assert_eq!(found, expected.map_err(str::to_owned), "{review}");
     }
 
@@ -147,6 +151,15 @@ mod tests {
         );
         check(json!({"uid": "v"}), true, Err(r#"expected response.uid="u", got "v""#));
         check(Value::Null, true, Err("webhook response was absent"));
+    }
+
+    #[test]
+    fn a_refusal_counts_whatever_comes_with_it() {
+        let broken = base64::prelude::BASE64_STANDARD.encode("[{");
+        check(json!({"uid": "u", "allowed": null}), false, Ok((false, 0)));
+        check(json!({"uid": "u", "allowed": false, "warnings": [null]}), false, Ok((false, 0)));
+        check(json!({"uid": "u", "allowed": false, "patch": broken, "patchType": "JSONPatch"}), true, Ok((false, 0)));
+        check(json!({"uid": "u", "allowed": false, "patch": broken, "patchType": "Other"}), true, Ok((false, 0)));
     }
 
     #[test]

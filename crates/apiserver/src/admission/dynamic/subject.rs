@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::matching::{Asked, Criteria, Gvr};
 use crate::admission::Operation;
-use crate::authn::User;
+use crate::authn::{AUTHENTICATED, User};
 use crate::authz::Attributes;
 use crate::cache::Entry;
 use crate::catalog::Kind;
@@ -223,8 +223,12 @@ impl<'a> Subject<'a> {
     fn authorize(&self, variables: &mut Variables) {
         let (decide, user) = (self.api.authorizer.decider(), self.request.user.clone());
         let answer = move |check: &Check| {
-            let account =
-                check.service_account.as_ref().map(|(namespace, name)| User::service_account(namespace, name));
+            let account = check.service_account.as_ref().map(|(namespace, name)| {
+                let mut account = User::service_account(namespace, name);
+                // Nobody has authenticated as it.
+                account.groups.retain(|group| group != AUTHENTICATED);
+                account
+            });
             let decision = decide(account.as_ref().unwrap_or(&user), &attributes(check));
             Decision { allowed: decision.allowed, reason: decision.reason }
         };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::meta;
 use schema::cel::{Models, Wanted};
-use schema::{Node, Schemas};
 use serde_json::{Value, json};
 
 use super::GROUP;
@@ -67,14 +66,11 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
 
 fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<About<'n>> {
     let model = kind.form().node()?;
-    let mut models = Models::default();
+    let mut models = Models::of_admission();
     models.name("object", model);
     models.name("oldObject", model);
-    let namespace: Option<&'static Node> = Schemas::builtin().kind("", "v1", "Namespace");
-    for (name, model) in [("namespaceObject", namespace), ("params", params.and_then(|kind| kind.form().node()))] {
-        if let Some(model) = model {
-            models.name(name, model);
-        }
+    if let Some(model) = params.and_then(|kind| kind.form().node()) {
+        models.name("params", model);
     }
     let row = &kind.row;
     Some(About { kind: format!("{}/{}, Kind={}", row.group, row.version, row.kind), models })
