@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::extensions;
+use crate::extensions::{self, Synopses};
 use crate::rest::own;
 use crate::rest::update::Rules;
 use crate::state::Api;
@@ -44,7 +44,14 @@ const RETRY: Duration = Duration::from_millis(500);
 pub async fn keep(api: Arc<Api>, stop: CancellationToken) {
     let (mut services, mut definitions) = (api.cached(PATH).subscribe(), api.cached(extensions::PATH).subscribe());
     let builtin = local::of_builtin(&api.builtin.table.group_versions());
-    let mut keeper = Keeper { api, builtin, at_start: true, followed: HashMap::new(), tasks: JoinSet::new() };
+    let mut keeper = Keeper {
+        api,
+        builtin,
+        synopses: Synopses::default(),
+        at_start: true,
+        followed: HashMap::new(),
+        tasks: JoinSet::new(),
+    };
     loop {
         services.borrow_and_update();
         definitions.borrow_and_update();
@@ -64,6 +71,7 @@ pub async fn keep(api: Arc<Api>, stop: CancellationToken) {
 struct Keeper {
     api: Arc<Api>,
     builtin: Wanted,
+    synopses: Synopses,
     /// Until everything was put right once.
     at_start: bool,
     followed: HashMap<String, (Arc<Remote>, AbortHandle)>,
@@ -75,7 +83,8 @@ impl Keeper {
         self.api.aggregated.refresh(&self.api);
         self.follow();
         let there: Vec<APIService> = typed(&self.api, PATH);
-        let custom = local::of_definitions(&typed::<_>(&self.api, extensions::PATH));
+        let (_, definitions) = self.synopses.of(self.api.cached(extensions::PATH).all());
+        let custom = local::of_definitions(&definitions);
         let kind = self.api.kind(GROUP, "v1", PLURAL);
         for step in local::plan(&self.builtin, &custom, &there, self.at_start) {
             match step {

@@ -6,6 +6,7 @@ mod kinds;
 mod names;
 mod removal;
 mod rules;
+mod synopses;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub use kinds::Defined;
 pub use kinds::age;
 pub use removal::mark;
 pub use rules::CustomRules;
+pub use synopses::Synopses;
 
 pub const GROUP: &str = "apiextensions.k8s.io";
 pub const PLURAL: &str = "customresourcedefinitions";
@@ -44,7 +46,13 @@ type Identity = (String, i64, bool);
 /// Runs until stopped; `served` is told once everything that was defined before is served.
 pub async fn keep(api: Arc<Api>, served: oneshot::Sender<()>, stop: CancellationToken) {
     let mut changed = api.cached(PATH).subscribe();
-    let mut keeper = Keeper { api, defined: HashMap::new(), removals: JoinSet::new(), removing: Vec::new() };
+    let mut keeper = Keeper {
+        api,
+        synopses: Synopses::default(),
+        defined: HashMap::new(),
+        removals: JoinSet::new(),
+        removing: Vec::new(),
+    };
     let mut served = Some(served);
     loop {
         changed.borrow_and_update();
@@ -66,6 +74,7 @@ pub async fn keep(api: Arc<Api>, served: oneshot::Sender<()>, stop: Cancellation
 
 struct Keeper {
     api: Arc<Api>,
+    synopses: Synopses,
     defined: HashMap<Identity, Arc<Defined>>,
     removals: JoinSet<()>,
     /// The definitions whose objects are being removed.
@@ -74,15 +83,9 @@ struct Keeper {
 
 impl Keeper {
     async fn settle(&mut self) -> Result<(), ApiError> {
-        let typed = |entry: &Arc<Entry>| {
-            let told =
-                |error: &_| tracing::error!(name = entry.name(), %error, "a CustomResourceDefinition does not decode");
-            entry.typed().inspect_err(told).ok()
-        };
-        let mut definitions: Vec<CustomResourceDefinition> =
-            self.api.cached(PATH).all().iter().filter_map(typed).collect();
+        let (entries, mut definitions) = self.synopses.of(self.api.cached(PATH).all());
         let (now, mut defined, mut changed) = (Timestamp::now(), HashMap::new(), Vec::new());
-        for at in 0..definitions.len() {
+        for (at, entry) in entries.iter().enumerate() {
             if let Some(status) = names::plan(&definitions[at], &definitions, now) {
                 // Those that follow find its names taken.
                 definitions[at].status = Some(status);
@@ -90,7 +93,7 @@ impl Keeper {
             }
             let definition = &definitions[at];
             let established = names::is_true(definition.status.as_ref(), names::ESTABLISHED);
-            if let Some(found) = established.then(|| self.of(definition)).flatten() {
+            if let Some(found) = established.then(|| self.of(definition, entry)).flatten() {
                 defined.insert(identity(definition), found);
             }
         }
@@ -107,7 +110,7 @@ impl Keeper {
     }
 
     /// The same as before, if the definition is.
-    fn of(&self, definition: &CustomResourceDefinition) -> Option<Arc<Defined>> {
+    fn of(&self, definition: &CustomResourceDefinition, entry: &Entry) -> Option<Arc<Defined>> {
         let (group, plural) = (&definition.spec.group, &definition.spec.names.plural);
         if self.api.builtin.table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
             tracing::error!(group, plural, "a CustomResourceDefinition names a kind that is built in");
@@ -117,7 +120,9 @@ impl Keeper {
             return Some(known.clone());
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
-        match Defined::new(definition) {
+        let whole = entry.typed().map(|whole| CustomResourceDefinition { status: definition.status.clone(), ..whole });
+        let told = |error: &_| tracing::error!(name, %error, "a CustomResourceDefinition does not decode");
+        match Defined::new(&whole.inspect_err(told).ok()?) {
             Ok(defined) => {
                 for error in &defined.faults {
                     tracing::error!(name, %error, "an unserved version is shown to admission without its schema");

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 pub const ESTABLISHED: &str = "Established";
 pub const ACCEPTED: &str = "NamesAccepted";
 const CONFORMANT: &str = "KubernetesAPIApprovalPolicyConformant";
-const APPROVED: &str = "api-approved.kubernetes.io";
+pub const APPROVED: &str = "api-approved.kubernetes.io";
 
 pub type Status = CustomResourceDefinitionStatus;
 
