@@ -95,6 +95,9 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
                 None => Reply::not_found(),
             }
         }
+        ["debug", "api_priority_and_fairness", what] => {
+            api.flow.dump(what).map_or_else(Reply::not_found, |text| Reply::text(StatusCode::OK, text))
+        }
         [".well-known", "openid-configuration"] => Reply::ok(&openid(api)),
         ["openid", "v1", "jwks"] => Reply {
             content_type: HeaderValue::from_static("application/jwk-set+json"),

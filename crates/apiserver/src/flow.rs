@@ -5,6 +5,7 @@ mod classify;
 mod defaults;
 mod keep;
 mod memory;
+mod report;
 mod seats;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use crate::metrics::{Counted, FlowLabels, Metrics};
 use classify::Schema;
 pub use keep::{bootstrap, check_mandatory, keep};
 pub use memory::Ceiling;
+pub use report::SeatLimits;
 use seats::{Limits, Offer, Queuing, Seats};
 
 /// A list of so many objects is one seat more.
@@ -66,7 +68,7 @@ pub struct Seat {
     hash: u64,
     width: usize,
     taken: Instant,
-    _counted: Counted,
+    _counted: [Counted; 2],
 }
 
 impl Drop for Seat {
@@ -176,7 +178,7 @@ impl Flow {
         }
         metrics.dispatched(&labels);
         metrics.waited(&labels, true, came);
-        let counted = metrics.executing(&labels);
+        let counted = metrics.executing(&labels, width);
         Ok(Seat {
             flow: self.clone(),
             level: labels.priority_level,
@@ -298,6 +300,9 @@ mod tests {
         }
         let mut waits = std::pin::pin!(enter());
         assert!(futures::poll!(waits.as_mut()).is_pending());
+        let dump = |what: &str| flow.dump(what).expect("it is known");
+        assert!(dump("dump_priority_levels").contains("\nglobal-default, 1, false, false, 1, 1\n"));
+        assert_eq!(dump("dump_queues").lines().filter(|line| line.ends_with(", 1")).count(), 1);
         drop(first);
         assert!(waits.await.1.expect("a seat").is_some());
         assert_eq!(flow.seats.lock().counts("global-default"), (0, 0));

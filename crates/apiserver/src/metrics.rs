@@ -79,6 +79,16 @@ struct StoreLabels {
     resource: String,
 }
 
+/// One question to an admission webhook.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct WebhookLabels {
+    pub name: String,
+    pub operation: &'static str,
+    pub rejected: bool,
+    /// `admit` or `validating`
+    pub r#type: &'static str,
+}
+
 type Seconds<Labels> = Family<Labels, Histogram, fn() -> Histogram>;
 type Level = Gauge<i64, AtomicI64>;
 
@@ -91,7 +101,9 @@ pub struct Metrics {
     rejected: Family<RejectedLabels, Counter>,
     queued: Family<FlowLabels, Level>,
     executing: Family<FlowLabels, Level>,
+    seated: Family<FlowLabels, Level>,
     waited: Seconds<WaitLabels>,
+    webhooks: Seconds<WebhookLabels>,
     watchers: Family<WatcherLabels, Level>,
 }
 
@@ -106,6 +118,8 @@ impl Metrics {
             rejected: Family::default(),
             queued: Family::default(),
             executing: Family::default(),
+            seated: Family::default(),
+            webhooks: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
             waited: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
             watchers: Family::default(),
         };
@@ -119,6 +133,8 @@ impl Metrics {
             r.register("apiserver_flowcontrol_current_inqueue_requests", "Requests that wait for a seat", this.queued.clone());
             r.register("apiserver_flowcontrol_current_executing_requests", "Requests that have a seat", this.executing.clone());
             r.register("apiserver_flowcontrol_request_wait_duration_seconds", "How long requests waited for a seat", this.waited.clone());
+            r.register("apiserver_flowcontrol_current_executing_seats", "Seats that requests have", this.seated.clone());
+            r.register("apiserver_admission_webhook_admission_duration_seconds", "How long webhooks took to answer", this.webhooks.clone());
             r.register("apiserver_registered_watchers", "Number of currently registered watchers for a given resources", this.watchers.clone());
             r.register("etcd_request_duration_seconds", "How long writes wait for the store", this.store.clone());
         });
@@ -175,8 +191,13 @@ impl Metrics {
         Counted::new(self.queued.get_or_create(labels).clone())
     }
 
-    pub fn executing(&self, labels: &FlowLabels) -> Counted {
-        Counted::new(self.executing.get_or_create(labels).clone())
+    pub fn executing(&self, labels: &FlowLabels, seats: usize) -> [Counted; 2] {
+        let seats = Counted::by(self.seated.get_or_create(labels).clone(), i64::try_from(seats).unwrap_or(i64::MAX));
+        [Counted::new(self.executing.get_or_create(labels).clone()), seats]
+    }
+
+    pub fn asked_webhook(&self, labels: &WebhookLabels, since: Instant) {
+        self.webhooks.get_or_create(labels).observe(since.elapsed().as_secs_f64());
     }
 
     pub fn waited(&self, labels: &FlowLabels, execute: bool, since: Instant) {
@@ -218,18 +239,22 @@ impl Collector for Objects {
     }
 }
 
-/// One more while it lives.
-pub struct Counted(Level);
+/// So many more while it lives.
+pub struct Counted(Level, i64);
 
 impl Counted {
     fn new(level: Level) -> Self {
-        level.inc();
-        Self(level)
+        Self::by(level, 1)
+    }
+
+    fn by(level: Level, count: i64) -> Self {
+        level.inc_by(count);
+        Self(level, count)
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.dec();
+        self.0.dec_by(self.1);
     }
 }

@@ -25,7 +25,7 @@ use crate::cache::Caches;
 use crate::catalog::Catalog;
 use crate::config::Config;
 use crate::extensions;
-use crate::flow::{self, Ceiling, Flow};
+use crate::flow::{self, Ceiling, Flow, SeatLimits};
 use crate::http::chain::Chain;
 use crate::http::serve;
 use crate::metrics::{Metrics, Objects};
@@ -92,6 +92,7 @@ impl Server {
         tasks.spawn(caches.clone().feed(store.clone(), stop.clone()));
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
         let flow = Flow::new(config.max_reads + config.max_writes);
+        health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
         let api = Arc::new(Api {
             flow,
             memory: Ceiling::new(config.memory_ceiling_mib),

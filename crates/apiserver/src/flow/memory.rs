@@ -1,5 +1,6 @@
 //! A ceiling for this process's memory. Who lists is told to come later above it, before the kernel ends the whole server:
-//! lists take most, and every client can wait for one. What changes objects goes on.
+//! lists take most, and every client can wait for one. What changes objects goes on, but for large bodies when half of the
+//! room above the ceiling has gone, too.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use crate::http::info::RequestInfo;
 use crate::http::query::Query;
 
 const RETRY_SECONDS: i32 = 5;
+const LARGE_BODY_BYTES: u64 = 64 << 10;
 const PAGE_BYTES: u64 = 4096;
 
 #[derive(Debug)]
@@ -23,11 +25,19 @@ impl Ceiling {
         Self(given.map(|mib| mib << 20).or_else(|| allowed().map(|bytes: u64| bytes / 10 * 9)))
     }
 
-    pub fn check(&self, info: &RequestInfo, query: &Query) -> Result<(), ApiError> {
+    /// `body_bytes` is `None` when the client has not said.
+    pub fn check(&self, info: &RequestInfo, query: &Query, body_bytes: Option<u64>) -> Result<(), ApiError> {
         let from_start = query.filled("resourceVersion").is_none_or(|version| version == "0");
         let with_state = query.get("sendInitialEvents").map_or(from_start, |_| query.truthy("sendInitialEvents"));
         let lists = info.name.is_empty() && (info.verb == "list" || info.verb == "watch" && with_state);
-        let Some(ceiling) = self.0.filter(|_| lists) else { return Ok(()) };
+        let writes = matches!(&*info.verb, "create" | "update" | "patch") && !info.is_long_running();
+        let ceiling = match self.0 {
+            Some(ceiling) if lists => ceiling,
+            Some(ceiling) if writes && body_bytes.is_none_or(|bytes| bytes > LARGE_BODY_BYTES) => {
+                ceiling.saturating_add(ceiling / 18)
+            }
+            _ => return Ok(()),
+        };
         let used = fs::read_to_string("/proc/self/statm").ok().and_then(|text| resident(&text));
         if used.is_none_or(|used| used <= ceiling) {
             return Ok(());
@@ -66,12 +76,20 @@ mod tests {
         let check = |ceiling: Option<u64>, asked: &str| {
             let (verb, query) = asked.split_once('?').unwrap_or((asked, ""));
             let info = RequestInfo { verb: verb.to_owned(), ..RequestInfo::default() };
-            Ceiling(ceiling).check(&info, &Query::parse(query)).err().map(|error| error.code())
+            Ceiling(ceiling).check(&info, &Query::parse(query), Some(0)).err().map(|error| error.code())
         };
         assert_eq!(check(Some(1), "list"), Some(429));
         assert_eq!((check(Some(1), "watch?sendInitialEvents=true"), check(Some(1), "watch")), (Some(429), Some(429)));
         assert_eq!(check(Some(1), "watch?resourceVersion=5"), None);
         assert_eq!((check(Some(1), "update"), check(Some(u64::MAX), "list"), check(None, "list")), (None, None, None));
+    }
+
+    #[test]
+    fn large_bodies_wait_when_lists_do_already() {
+        let info = RequestInfo { verb: "create".to_owned(), ..RequestInfo::default() };
+        let passes = |ceiling: u64, bytes| Ceiling(Some(ceiling)).check(&info, &Query::parse(""), bytes).is_ok();
+        assert_eq!([Some(100), Some(1 << 20), None].map(|bytes| passes(1, bytes)), [true, false, false]);
+        assert!(passes(u64::MAX, None));
     }
 
     #[test]

@@ -62,6 +62,20 @@ pub struct Seats<T> {
     levels: BTreeMap<String, Level<T>>,
 }
 
+/// A level as an operator sees it. The numbers are seats.
+#[derive(Debug)]
+pub struct Load {
+    pub name: String,
+    pub nominal: usize,
+    /// With all lent that it lends, and with all borrowed that it may borrow.
+    pub lower: usize,
+    pub upper: usize,
+    pub used: usize,
+    pub leaving: bool,
+    /// The requests that wait in each.
+    pub queues: Vec<usize>,
+}
+
 /// What becomes of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Offer {
@@ -154,6 +168,20 @@ impl<T: PartialEq> Seats<T> {
             }
         }
         false
+    }
+
+    /// What each level has at this moment.
+    pub fn loads(&self) -> Vec<Load> {
+        let load = |(name, level): (&String, &Level<T>)| Load {
+            name: name.clone(),
+            nominal: level.limits.seats,
+            lower: level.own(),
+            upper: level.limits.borrows.map_or(self.total, |borrows| level.limits.seats + borrows),
+            used: level.used,
+            leaving: level.leaving,
+            queues: level.queues.iter().map(|queue| queue.waiting.len()).collect(),
+        };
+        self.levels.iter().map(load).collect()
     }
 
     /// Seats in use, and requests that wait.

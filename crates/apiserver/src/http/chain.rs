@@ -130,7 +130,7 @@ impl Chain {
             request.caller.note_authenticated();
         }
         request.user = impersonation::apply(user, &request.headers, &api.authorizer)?;
-        api.memory.check(&request.info, &request.query)?;
+        api.memory.check(&request.info, &request.query, request.body_bytes())?;
         let objects = self.listed(request);
         let patience = self.timeout(request);
         let (classified, seat) = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics).await;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api::ApiError;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Uri};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::upgrade::OnUpgrade;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -104,6 +104,11 @@ impl Request {
             if self.is_heavy.load(Ordering::Relaxed) { crate::busy::apart(poll) } else { poll() }
         })
         .await
+    }
+
+    /// As far as the client has said.
+    pub fn body_bytes(&self) -> Option<u64> {
+        self.body.lock().as_ref().map_or(Some(0), |body| body.size_hint().exact())
     }
 
     pub fn take_body(&self) -> Option<Incoming> {

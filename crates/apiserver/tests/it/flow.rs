@@ -107,6 +107,10 @@ async fn stall(query: &str) -> kube::Result<bytes::Bytes> {
         stalled.push(answer.into_body());
         assert!(stalled.len() < 50, "the level has three seats");
     }
+    let (_, metrics) = c.get("/metrics").await;
+    let seats = |line: &str| metrics.as_str().is_some_and(|all| all.contains(&format!("{line}}} {}\n", stalled.len())));
+    assert!(seats(r#"nominal_limit_seats{priority_level="few""#), "{metrics}");
+    assert_eq!(c.get("/debug/api_priority_and_fairness/dump_queues").await.0, 200);
     until(&h.user("ann", None), &format!("{maps}/none"), 404).await;
     stalled.remove(0).collect_bytes().await
 }

@@ -209,6 +209,9 @@ async fn webhooks_refuse() {
     let warning = headers.get("warning").and_then(|value| value.to_str().ok()).unwrap_or_default();
     assert!(code == 201 && warning.contains("mind the gap"), "{warning}");
 
+    let counted = r#"admission_duration_seconds_count{name="deny.example.com",operation="DELETE",rejected="true",type="validating"} 1"#;
+    assert!(c.get("/metrics").await.1.as_str().is_some_and(|all| all.contains(counted)));
+
     // Nobody is locked out of the configuration itself.
     assert_eq!(c.delete(&format!("{VALIDATING}/deny"), &json!({})).await.0, 200);
     assert_eq!(c.post(MAPS, &config_map("a", json!({}))).await.0, 201);

@@ -1,6 +1,6 @@
 //! A webhook made ready, and asking it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::ApiError;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhook;
@@ -11,6 +11,7 @@ use super::conditions;
 use super::matching::Criteria;
 use super::review::{self, Answer};
 use super::subject::{Objects, Subject};
+use crate::metrics::WebhookLabels;
 use crate::rest::operations;
 use crate::webhook::Endpoint;
 
@@ -82,19 +83,13 @@ impl Hook {
 
     /// Asks for a verdict.
     pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, version: usize) -> Result<(), ApiError> {
-        let answer = self.ask(subject, objects, version, false).await;
-        answer.map(drop).or_else(|failure| self.bear(failure))
+        self.answer(subject, objects, version, false).await.map(drop)
     }
 
     /// Asks for changes; true when there were some.
     pub async fn mutate(&self, subject: &Subject<'_>, objects: &mut Objects, version: usize) -> Result<bool, ApiError> {
-        let answer = match self.ask(subject, objects, version, true).await {
-            Ok(answer) => answer,
-            Err(failure) => return self.bear(failure).map(|()| false),
-        };
-        if answer.patch.is_empty() {
-            return Ok(false);
-        }
+        let answer = self.answer(subject, objects, version, true).await?;
+        let Some(answer) = answer.filter(|answer| !answer.patch.is_empty()) else { return Ok(false) };
         let Some(object) = &mut objects.object else {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
@@ -106,6 +101,27 @@ impl Hook {
         let changed = new != *object;
         *object = new;
         Ok(changed)
+    }
+
+    /// `None`: it failed, and may.
+    async fn answer(
+        &self,
+        subject: &Subject<'_>,
+        objects: &Objects,
+        version: usize,
+        mutating: bool,
+    ) -> Result<Option<Answer>, ApiError> {
+        let begun = Instant::now();
+        let answer = self.ask(subject, objects, version, mutating).await;
+        let answer = answer.map(Some).or_else(|failure| self.bear(failure).map(|()| None));
+        let labels = WebhookLabels {
+            name: self.name.clone(),
+            operation: subject.operation.name(),
+            rejected: answer.is_err(),
+            r#type: if mutating { "admit" } else { "validating" },
+        };
+        subject.api.metrics.asked_webhook(&labels, begun);
+        answer
     }
 
     fn bear(&self, failure: Failure) -> Result<(), ApiError> {

@@ -1,0 +1,63 @@
+//! What an operator sees of the priority levels: their seats as metrics, and `/debug/api_priority_and_fairness/`.
+
+use std::fmt::Write as _;
+use std::sync::Weak;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+
+use super::Flow;
+use super::seats::Load;
+
+type Gauge = (&'static str, &'static str, fn(&Load) -> usize);
+
+const GAUGES: [Gauge; 3] = [
+    ("apiserver_flowcontrol_nominal_limit_seats", "Seats of a level by its shares.", |load| load.nominal),
+    ("apiserver_flowcontrol_lower_limit_seats", "Seats that a level never lends.", |load| load.lower),
+    ("apiserver_flowcontrol_upper_limit_seats", "Seats of a level with all that it may borrow.", |load| load.upper),
+];
+
+/// Read when somebody asks, so a level that is gone leaves no series behind.
+#[derive(Debug)]
+pub struct SeatLimits(pub Weak<Flow>);
+
+impl Collector for SeatLimits {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let Some(flow) = self.0.upgrade() else { return Ok(()) };
+        let loads = flow.seats.lock().loads();
+        for (name, help, seats) in GAUGES {
+            let mut gauges = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for load in &loads {
+                let seats = i64::try_from(seats(load)).unwrap_or(i64::MAX);
+                gauges.encode_family(&[("priority_level", &*load.name)])?.encode_gauge(&seats)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Flow {
+    /// `dump_priority_levels` or `dump_queues`: a line for each, with commas between the columns.
+    pub fn dump(&self, what: &str) -> Option<String> {
+        let (head, lines): (_, fn(&mut String, &Load) -> std::fmt::Result) = match what {
+            "dump_priority_levels" => {
+                ("PriorityLevelName, ActiveQueues, IsIdle, IsQuiescing, WaitingRequests, SeatsInUse\n", level)
+            }
+            "dump_queues" => ("PriorityLevelName, Index, PendingRequests\n", queues),
+            _ => return None,
+        };
+        let (mut text, loads) = (head.to_owned(), self.seats.lock().loads());
+        loads.iter().try_for_each(|load| lines(&mut text, load)).expect("a string takes everything");
+        Some(text)
+    }
+}
+
+fn level(text: &mut String, Load { name, used, leaving, queues, .. }: &Load) -> std::fmt::Result {
+    let (active, waiting) = (queues.iter().filter(|waiting| **waiting > 0).count(), queues.iter().sum::<usize>());
+    writeln!(text, "{name}, {active}, {}, {leaving}, {waiting}, {used}", waiting + used == 0)
+}
+
+fn queues(text: &mut String, Load { name, queues, .. }: &Load) -> std::fmt::Result {
+    queues.iter().enumerate().try_for_each(|(index, waiting)| writeln!(text, "{name}, {index}, {waiting}"))
+}
