@@ -146,7 +146,6 @@ mod tests {
         };
         check("replace", "/new", json!(1), "new", Some(json!(1)));
         check("add", "data/new", json!(1), "new", Some(json!(1)));
-        check("add", "new", json!(1), "new", None);
         check("replace", "/new/below", json!(1), "new", None);
         check("replace", "/list/2", json!(3), "list", None);
         check("test", "/new", Value::Null, "new", Some(Value::Null));

@@ -16,8 +16,6 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut Node) {
         let spec = object.spec.get_or_insert_with(NodeSpec::default);
-        // Kubelets are no longer configured through the API.
-        spec.config_source = None;
         // `podCIDR` is the first of `podCIDRs`; where they differ, the singular field is what the client meant.
         let first = spec.pod_cidrs.iter().flatten().next().cloned();
         match spec.pod_cidr.clone().filter(|cidr| !cidr.is_empty()) {
@@ -32,8 +30,13 @@ impl Strategy for Rules {
         }
     }
 
+    fn prepare_create(&self, object: &mut Node, _ctx: &Context) {
+        drop_config_source(object);
+    }
+
     fn prepare_update(&self, new: &mut Node, old: &Node, ctx: &Context) {
         keep_other_half!(new, old, ctx);
+        drop_config_source(new);
     }
 
     fn validate_create(&self, object: &Node, _ctx: &Context) -> ErrorList {
@@ -62,6 +65,11 @@ impl Strategy for Rules {
         let applies = object.spec.as_ref().is_some_and(|s| !text(&s.external_id).is_empty());
         Vec::from_iter(applies.then(|| advice.to_owned()))
     }
+}
+
+/// Kubelets are no longer configured through the API.
+fn drop_config_source(node: &mut Node) {
+    node.spec.iter_mut().for_each(|spec| spec.config_source = None);
 }
 
 fn validate(object: &Node, errs: &mut ErrorList) {
