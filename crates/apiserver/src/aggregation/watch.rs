@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, header};
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use jiff::Timestamp;
 use schema::openapi::Foreign;
@@ -15,7 +16,7 @@ use super::availability::{self, Finding};
 use super::remote::{Known, Remote};
 use super::{GROUP, PATH, PLURAL, discovery, identity};
 use crate::authn::{MASTERS, User};
-use crate::proxy::{self, service};
+use crate::proxy::{self, Destination, service};
 use crate::rest::own;
 use crate::rest::update::Rules;
 use crate::state::Api;
@@ -40,12 +41,12 @@ pub async fn run(api: Arc<Api>, remote: Arc<Remote>) {
         let ground = ground(&api, &remote);
         // Other services change, too.
         if last.as_ref() != Some(&ground) || Instant::now() >= due {
-            let finding = match &ground.0 {
-                Some(obstacle) => silent(&remote, obstacle.clone()),
+            let (finding, has_answered) = match &ground.0 {
+                Some(obstacle) => (silent(&remote, obstacle.clone()), false),
                 None => ask(&api, &remote).await,
             };
-            let pause = if finding.available || ground.0.is_some() { INTERVAL } else { retry };
-            retry = if finding.available { RETRY } else { (retry * 2).min(INTERVAL) };
+            let pause = if has_answered || ground.0.is_some() { INTERVAL } else { retry };
+            retry = if has_answered { RETRY } else { (retry * 2).min(INTERVAL) };
             due = Instant::now() + pause;
             last = Some(ground);
             if let Err(error) = tell(&api, &remote, &finding).await {
@@ -78,31 +79,36 @@ fn silent(remote: &Remote, finding: Finding) -> Finding {
     finding
 }
 
-async fn ask(api: &Api, remote: &Remote) -> Finding {
+/// With whether every question had its answer.
+async fn ask(api: &Api, remote: &Remote) -> (Finding, bool) {
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
         match fetch(api, remote, &discovery::path(&remote.group, &remote.version)).await {
             Ok(listed) => {
-                let documents = fetch(api, remote, "/openapi/v3").await.unwrap_or_default();
+                let (documents, known) = (fetch(api, remote, "/openapi/v3").await, remote.known());
                 let resources = Some(discovery::resources(&listed, &remote.group, &remote.version));
-                let (openapi, known) =
-                    (discovery::document(&documents, &remote.group, &remote.version), remote.known());
+                let (openapi, has_answered) = match documents {
+                    Ok(index) => (discovery::document(&index, &remote.group, &remote.version), true),
+                    Err(Unfetched::Refused(_)) => (None, true),
+                    // A server that has just started may take long to make its documents.
+                    Err(Unfetched::Failed(_)) => (known.openapi.clone(), false),
+                };
                 // It is large: the same resources and the same hash of v3 are taken for the same document.
                 let is_same = known.available && known.resources == resources && known.openapi == openapi;
                 let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
                 remote.learn(Known { available: true, resources, openapi, openapi_v2 });
-                return Finding::passed();
+                return (Finding::passed(), has_answered);
             }
-            Err(error) => why = error,
+            Err(error) => why = error.to_string(),
         }
     }
-    silent(remote, Finding::failed("FailedDiscoveryCheck", why))
+    (silent(remote, Finding::failed("FailedDiscoveryCheck", why)), false)
 }
 
 async fn learn_openapi_v2(api: &Api, remote: &Remote) {
     let document = match fetch(api, remote, "/openapi/v2").await {
         Ok(document) => document,
-        Err(why) => return tracing::debug!(name = remote.name, why, "an APIService has no OpenAPI v2"),
+        Err(why) => return tracing::debug!(name = remote.name, %why, "an APIService has no OpenAPI v2"),
     };
     let part = Foreign::of(&document, &remote.group, &remote.version).unwrap_or_else(|| {
         tracing::warn!(name = remote.name, "the OpenAPI v2 of an APIService is incomplete, and left out");
@@ -111,11 +117,34 @@ async fn learn_openapi_v2(api: &Api, remote: &Remote) {
     remote.learn(Known { openapi_v2: Some(part.into()), ..(*remote.known()).clone() });
 }
 
-async fn fetch(api: &Api, remote: &Remote, path: &str) -> Result<Value, String> {
+#[derive(Debug, thiserror::Error)]
+enum Unfetched {
+    /// It has said that there is no such document for this server.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+async fn fetch(api: &Api, remote: &Remote, path: &str) -> Result<Value, Unfetched> {
     let of = &remote.service;
-    let address = service::resolve(api, &of.namespace, &of.name, of.port).map_err(|e| e.to_string())?;
+    let address = service::resolve(api, &of.namespace, &of.name, of.port);
+    let address = address.map_err(|error| Unfetched::Failed(error.to_string()))?;
     let url = format!("https://{}:{}{path}", address.0, address.1);
-    let to = remote.destination(address)?;
+    let words = |why: &str| format!("failing or missing response from {url}: {why}");
+    let to = remote.destination(address).map_err(Unfetched::Failed)?;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, get(api, &to, path)).await;
+    match answer.unwrap_or_else(|_| Err("timed out".to_owned())) {
+        Ok((code, _)) if !code.is_success() => {
+            let why = words(&format!("bad status from {url}: {}", code.as_u16()));
+            Err(if code.is_server_error() { Unfetched::Failed(why) } else { Unfetched::Refused(why) })
+        }
+        Ok((_, body)) => serde_json::from_slice(&body).map_err(|error| Unfetched::Refused(words(&error.to_string()))),
+        Err(why) => Err(Unfetched::Failed(words(&why))),
+    }
+}
+
+async fn get(api: &Api, to: &Destination, path: &str) -> Result<(StatusCode, Bytes), String> {
     let mut request = Request::get(path).body(proxy::empty()).map_err(|e| e.to_string())?;
     let host = http::HeaderValue::try_from(format!("{}:{}", to.host, to.port)).map_err(|e| e.to_string())?;
     request.headers_mut().insert(header::HOST, host);
@@ -123,16 +152,9 @@ async fn fetch(api: &Api, remote: &Remote, path: &str) -> Result<Value, String> 
     // Whoever serves there must let this one see what there is.
     let user = User { name: "system:kube-aggregator".to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
     identity::put(request.headers_mut(), &user).map_err(|e| e.to_string())?;
-    let answered = async {
-        let answer = api.backend.send(&to, request).await.map_err(|e| e.to_string())?;
-        if !answer.status().is_success() {
-            return Err(format!("bad status from {url}: {}", answer.status().as_u16()));
-        }
-        let body = Limited::new(answer.into_body(), MAX_DOCUMENT).collect().await.map_err(|e| e.to_string())?;
-        serde_json::from_slice(&body.to_bytes()).map_err(|e| e.to_string())
-    };
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, answered).await.unwrap_or_else(|_| Err("timed out".to_owned()));
-    answer.map_err(|why| format!("failing or missing response from {url}: {why}"))
+    let (head, body) = api.backend.send(to, request).await.map_err(|e| e.to_string())?.into_parts();
+    let body = Limited::new(body, MAX_DOCUMENT).collect().await.map_err(|e| e.to_string())?;
+    Ok((head.status, body.to_bytes()))
 }
 
 async fn tell(api: &Api, remote: &Remote, finding: &Finding) -> Result<(), api::ApiError> {

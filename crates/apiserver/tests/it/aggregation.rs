@@ -71,7 +71,8 @@ async fn another_server_serves_a_group() {
     assert_eq!((&group["kind"], &group["preferredVersion"]["version"]), (&json!("APIGroup"), &json!("v1")), "{group}");
     let version = listed(&c, "stable.example.com").await;
     assert_eq!((&version["freshness"], &version["resources"][0]["resource"]), (&json!("Current"), &json!("crontabs")));
-    let (_, index) = c.get("/openapi/v3").await;
+    let index =
+        until_that(&c, "/openapi/v3", |_, index| index["paths"]["apis/stable.example.com/v1"].is_object()).await;
     let url = index["paths"]["apis/stable.example.com/v1"]["serverRelativeURL"].as_str().expect("a document");
     assert!(c.get(url).await.1["components"]["schemas"]["com.example.stable.v1.CronTab"].is_object());
 
