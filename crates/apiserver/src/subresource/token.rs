@@ -90,7 +90,7 @@ fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private,
         ("", "Secret") => ("secrets", "secrets", format!("{namespace}/{name}")),
         ("", "Node") => ("minions", "nodes", name.to_owned()),
         _ => {
-            let why = format!("cannot bind token for object of type {group}/{version}, Kind={kind}");
+            let why = format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
             return Err(ApiError::bad_request(why));
         }
     };
