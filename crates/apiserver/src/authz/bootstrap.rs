@@ -187,6 +187,7 @@ fn rule(words: &[&str]) -> PolicyRule {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::authz::{Attributes, rules};
 
     #[test]
     fn the_built_in_policy_is_whole() {
@@ -201,6 +202,37 @@ mod tests {
         }
         for binding in &policy.cluster_role_bindings {
             assert!(find(&binding.role_ref.name).is_some(), "{} binds a role", binding.role_ref.name);
+        }
+    }
+
+    fn holders(verb: &str, group: &str, resource: &str) -> Vec<String> {
+        let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+        let asked =
+            Attributes { subresource: subresource.into(), ..Attributes::resource(verb, group, resource, "", "") };
+        let holds = |role: &ClusterRole| role.rules.iter().flatten().any(|rule| rules::allows(rule, &asked));
+        policy().cluster_roles.into_iter().filter(holds).filter_map(|role| role.metadata.name).collect()
+    }
+
+    #[test]
+    fn controllers_that_read_all_secrets() {
+        for verb in ["get", "list"] {
+            let holders = holders(verb, "", "secrets");
+            let controllers: Vec<_> =
+                holders.iter().filter_map(|name| name.strip_prefix("system:controller:")).collect();
+            let of_all_kinds = ["generic-garbage-collector", "namespace-controller", "resourcequota-controller"];
+            assert!(controllers.iter().all(|name| of_all_kinds.contains(name)), "{verb}: {controllers:?}");
+        }
+    }
+
+    #[test]
+    fn the_scheduler_allocates_devices() {
+        for (verb, group, resource) in [
+            ("create", "resource.k8s.io", "resourceclaims"),
+            ("delete", "resource.k8s.io", "resourceclaims"),
+            ("update", "resource.k8s.io", "resourceclaims/binding"),
+            ("update", "", "pods/finalizers"),
+        ] {
+            assert!(holders(verb, group, resource).contains(&"system:kube-scheduler".to_owned()), "{verb} {resource}");
         }
     }
 
