@@ -4,6 +4,7 @@
 mod admin_access;
 mod certificates;
 mod claim_resize;
+mod claim_status;
 mod custom_warnings;
 mod default_classes;
 mod default_tolerations;
@@ -206,6 +207,7 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
         claim_resize::check(attributes, object).await?;
     }
     admin_access::check(attributes, object).await?;
+    claim_status::check(attributes, object)?;
     policy_parameters::check(attributes, object)
 }
 

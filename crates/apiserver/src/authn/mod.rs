@@ -58,6 +58,12 @@ impl User {
     pub fn node_name(&self) -> Option<&str> {
         self.name.strip_prefix("system:node:").filter(|n| !n.is_empty() && self.in_group("system:nodes"))
     }
+
+    /// The node that a service account's token is bound to, itself or through a pod.
+    pub fn associated_node(&self) -> Option<&str> {
+        let [node] = self.extra.get("authentication.kubernetes.io/node-name")?.as_slice() else { return None };
+        self.name.starts_with("system:serviceaccount:").then_some(node)
+    }
 }
 
 /// What a connection's client certificate says.

@@ -18,6 +18,7 @@ mod kubectl;
 mod lenience;
 mod lifecycle;
 mod limits;
+mod narrow_rights;
 mod pod_security;
 mod policies;
 mod quotas;

@@ -1,0 +1,66 @@
+//! Rights that hold for a part of a request only.
+
+use serde_json::{Value, json};
+
+use crate::access::binding;
+use crate::harness::{Client, Harness};
+
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+const AGENT: &str = "system:serviceaccount:default:default";
+
+/// Gives a user one rule everywhere. `resource` is `GROUP/RESOURCE`.
+async fn grant(c: &Client, user: &str, verb: &str, resource: &str, names: &[&str]) {
+    let (group, resource) = resource.split_once('/').expect("a group");
+    let rule = json!({"verbs": [verb], "apiGroups": [group], "resources": [resource], "resourceNames": names});
+    let role = json!({"metadata": {"generateName": "r-"}, "rules": [rule]});
+    let (_, role) = c.post(&format!("{RBAC}/clusterroles"), &role).await;
+    let name = role["metadata"]["name"].as_str().expect("a name");
+    let bindings = format!("{RBAC}/clusterrolebindings");
+    assert_eq!(c.post(&bindings, &binding("ClusterRoleBinding", name, name, user)).await.0, 201);
+    // A list waits for the caches, by which rights are given.
+    assert_eq!(c.get(&bindings).await.0, 200);
+}
+
+/// `AGENT` on a new node.
+async fn agent_on(h: &Harness, node: &str) -> Client {
+    let c = h.admin();
+    assert_eq!(c.post("/api/v1/nodes", &json!({"metadata": {"name": node}})).await.0, 201);
+    let request = json!({"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Node", "name": node}}});
+    let (_, made) = c.post("/api/v1/namespaces/default/serviceaccounts/default/token", &request).await;
+    h.bearer(made["status"]["token"].as_str().expect("a token"))
+}
+
+fn check((code, answer): (u16, Value), expected: u16, words: &str) {
+    assert!(code == expected && answer["message"].as_str().unwrap_or_default().contains(words), "{code} {answer}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schedulers_allocate_and_drivers_report() {
+    const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
+    let h = Harness::start().await;
+    let (c, scheduler) = (h.admin(), h.user("system:kube-scheduler", None));
+    let (near, far) = (agent_on(&h, "n1").await, agent_on(&h, "n2").await);
+    grant(&c, AGENT, "patch", "resource.k8s.io/resourceclaims/status", &[]).await;
+    grant(&c, AGENT, "associated-node:patch", "resource.k8s.io/resourceclaims/driver", &["a.io"]).await;
+    let devices = json!({"requests": [{"name": "r", "exactly": {"deviceClassName": "c", "count": 2}}]});
+    check(c.post(CLAIMS, &json!({"metadata": {"name": "c"}, "spec": {"devices": devices}})).await, 201, "");
+    let write = async |who: &Client, status: &Value| {
+        who.patch(&format!("{CLAIMS}/c/status"), "merge", &json!({"status": status})).await
+    };
+
+    let results = ["a.io", "b.io"].map(|driver| json!({"request": "r", "driver": driver, "pool": "p", "device": "d"}));
+    let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}]);
+    let allocated =
+        json!({"allocation": {"devices": {"results": results}, "nodeSelector": {"nodeSelectorTerms": terms}}});
+    check(write(&near, &allocated).await, 422, r#"requires resource="resourceclaims/binding", verb="patch""#);
+    check(write(&scheduler, &allocated).await, 200, "");
+    let reserved = json!({"reservedFor": [{"resource": "pods", "name": "p", "uid": "u"}]});
+    check(write(&near, &reserved).await, 422, "resourceclaims/binding");
+
+    let report = |driver: &str| json!({"devices": [{"driver": driver, "pool": "p", "device": "d"}]});
+    check(write(&far, &report("a.io")).await, 422, r#"verb="[arbitrary-node:patch]""#);
+    check(write(&near, &report("b.io")).await, 422, r#"verb="[associated-node:patch arbitrary-node:patch]""#);
+    check(write(&near, &report("a.io")).await, 200, "");
+    check(write(&scheduler, &json!({"devices": null})).await, 422, "resourceclaims/driver");
+    check(write(&scheduler, &json!({"devices": null, "allocation": null})).await, 200, "");
+}
