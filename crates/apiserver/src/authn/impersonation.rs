@@ -1,5 +1,8 @@
 //! Impersonation: who may may act as someone else, by header; every part of the other identity is authorized.
 
+mod mode;
+
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::ApiError;
@@ -7,7 +10,9 @@ use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User, header_text};
-use crate::authz::{Attributes, Authorizer};
+use crate::authz::Authorizer;
+use crate::http::info::RequestInfo;
+use mode::{Mode, Step};
 
 const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";
@@ -16,12 +21,20 @@ const EXTRA: &str = "impersonate-extra-";
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
 /// The user that the request is to be carried out as.
-pub fn apply(user: User, headers: &HeaderMap, authorizer: &Authorizer) -> Result<User, ApiError> {
+pub fn apply(user: User, headers: &HeaderMap, info: &RequestInfo, authorizer: &Authorizer) -> Result<User, ApiError> {
     let Some(wanted) = wanted(headers)? else { return Ok(user) };
-    for asked in asked(&wanted) {
-        authorizer.authorize(&user, &asked)?;
+    let mut refusals = Vec::new();
+    for mode in Mode::all(&user, &wanted) {
+        let mut steps = mode.steps(&wanted, info).into_iter().enumerate();
+        let refusal = |step: Step| step.and_then(|asked| authorizer.authorize(&user, &asked)).err();
+        match steps.find_map(|(passed, step)| Some((passed, refusal(step)?))) {
+            Some(refusal) => refusals.push(refusal),
+            None => return Ok(complete(mode.identity(wanted))),
+        }
     }
-    Ok(complete(wanted))
+    // Where the user got furthest is most likely what they were meant to have.
+    let furthest = refusals.into_iter().min_by_key(|(passed, _)| Reverse(*passed));
+    Err(furthest.expect("the unconstrained mode is always tried").1)
 }
 
 fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
@@ -39,34 +52,9 @@ fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
         return Ok(None);
     }
     if user.name.is_empty() {
-        return Err(ApiError::internal(format!(
-            "requested {user:?} without impersonating a user name; impersonating a user is required"
-        )));
+        return Err(ApiError::bad_request(format!("requested {user:?} without impersonating a user name")));
     }
     Ok(Some(user))
-}
-
-/// One question for each part of the identity.
-fn asked(wanted: &User) -> Vec<Attributes> {
-    let ask = |group: &str, resource: &str, namespace: &str, name: &str| {
-        Attributes::resource("impersonate", group, resource, namespace, name)
-    };
-    let account = account(&wanted.name);
-    let mut asked = vec![match account {
-        Some((namespace, name)) => ask("", "serviceaccounts", namespace, name),
-        None => ask("", "users", "", &wanted.name),
-    }];
-    asked.extend(wanted.groups.iter().map(|group| ask("", "groups", "", group)));
-    if !wanted.uid.is_empty() {
-        asked.push(ask("authentication.k8s.io", "uids", "", &wanted.uid));
-    }
-    for (key, values) in &wanted.extra {
-        asked.extend(values.iter().map(|value| Attributes {
-            subresource: key.clone(),
-            ..ask("authentication.k8s.io", "userextras", "", value)
-        }));
-    }
-    asked
 }
 
 /// The namespace and the name, if it is one.
@@ -93,6 +81,11 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+    use crate::authz::Attributes;
+
+    fn asked(wanted: &User) -> Vec<Attributes> {
+        Mode::Unconstrained.steps(wanted, &RequestInfo::default()).into_iter().flatten().collect()
+    }
 
     #[test]
     fn every_part_is_asked_for() {

@@ -129,7 +129,7 @@ impl Chain {
         if user.in_group(authn::AUTHENTICATED) {
             request.caller.note_authenticated();
         }
-        request.user = impersonation::apply(user, &request.headers, &api.authorizer)?;
+        request.user = impersonation::apply(user, &request.headers, &request.info, &api.authorizer)?;
         api.memory.check(&request.info, &request.query, request.body_bytes())?;
         let objects = self.listed(request);
         let patience = self.timeout(request);

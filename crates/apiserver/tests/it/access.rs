@@ -143,7 +143,8 @@ async fn impersonation_is_authorized_part_by_part() {
     assert_eq!((code, &who["status"]["userInfo"]["username"]), (201, &json!("joe")));
     assert_eq!(who["status"]["userInfo"]["groups"], json!(["dev", "system:authenticated"]));
     let (code, _, refused) = jane.exchange(http::Method::POST, reviews, &joe, b"{}".to_vec()).await;
-    let words = r#"users "joe" is forbidden: User "jane" cannot impersonate resource "users" in API group "" at the cluster scope"#;
+    let words = "selfsubjectreviews.authentication.k8s.io is forbidden: User \"jane\" cannot impersonate-on:user-info:create \
+                 resource \"selfsubjectreviews\" in API group \"authentication.k8s.io\" at the cluster scope";
     assert_eq!((code, &refused["message"]), (403, &json!(words)));
 }
 

@@ -64,3 +64,44 @@ async fn schedulers_allocate_and_drivers_report() {
     check(write(&scheduler, &json!({"devices": null})).await, 422, "resourceclaims/driver");
     check(write(&scheduler, &json!({"devices": null, "allocation": null})).await, 200, "");
 }
+
+async fn get_as(c: &Client, user: &str, groups: &[&str], path: &str) -> (u16, Value) {
+    let groups = groups.iter().map(|group| ("impersonate-group", *group));
+    let headers: Vec<_> = groups.chain([("impersonate-user", user)]).collect();
+    let (code, _, body) = c.exchange(http::Method::GET, path, &headers, Vec::new()).await;
+    (code, body)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_is_impersonated_for_some_requests() {
+    const PODS: &str = "/api/v1/pods";
+    let h = Harness::start().await;
+    let (c, jane) = (h.admin(), h.user("jane", None));
+    grant(&c, "joe", "list", "/*", &[]).await;
+    grant(&c, "jane", "impersonate-on:user-info:list", "/pods", &[]).await;
+    check(get_as(&jane, "joe", &[], PODS).await, 403, r#"cannot impersonate:user-info resource "users""#);
+    grant(&c, "jane", "impersonate:user-info", "authentication.k8s.io/users", &["joe", "ann"]).await;
+    check(get_as(&jane, "joe", &[], PODS).await, 200, "");
+    check(get_as(&jane, "joe", &[], "/api/v1/secrets").await, 403, "cannot impersonate-on:user-info:list");
+    check(get_as(&jane, "ann", &[], PODS).await, 403, r#"User "ann" cannot list"#);
+    check(get_as(&jane, "joe", &["dev"], PODS).await, 403, r#"resource "groups""#);
+    grant(&c, "jane", "impersonate:user-info", "authentication.k8s.io/groups", &[]).await;
+    check(get_as(&jane, "joe", &["dev"], PODS).await, 200, "");
+    check(get_as(&jane, "joe", &["system:masters"], PODS).await, 403, "system:masters group is not allowed");
+
+    let old = h.user("old", None);
+    grant(&c, "old", "impersonate", "/users", &["joe"]).await;
+    check(get_as(&old, "joe", &[], "/api/v1/secrets").await, 200, "");
+    check(get_as(&old, "joe", &["dev"], PODS).await, 403, r#"cannot impersonate resource "groups""#);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_acts_as_its_own_node() {
+    let h = Harness::start().await;
+    let (c, near, far) = (h.admin(), agent_on(&h, "n1").await, agent_on(&h, "n2").await);
+    grant(&c, AGENT, "impersonate:associated-node", "authentication.k8s.io/nodes", &[]).await;
+    grant(&c, AGENT, "impersonate-on:associated-node:get", "/nodes", &[]).await;
+    check(get_as(&near, "system:node:n1", &[], "/api/v1/nodes/n1").await, 200, "");
+    check(get_as(&far, "system:node:n1", &[], "/api/v1/nodes/n1").await, 403, "impersonate-on:arbitrary-node:get");
+    check(get_as(&near, "system:node:n1", &[], "/api/v1/services").await, 403, "impersonate-on:associated-node:list");
+}
