@@ -25,6 +25,7 @@ mod service_account;
 mod storage_protection;
 mod switches;
 mod taint_nodes;
+mod topology_labels;
 
 use api::ApiError;
 use serde_json::Value;
@@ -140,6 +141,9 @@ async fn plugins(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), 
     if attributes.is_on(Plugin::RuntimeClass) {
         runtime_class::admit(attributes, object).await?;
     }
+    if attributes.is_on(Plugin::PodTopologyLabels) {
+        topology_labels::admit(attributes, object).await?;
+    }
     certificates::admit(attributes, object);
     default_classes::admit(attributes, object).await
 }
@@ -229,6 +233,14 @@ pub async fn token(
         return Ok(());
     }
     node_token::check(&attributes, namespace, account, token)
+}
+
+/// Lets plugins change what is posted to `pods/binding`.
+pub async fn binding(api: &Api, binding: &mut Value) -> Result<(), ApiError> {
+    if !api.config.admission.is_on(Plugin::PodTopologyLabels) {
+        return Ok(());
+    }
+    topology_labels::admit_binding(api, binding).await
 }
 
 /// Charges a creation or a change to the quotas of its namespace. Comes last: what is refused must not have cost.

@@ -1,11 +1,12 @@
 //! `pods/binding` and the old `bindings`: a pod gets its node, once.
 
+use api::field::Path;
 use api::status::GroupResource;
-use api::{ApiError, meta};
+use api::{ApiError, meta, objectmeta};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use crate::admission::{Operation, dynamic};
+use crate::admission::{self, Operation, dynamic};
 use crate::catalog::Kind;
 use crate::form::Form;
 use crate::http::reply::Reply;
@@ -18,7 +19,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let row = &api.kind("", "v1", "bindings").row;
-    let binding = decode::object(request, Form::builtin(row), options.field_validation).await?;
+    let mut binding = decode::object(request, Form::builtin(row), options.field_validation).await?;
     let name = meta::name(&binding);
     if !name.is_empty() && name != request.info.name {
         return Err(ApiError::bad_request(format!(
@@ -26,6 +27,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
             request.info.name
         )));
     }
+    admission::binding(api, &mut binding).await?;
     bind(call, call.kind, &request.info.name, &binding, options).await
 }
 
@@ -46,6 +48,7 @@ async fn bind(
     let Call { api, request, .. } = call;
     let binding = &dynamic::ask(call, Operation::Create, binding.clone(), options.dry_run).await?;
     check_target(binding)?;
+    check_labels(binding)?;
     let writer = Writer::of(request, options.dry_run);
     let now = meta::format_time(request.now);
     let target = Target {
@@ -85,6 +88,12 @@ fn check_target(binding: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// They become the pod's, which is not validated again.
+fn check_labels(binding: &Value) -> Result<(), ApiError> {
+    let errors = objectmeta::validate_labels(&meta::labels(binding), &Path::new("metadata.labels"));
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Binding", meta::name(binding), &errors)) }
+}
+
 fn bound(pods: &Kind, pod: &Value, binding: &Value, now: &str) -> Result<Value, ApiError> {
     let gr = GroupResource { resource: "pods/binding", ..pods.row.group_resource() };
     let name = meta::name(pod);
@@ -117,7 +126,13 @@ fn bound(pods: &Kind, pod: &Value, binding: &Value, now: &str) -> Result<Value, 
             new["metadata"]["annotations"][key] = value.clone();
         }
     }
+    for (key, value) in meta::labels(binding) {
+        new["metadata"]["labels"][key] = value.into();
+    }
     set_scheduled(&mut new, now);
+    if let Some(status) = new["status"].as_object_mut() {
+        status.remove("nominatedNodeName");
+    }
     Ok(new)
 }
 

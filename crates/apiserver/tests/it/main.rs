@@ -19,6 +19,7 @@ mod lenience;
 mod lifecycle;
 mod limits;
 mod narrow_rights;
+mod placement;
 mod pod_security;
 mod policies;
 mod quotas;

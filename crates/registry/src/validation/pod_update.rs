@@ -165,7 +165,11 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     if text(&now.nominated_node_name) != text(&before.nominated_node_name) && !text(&now.nominated_node_name).is_empty()
     {
         let name = text(&now.nominated_node_name);
-        each(names::dns_subdomain(name), name, &path.child("nominatedNodeName"), errs);
+        let at = path.child("nominatedNodeName");
+        each(names::dns_subdomain(name), name, &at, errs);
+        if old.spec.as_ref().is_some_and(|spec| !text(&spec.node_name).is_empty()) {
+            errs.push(Error::forbidden(&at, "may not be set on pods that are already bound to a node"));
+        }
     }
     if let (Some(class), Some(was)) = (&now.qos_class, &before.qos_class)
         && class != was

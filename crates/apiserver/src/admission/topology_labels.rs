@@ -1,0 +1,41 @@
+//! PodTopologyLabels: a pod is labelled with the zone and region of its node, which it can then read by the downward API
+//! without a right to nodes.
+
+use api::ApiError;
+use serde_json::Value;
+
+use super::{Attributes, Operation};
+use crate::state::Api;
+
+const LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
+
+/// A pod that is made with its node.
+pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+    if !a.is(Operation::Create, "pods") {
+        return Ok(());
+    }
+    let node = pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned();
+    if node.is_empty() { Ok(()) } else { label(a.api, &node, pod).await }
+}
+
+/// The labels of a Binding become its pod's.
+pub async fn admit_binding(api: &Api, binding: &mut Value) -> Result<(), ApiError> {
+    let target = binding["target"].clone();
+    match target["name"].as_str().filter(|_| target["kind"] == "Node") {
+        Some(node) => label(api, node, binding).await,
+        None => Ok(()),
+    }
+}
+
+async fn label(api: &Api, node: &str, object: &mut Value) -> Result<(), ApiError> {
+    let nodes = api.cached("minions");
+    // Nodes are written all the time, and scheduling must not wait for each of those writes.
+    if nodes.get(node).is_none() {
+        api.caches.own_writes(nodes).await?;
+    }
+    let Some(node) = nodes.get(node) else { return Ok(()) };
+    for (key, value) in LABELS.iter().filter_map(|key| Some((key, node.label(key)?))) {
+        object["metadata"]["labels"][key] = value.into();
+    }
+    Ok(())
+}
