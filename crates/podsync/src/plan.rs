@@ -250,11 +250,14 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
             job.start.push(start(input, &spec));
         }
     }
+    let regroup = input.memory.group.as_ref() != Some(&Group::of(input.pod));
     if !done {
+        // An init container that is yet to start may have grown.
+        plan.regroup = regroup;
         return propose(input, plan, job);
     }
     let kept = main_containers(input, plan, sandbox, &mut job);
-    plan.regroup = kept > 0 && input.memory.group.as_ref() != Some(&Group::of(input.pod));
+    plan.regroup = kept > 0 && regroup;
     if kept == 0 { finish(input, plan) } else { propose(input, plan, job) }
 }
 
@@ -336,12 +339,15 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initial
         if through {
             continue;
         }
-        match instance.map(|c| &c.state) {
-            Some(State::Exited(exit)) if exit.code == 0 => {}
-            Some(State::Exited(exit)) if !pod::init_restart_policy(input.pod, spec).restarts(exit.code) => {
+        match instance.map(|c| (c, &c.state)) {
+            Some((_, State::Exited(exit))) if exit.code == 0 => {}
+            Some((_, State::Exited(exit))) if !pod::init_restart_policy(input.pod, spec).restarts(exit.code) => {
                 return Initialized { starts, done: false, failed: true };
             }
-            Some(State::Running { .. }) => return Initialized { starts, done: false, failed: false },
+            Some((c, State::Running { .. })) => {
+                plan.resizes.extend(resize::due(spec, c));
+                return Initialized { starts, done: false, failed: false };
+            }
             _ => {
                 starts.push(start(input, spec));
                 return Initialized { starts, done: false, failed: false };

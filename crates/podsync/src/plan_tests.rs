@@ -169,6 +169,20 @@ fn init_containers_run_in_order() {
 }
 
 #[test]
+fn an_init_container_is_resized_while_it_runs() {
+    let mut spec = with_init();
+    spec["initContainers"][0]["resources"] = json!({"requests": {"cpu": "2"}});
+    let planned = |instance: Container| {
+        let mut case = case(spec.clone()).with(vec![Container { resources: Some(Default::default()), ..instance }]);
+        case.memory.group = Some(Group::of(&pod_of(with_init())));
+        let plan = case.plan();
+        (plan.resizes.len(), plan.regroup, plan.kills.len())
+    };
+    assert_eq!(planned(running("i1", 0)), (1, true, 0));
+    assert_eq!(planned(exited("i1", 0, 0, 5)), (0, true, 0));
+}
+
+#[test]
 fn a_sidecar_holds_the_next_until_its_startup_probe_passes() {
     let mut spec = with_init();
     spec["initContainers"][1]["startupProbe"] = json!({"exec": {"command": ["true"]}});

@@ -62,6 +62,11 @@ fn not_for_init(c: &Container, path: &Path, errs: &mut ErrorList) {
     forbid(c.liveness_probe.is_some(), "livenessProbe");
     forbid(c.readiness_probe.is_some(), "readinessProbe");
     forbid(c.startup_probe.is_some(), "startupProbe");
+    let policies = path.child("resizePolicy");
+    for (at, _) in items(&c.resize_policy, &policies).filter(|(_, of)| of.restart_policy == "RestartContainer") {
+        let detail = "must not be set to 'RestartContainer' for non-sidecar initContainers";
+        errs.push(Error::invalid(&at.child("restartPolicy"), "RestartContainer", detail));
+    }
 }
 
 /// Ephemeral containers share the name space of the others and may have no ports, probes, hooks or resources.

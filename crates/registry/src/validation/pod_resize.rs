@@ -1,4 +1,4 @@
-//! What `pods/resize` may change: the CPU and memory of containers that go on running (KEP-1287).
+//! What `pods/resize` may change: the CPU and memory of containers (KEP-1287).
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 
@@ -45,21 +45,29 @@ fn containers(field: &str, new: &[Container], old: &[Container], spec: &Path, er
     }
     for (index, (new, old)) in new.iter().zip(old).enumerate() {
         let path = path.index(index);
-        let sidecar = text(&new.restart_policy) == "Always";
         if new.name != old.name {
             let detail = format!("{field} may not be renamed or reordered on resize");
             errs.push(Error::forbidden(&path.child("name"), &detail));
-        } else if field == "initContainers" && !sidecar {
-            if new != old {
-                errs.push(Error::forbidden(spec, "resources for non-sidecar init containers are immutable"));
-            }
-        } else {
-            resized(new, old, &path.child("resources"), errs);
-            if put_back(new, old) != put_back(old, old) {
-                let whose = if sidecar { "resources for sidecar containers" } else { "resources" };
-                errs.push(Error::forbidden(spec, &format!("only cpu and memory {whose} are mutable")));
-            }
+            continue;
         }
+        resized(new, old, &path.child("resources"), errs);
+        if field == "initContainers" {
+            init_container(new, old, &path, errs);
+        } else if put_back(new, old) != put_back(old, old) {
+            errs.push(Error::forbidden(spec, "only cpu and memory resources are mutable"));
+        }
+    }
+}
+
+fn init_container(new: &Container, old: &Container, path: &Path, errs: &mut ErrorList) {
+    if put_back(new, old) != put_back(old, old) {
+        errs.push(Error::forbidden(path, "only cpu and memory resources for init or sidecar containers are mutable"));
+    }
+    // Pods that were made before 1.36 may have such a policy.
+    let restarts = new.resize_policy.iter().flatten().any(|policy| policy.restart_policy == "RestartContainer");
+    if restarts && text(&new.restart_policy) != "Always" && new != old {
+        let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+        errs.push(Error::forbidden(path, detail));
     }
 }
 
@@ -100,6 +108,30 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn init_containers_are_resized_in_place() {
+        let check = |policy: &str, requests: Value, expected: &str| {
+            let pod = |requests: &Value| -> Pod {
+                let policies = json!([{"resourceName": "cpu", "restartPolicy": policy}]);
+                let init = json!({"name": "i", "resources": {"requests": requests}, "resizePolicy": policies});
+                serde_json::from_value(json!({"spec": {"containers": [], "initContainers": [init]}})).expect("a pod")
+            };
+            let mut errs = ErrorList::new();
+            pod_resize(&pod(&requests), &pod(&json!({"cpu": "1"})), &mut errs);
+            let found: Vec<String> = errs.iter().map(ToString::to_string).collect();
+            assert!(found.len() == usize::from(!expected.is_empty()) && found.concat().contains(expected), "{found:?}");
+        };
+        check("NotRequired", json!({"cpu": "2"}), "");
+        check("NotRequired", json!({"memory": "1Gi"}), "resource requests cannot be removed");
+        check(
+            "NotRequired",
+            json!({"cpu": "1", "ephemeral-storage": "1"}),
+            "spec.initContainers[0]: Forbidden: only cpu",
+        );
+        check("RestartContainer", json!({"cpu": "1"}), "");
+        check("RestartContainer", json!({"cpu": "2"}), "cannot be resized");
+    }
 
     #[test]
     fn what_a_resize_may_change() {
