@@ -9,6 +9,7 @@ pub mod field;
 pub mod jsonpath;
 pub mod meta;
 pub mod names;
+pub mod node_features;
 pub mod objectmeta;
 pub mod printers;
 pub mod quantity;

@@ -6,6 +6,7 @@ mod certificates;
 mod claim_resize;
 mod claim_status;
 mod custom_warnings;
+mod declared_features;
 mod default_classes;
 mod default_tolerations;
 pub mod dynamic;
@@ -15,6 +16,7 @@ mod mountable_secrets;
 mod namespace_lifecycle;
 mod node_restriction;
 mod node_token;
+mod pod_resize;
 mod pod_security;
 mod policy_parameters;
 mod priority;
@@ -27,7 +29,8 @@ mod switches;
 mod taint_nodes;
 mod topology_labels;
 
-use api::ApiError;
+use api::{ApiError, meta};
+use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
 
 use crate::authz::escalation;
@@ -81,6 +84,20 @@ impl Attributes<'_> {
 
     fn is_on(&self, plugin: Plugin) -> bool {
         self.api.config.admission.is_on(plugin)
+    }
+
+    /// The pod as it was, if this write resizes it.
+    fn resized(&self, pod: &Value) -> Option<&Value> {
+        self.old.filter(|old| self.subresource == "resize" && self.kind.is("", "pods") && old["spec"] != pod["spec"])
+    }
+
+    /// None while the pod is not bound; a node that is gone is a refusal.
+    async fn node_of(&self, pod: &Value) -> Result<Option<Node>, ApiError> {
+        let Some(name) = pod["spec"]["nodeName"].as_str().filter(|name| !name.is_empty()) else { return Ok(None) };
+        let nodes = self.api.cached("minions");
+        self.api.caches.own_writes(nodes).await?;
+        let node = nodes.get(name).ok_or_else(|| self.refuse(meta::name(pod), &format!("node {name:?} not found")))?;
+        node.typed().map(Some).map_err(ApiError::internal)
     }
 
     fn refuse(&self, name: &str, why: &str) -> ApiError {
@@ -209,6 +226,12 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     certificates::check(attributes, object)?;
     if attributes.is_on(Plugin::PersistentVolumeClaimResize) {
         claim_resize::check(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::NodeDeclaredFeatureValidator) {
+        declared_features::check(attributes, object).await?;
+    }
+    if attributes.is_on(Plugin::PodResizeValidator) {
+        pod_resize::check(attributes, object).await?;
     }
     admin_access::check(attributes, object).await?;
     claim_status::check(attributes, object)?;

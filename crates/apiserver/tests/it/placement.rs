@@ -50,3 +50,60 @@ async fn a_bound_pod_is_nominated_nowhere() {
     assert_eq!(c.get(&status).await.1["status"].get("nominatedNodeName"), None);
     assert_eq!(c.patch(&status, "merge", &nomination).await.0, 422);
 }
+
+/// The pod `p` on the node `n`, which has two processors.
+async fn sized_pod(c: &Client) {
+    let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi"}});
+    make(c, "/api/v1/nodes", &json!({"metadata": {"name": "n"}, "status": status})).await;
+    let container = |name: &str| json!([{"name": name, "image": "i", "resources": {"requests": {"cpu": "1"}}}]);
+    let spec = json!({"nodeName": "n", "containers": container("c"), "initContainers": container("i")});
+    make(c, PODS, &json!({"metadata": {"name": "p"}, "spec": spec})).await;
+}
+
+fn cpu(list: &str, amount: &str) -> Value {
+    json!({list: [{"name": list[..1], "resources": {"requests": {"cpu": amount}}}]})
+}
+
+/// `refusal` is empty for none.
+async fn check_resize(c: &Client, spec: Value, refusal: &str) -> Value {
+    let (code, answer) = c.patch(&format!("{PODS}/p/resize"), "strategic-merge", &json!({"spec": spec})).await;
+    assert_eq!(code, if refusal.is_empty() { 200 } else { 403 }, "{answer}");
+    assert!(answer["message"].as_str().unwrap_or_default().ends_with(refusal), "{answer}");
+    answer
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resize_must_fit_the_node() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    sized_pod(&c).await;
+    check_resize(&c, cpu("containers", "2"), "").await;
+    let refused = check_resize(&c, cpu("containers", "3"), "resources: cpu, requested: 3000, allocatable: 2000").await;
+    assert_eq!(refused["details"]["causes"][0]["reason"], "NodeCapacity");
+    c.patch("/api/v1/nodes/n", "merge", &json!({"metadata": {"labels": {"kubernetes.io/os": "windows"}}})).await;
+    check_resize(&c, cpu("containers", "1"), r#"only supported on linux nodes, node "n" is "windows""#).await;
+    c.delete("/api/v1/nodes/n", &json!({})).await;
+    check_resize(&c, cpu("containers", "1"), r#"node "n" not found"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resize_needs_a_kubelet_that_can_do_it() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    sized_pod(&c).await;
+    for (feature, spec) in [
+        ("InPlacePodVerticalScalingInitContainers", cpu("initContainers", "2")),
+        ("InPlacePodLevelResourcesVerticalScaling", json!({"resources": {"requests": {"cpu": "2"}}})),
+    ] {
+        check_resize(&c, spec.clone(), &format!(r#"features {feature} which are not available on node "n""#)).await;
+        c.patch("/api/v1/nodes/n/status", "merge", &json!({"status": {"declaredFeatures": [feature]}})).await;
+        check_resize(&c, spec, "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resizes_can_be_left_to_the_kubelet() {
+    let h = Harness::with_flags(&["--disable-admission-plugins=PodResizeValidator,NodeDeclaredFeatureValidator"]).await;
+    sized_pod(&h.admin()).await;
+    check_resize(&h.admin(), cpu("initContainers", "3"), "").await;
+}

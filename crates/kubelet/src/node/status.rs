@@ -1,5 +1,6 @@
 //! The node's status, from facts gathered just before.
 
+use api::node_features;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeStatus,
@@ -15,6 +16,8 @@ use crate::node::capacity;
 const MAX_IMAGES: usize = 50;
 /// Names reported per image.
 const MAX_NAMES: usize = 5;
+/// Sorted. The API server refuses changes of pods that need any other.
+const FEATURES: [&str; 2] = [node_features::POD_RESIZE, node_features::INIT_CONTAINER_RESIZE];
 
 /// What the runtime and the host say right now.
 #[derive(Debug, Clone, Default)]
@@ -48,6 +51,7 @@ pub fn build(
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(port) }),
         }),
+        declared_features: Some(FEATURES.map(str::to_owned).to_vec()),
         images: Some(images(&seen.images)),
         node_info: Some(capacity::system_info(version.or(known).unwrap_or_default())),
         ..NodeStatus::default()
@@ -224,6 +228,7 @@ mod tests {
         let seen = Observed::default();
         let at = |second| Timestamp::from_second(second).expect("in range");
         let first = build(&machine, "n", 1, None, &seen, at(0));
+        assert_eq!(first.declared_features.as_deref().unwrap_or_default(), FEATURES);
         let node = Node { status: Some(first.clone()), ..Node::default() };
         let second = build(&machine, "n", 1, Some(&node), &seen, at(60));
         assert!(!differs(&first, &second));

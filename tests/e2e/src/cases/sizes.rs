@@ -33,11 +33,10 @@ spec:
     }
     c.await_json("pod sized", "{.status.containerStatuses[0].restartCount}", "0")?;
 
-    asked(r#"{"requests":{"cpu":"1k"}}"#)?;
-    c.await_json("pod sized", r#"{.status.conditions[?(@.type=="PodResizePending")].reason}"#, "Infeasible")?;
-    c.await_json("pod sized", "{.status.containerStatuses[0].resources.requests.cpu}", "50m")?;
+    let refusal = c.refused(&resize(r#"{"requests":{"cpu":"1k"}}"#).each_ref().map(String::as_str))?;
+    contains(&refusal, &["node didn't have enough allocatable resources: cpu"])?;
     asked(r#"{"requests":{"cpu":"60m"}}"#)?;
-    c.await_json("pod sized", r#"{.status.conditions[?(@.type=="PodResizePending")].reason}"#, "")?;
+    c.await_json("pod sized", "{.status.containerStatuses[0].resources.requests.cpu}", "60m")?;
 
     let other_class = r#"{"requests":{"cpu":"1","memory":"48Mi"},"limits":{"cpu":"1"}}"#;
     let refusal = c.refused(&resize(other_class).each_ref().map(String::as_str))?;
