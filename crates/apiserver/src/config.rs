@@ -1,12 +1,14 @@
 //! Flags, with upstream's names, and the configuration they make. Everything is checked, and every file read once,
 //! before a port is bound.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use clap::Parser;
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use ipnet::IpNet;
 
 use crate::admission::Switches;
@@ -109,6 +111,8 @@ pub struct Flags {
     /// How long the server waits for requests in progress when it stops
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub shutdown_grace_period: Duration,
+    #[arg(skip)]
+    texts: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug)]
@@ -142,9 +146,19 @@ pub struct Config {
     pub memory_ceiling_mib: Option<u64>,
     pub request_timeout: Duration,
     pub grace_period: Duration,
+    /// Every flag as it was given, or its default. Secrets are in files, never in flags.
+    pub flags: BTreeMap<String, String>,
 }
 
 impl Flags {
+    /// Parses a command line and remembers its words; ends the process if they are wrong.
+    pub fn read(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Self {
+        let matches = Self::command().get_matches_from(args);
+        let flags = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
+        Self { texts: Self::command().get_arguments().filter_map(named).collect(), ..flags }
+    }
+
     pub fn validate(self) -> anyhow::Result<Config> {
         let modes = modes(&self.authorization_mode)?;
         let store = self.store()?;
@@ -195,6 +209,7 @@ impl Flags {
             memory_ceiling_mib: self.memory_ceiling_mib,
             request_timeout: self.request_timeout,
             grace_period: self.shutdown_grace_period,
+            flags: self.texts,
         })
     }
 
@@ -216,6 +231,13 @@ impl Flags {
         ensure!(!self.etcd_prefix.trim_matches('/').is_empty(), "--etcd-prefix must not be empty");
         Ok(store::Config { servers: self.etcd_servers.clone(), prefix: self.etcd_prefix.clone(), ca, identity })
     }
+}
+
+/// Lists are in brackets, as upstream shows them.
+fn text(arg: &Arg, matches: &ArgMatches) -> String {
+    let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
+    let text = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
+    if matches!(arg.get_action(), ArgAction::Append) { format!("[{text}]") } else { text }
 }
 
 fn modes(given: &[String]) -> anyhow::Result<Modes> {

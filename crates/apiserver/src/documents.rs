@@ -19,6 +19,7 @@ use crate::catalog::Catalog;
 use crate::http::reply::{JSON, Payload, Reply};
 use crate::http::request::Request;
 use crate::state::Api;
+use crate::z_pages;
 
 const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
@@ -81,6 +82,8 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
     Ok(match parts[..] {
         ["" | "index.html"] => Reply::ok(&index(api, &catalog)),
         ["version"] => Reply::ok(&version()),
+        ["statusz"] => z_pages::statusz(api, request)?,
+        ["flagz"] => z_pages::flagz(api, request)?,
         ["api"] => discover(api, table, request, true),
         ["apis"] => discover(api, table, request, false),
         ["api", "v1"] => found(discovery::resources(table, "", "v1")),
@@ -148,7 +151,7 @@ fn index(api: &Api, catalog: &Catalog) -> Value {
     }
     let other =
         ["/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/openid/v1/jwks", "/readyz", "/version"];
-    paths.extend(other.map(str::to_owned));
+    paths.extend(other.into_iter().chain(["/flagz", "/statusz"]).map(str::to_owned));
     paths.sort();
     json!({"paths": paths})
 }

@@ -28,3 +28,4 @@ pub mod store;
 pub mod subresource;
 pub mod webhook;
 mod wire;
+mod z_pages;

@@ -3,7 +3,6 @@
 use anyhow::Context as _;
 use apiserver::config::Flags;
 use apiserver::server::Server;
-use clap::Parser as _;
 use tokio::net::TcpListener;
 
 // A write decodes, copies and encodes its object many times over: docs/decisions/0106.
@@ -13,7 +12,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> anyhow::Result<()> {
     // Of a stack only what is used takes memory.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(Flags::parse()))
+    let flags = Flags::read(std::env::args_os());
+    runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(flags))
 }
 
 async fn serve(flags: Flags) -> anyhow::Result<()> {

@@ -97,6 +97,7 @@ impl Server {
             flow,
             memory: Ceiling::new(config.memory_ceiling_mib),
             config,
+            started: jiff::Timestamp::now(),
             store,
             builtin: catalog.clone(),
             catalogs: ArcSwap::new(catalog),

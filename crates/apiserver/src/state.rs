@@ -25,6 +25,7 @@ use crate::webhook::Clients;
 
 pub struct Api {
     pub config: Config,
+    pub started: jiff::Timestamp,
     pub store: Store,
     /// What there is from the start.
     pub builtin: Arc<Catalog>,

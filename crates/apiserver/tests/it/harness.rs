@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use apiserver::config::Flags;
 use apiserver::server::Server;
-use clap::Parser as _;
 use daemon::CancellationToken;
 use http::{Method, Request};
 use http_body_util::BodyExt as _;
@@ -130,7 +129,7 @@ impl Harness {
         ];
         let flags = flags.iter().map(|(name, value)| format!("--{name}={value}"));
         let flags = ["kube-apiserver".to_owned()].into_iter().chain(flags).chain(extra.iter().map(|f| (*f).to_owned()));
-        let config = Flags::parse_from(flags).validate().expect("a valid configuration");
+        let config = Flags::read(flags).validate().expect("a valid configuration");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         let stop = CancellationToken::new();

@@ -30,3 +30,4 @@ mod streams;
 mod verbs;
 mod versions;
 mod watches;
+mod z_pages;
