@@ -6,6 +6,9 @@ exceptions:
 - 'ServiceCIDR, update: \.object\.(status\.conditions|.*\.f:status): .*, ours has none$'
 - 'ServiceCIDR, status: \.object\.metadata\.managedFields\.status Update status: none'
 - 'ServiceCIDR, watch: .*, ours .*"update"\], \["MODIFIED", "status"\]'
+# Warnings that came with 1.35 and 1.36.
+- 'Service lb, .*\.warnings: \[\], ours \[[^,]*spec\.externalIPs is deprecated[^,]*\]$'
+- 'CSIDriver, .*\.warnings: \[\], ours \["299 - ..spec\.serviceAccountTokenInSecrets is unset.*attributes\W*\]$'
 # docs/api-differences.md, "Bookkeeping".
 - '^autoscaling/v1 .*(/current-metrics|currentAverageValue|\.f:targetCPUUtilizationPercentage: )'
 - 'FlowSchema, .*managedFields\.(api-priority-and-fairness-config-consumer-v1 Apply|kube-apiserver Update) status: '

@@ -50,6 +50,10 @@ impl Strategy for Rules {
         }
         supported(text(&of.fs_group_policy), &GROUP_POLICIES, &spec().child("fsGroupPolicy"), &mut errs);
         token_requests(&of.token_requests, &spec().child("tokenRequests"), &mut errs);
+        if let Some(in_secrets) = of.service_account_token_in_secrets.filter(|_| !asks_for_tokens(object)) {
+            let detail = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+            errs.push(Error::invalid(&spec().child("serviceAccountTokenInSecrets"), in_secrets, detail));
+        }
         for mode in of.volume_lifecycle_modes.iter().flatten() {
             supported(mode, &LIFECYCLE_MODES, &spec().child("volumeLifecycleModes"), &mut errs);
         }
@@ -70,6 +74,13 @@ impl Strategy for Rules {
         errs
     }
 
+    fn warnings(&self, object: &CSIDriver) -> Vec<String> {
+        const ADVICE: &str = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to \
+                              prevent possible logging of tokens in volume attributes";
+        let is_unsaid = asks_for_tokens(object) && object.spec.service_account_token_in_secrets.is_none();
+        Vec::from_iter(is_unsaid.then(|| ADVICE.to_owned()))
+    }
+
     fn has_generation(&self) -> bool {
         true
     }
@@ -77,6 +88,10 @@ impl Strategy for Rules {
     fn allow_unconditional_update(&self) -> bool {
         false
     }
+}
+
+fn asks_for_tokens(driver: &CSIDriver) -> bool {
+    driver.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty())
 }
 
 fn token_requests(requests: &Option<Vec<TokenRequest>>, path: &Path, errs: &mut ErrorList) {

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::keep_other_half;
 use crate::defaults::{fill, fill_text};
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, status, ErrorList, balancer, items, spec, text};
+use crate::validation::{Error, ErrorList, balancer, items, spec, status, text};
 use crate::warnings;
 
 const CLIENT_IP_SECONDS: i32 = 3 * 60 * 60;
@@ -33,7 +33,8 @@ impl Strategy for Rules {
         if externally_accessible(spec) {
             fill_text(&mut spec.external_traffic_policy, "Cluster");
         }
-        if kind != "ExternalName" { fill(&mut spec.internal_traffic_policy, "Cluster".to_owned());
+        if kind != "ExternalName" {
+            fill(&mut spec.internal_traffic_policy, "Cluster".to_owned());
         }
         if kind == "LoadBalancer" {
             fill(&mut spec.allocate_load_balancer_node_ports, true);
@@ -105,7 +106,19 @@ impl Strategy for Rules {
         let ignored =
             ignored.iter().filter(|(set, ..)| *set).map(|(_, field, when)| format!("spec.{field} is ignored {when}"));
         let path = spec().child("externalIPs");
-        items(&s.external_ips, &path).filter_map(|(at, ip)| warnings::address(ip, &at)).chain(ignored).collect()
+        let odd = items(&s.external_ips, &path).filter_map(|(at, ip)| warnings::address(ip, &at));
+        let deprecated = [
+            (
+                has_ips && !headless && !external,
+                "spec.externalIPs is deprecated and may no longer be implemented in some clusters",
+            ),
+            (
+                text(&s.traffic_distribution) == "PreferClose",
+                r#"spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone""#,
+            ),
+        ];
+        let deprecated = deprecated.iter().filter(|(set, _)| *set).map(|(_, words)| (*words).to_owned());
+        odd.chain(ignored).chain(deprecated).collect()
     }
 
     fn allow_create_on_update(&self) -> bool {
@@ -140,7 +153,7 @@ fn default_port(p: &mut ServicePort) {
 }
 
 fn is_balanced(service: &Service) -> bool {
- service.spec.as_ref().is_some_and(|s| text(&s.type_) == "LoadBalancer")
+    service.spec.as_ref().is_some_and(|s| text(&s.type_) == "LoadBalancer")
 }
 
 fn is_headless(s: &ServiceSpec) -> bool {

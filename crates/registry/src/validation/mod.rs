@@ -28,6 +28,7 @@ pub mod pod_update;
 pub mod probe;
 pub mod rbac;
 pub mod reference;
+pub mod resource_health;
 pub mod resources;
 pub mod review;
 pub mod rolling;

@@ -14,6 +14,8 @@ const DNS_POLICIES: [&str; 4] = ["ClusterFirstWithHostNet", "ClusterFirst", "Def
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
+/// The kernel's limit.
+const MAX_HOSTNAME_BYTES: usize = 64;
 
 /// Where the spec stands.
 #[derive(Clone, Copy, Debug, Default)]
@@ -192,9 +194,20 @@ fn name_fields(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(name) = &spec.runtime_class_name {
         each(names::dns_subdomain(name), name, &path.child("runtimeClassName"), errs);
     }
-    if let Some(name) = spec.hostname_override.as_deref() {
-        each(names::dns_subdomain(name), name, &path.child("hostnameOverride"), errs);
+    hostname_override(spec, &path.child("hostnameOverride"), errs);
+}
+
+fn hostname_override(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let Some(name) = &spec.hostname_override else { return };
+    for (flag, field) in [(spec.set_hostname_as_fqdn, "setHostnameAsFQDN"), (spec.host_network, "hostNetwork")] {
+        if flag == Some(true) {
+            errs.push(Error::forbidden(path, &format!("may not be specified when {field} is true")));
+        }
     }
+    if name.len() > MAX_HOSTNAME_BYTES {
+        errs.push(Error::too_long(path, MAX_HOSTNAME_BYTES));
+    }
+    each(names::dns_subdomain(name), name, path, errs);
 }
 
 fn deadline(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {

@@ -1,6 +1,6 @@
 //! What a pod's status must be, whatever it was before.
 
-use k8s_openapi::api::core::v1::{Container, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::PodStatus;
 
 use super::shown::{self, Show};
 use super::{Error, ErrorList, Path, each, items, names, repeated, required_name, security, text};
@@ -57,35 +57,5 @@ fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
 fn observed(generation: Option<i64>, path: &Path, errs: &mut ErrorList) {
     if generation.is_some_and(i64::is_negative) {
         errs.push(Error::invalid(&path.child("observedGeneration"), generation, "must be a non-negative integer"));
-    }
-}
-
-/// The health of a resource is reported only for a container that asks for it.
-pub fn resource_health(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    for (list, field) in
-        [(&now.container_statuses, "containerStatuses"), (&now.init_container_statuses, "initContainerStatuses")]
-    {
-        for (i, of) in list.iter().flatten().enumerate() {
-            let Some(reported) = &of.allocated_resources_status else { continue };
-            let Some(container) = containers().find(|container| container.name == of.name) else { continue };
-            for (n, resource) in
-                reported.iter().enumerate().filter(|(_, resource)| !asks_for(container, &resource.name))
-            {
-                let at = path.child(field).index(i).child("allocatedResourcesStatus").index(n).child("name");
-                let sort = if resource.name.starts_with("claim:") { "claims" } else { "requests" };
-                let why = format!("must match one of the container's resource {sort}");
-                errs.push(Error::invalid(&at, resource.name.as_str(), &why));
-            }
-        }
-    }
-}
-
-/// `name` is that of a resource, `claim:NAME` or `claim:NAME/REQUEST`.
-fn asks_for(container: &Container, name: &str) -> bool {
-    let Some(asked) = &container.resources else { return false };
-    match name.strip_prefix("claim:").and_then(|claim| claim.split('/').next()) {
-        Some(name) => asked.claims.iter().flatten().any(|claim| claim.name == name),
-        None => asked.requests.as_ref().is_some_and(|requests| requests.contains_key(name)),
     }
 }

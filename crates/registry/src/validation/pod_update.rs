@@ -180,7 +180,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
     restarts(new, old, &path, errs);
     pod_status::reported(now, &path, errs);
-    new.spec.iter().for_each(|spec| pod_status::resource_health(now, spec, &path, errs));
+    new.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
 }
 
 /// A container that terminated for good cannot be reported as living again.

@@ -136,3 +136,10 @@ fn form() {
 fn shown() {
     check(include_str!("answers/shown.txt"));
 }
+
+#[test]
+fn a_long_message_of_health() {
+    let device = json!({"resourceID": "x", "health": "Healthy", "message": "m".repeat(1025)});
+    let statuses = json!([{"name": "other", "allocatedResourcesStatus": [{"name": "a.io/b", "resources": [device]}]}]);
+    check(&format!("Pod status /status/containerStatuses={statuses} => resources[0].message: Too long"));
+}
