@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, PodSecurityContext, PodSpec};
+use k8s_openapi::api::core::v1::{Container, Lifecycle, PodSecurityContext, PodSpec};
 
 use super::{container, fill, fill_number, fill_text, volume};
 use crate::amounts::ResourceList;
@@ -24,6 +24,7 @@ pub fn pod_spec(spec: &mut PodSpec) {
     spec.resources.iter_mut().for_each(container::requirements);
     super::round([&mut spec.overhead]);
     service_account(spec);
+    drop_gated(spec);
 }
 
 /// What only a pod gets.
@@ -36,7 +37,6 @@ pub fn pod_only(spec: &mut PodSpec) {
         container::requests_from_limits(&mut c.resources);
     }
     whole(spec);
-    drop_gated(spec);
     if spec.host_network == Some(true) {
         for port in containers(spec).flat_map(|c| c.ports.iter_mut().flatten()) {
             fill_number(&mut port.host_port, port.container_port);
@@ -83,7 +83,10 @@ fn containers(spec: &mut PodSpec) -> impl Iterator<Item = &mut Container> {
 
 /// Fields whose feature gates are off in 1.36.
 fn drop_gated(spec: &mut PodSpec) {
-    containers(spec).filter_map(|c| c.lifecycle.as_mut()).for_each(|hooks| hooks.stop_signal = None);
+    spec.scheduling_group = None;
+    for c in containers(spec) {
+        c.lifecycle.take_if(|hooks| hooks.stop_signal.take().is_some() && *hooks == Lifecycle::default());
+    }
     let projected = spec.volumes.iter_mut().flatten().filter_map(|v| v.projected.as_mut()?.sources.as_mut());
     for source in projected.flatten() {
         (source.cluster_trust_bundle, source.pod_certificate) = (None, None);

@@ -54,9 +54,6 @@ fn projection(p: &mut VolumeProjection) {
     if let Some(token) = &mut p.service_account_token {
         fill(&mut token.expiration_seconds, 60 * 60);
     }
-    if let Some(certificate) = &mut p.pod_certificate {
-        fill(&mut certificate.max_expiration_seconds, 24 * 60 * 60);
-    }
 }
 
 fn downward_item(item: &mut DownwardAPIVolumeFile) {

@@ -11,7 +11,6 @@ use crate::validation::{
 };
 use crate::warnings;
 
-
 pub struct Rules;
 
 impl Strategy for Rules {
@@ -22,6 +21,7 @@ impl Strategy for Rules {
         defaults::pod_spec(spec);
         defaults::pod_only(spec);
         let status = object.status.get_or_insert_with(PodStatus::default);
+        drop_gated(status);
         // `podIP` is the first of `podIPs`; where they differ, the client knew only the singular field.
         let first = status.pod_ips.iter().flatten().next().map(|first| first.ip.clone());
         match status.pod_ip.clone().filter(|ip| !ip.is_empty()) {
@@ -127,6 +127,16 @@ impl Strategy for Rules {
         }
         let period = pod.termination_grace_period_seconds.unwrap_or(30);
         Some(if period < 0 { 1 } else { period })
+    }
+}
+
+/// Fields whose feature gates are off in 1.36.
+fn drop_gated(status: &mut PodStatus) {
+    status.node_allocatable_resource_claim_statuses = None;
+    let lists =
+        [&mut status.container_statuses, &mut status.init_container_statuses, &mut status.ephemeral_container_statuses];
+    for container in lists.into_iter().flatten().flatten() {
+        container.volume_mounts.iter_mut().flatten().for_each(|mount| mount.volume_status = None);
     }
 }
 

@@ -88,6 +88,11 @@ fn stored() {
 }
 
 #[test]
+fn gated() {
+    check(include_str!("answers/gated.txt"));
+}
+
+#[test]
 fn empty_enums() {
     check(include_str!("answers/empty_enums.txt"));
 }
