@@ -9,6 +9,8 @@ exceptions:
 # Warnings that came with 1.35 and 1.36.
 - 'Service lb, .*\.warnings: \[\], ours \[[^,]*spec\.externalIPs is deprecated[^,]*\]$'
 - 'CSIDriver, .*\.warnings: \[\], ours \["299 - ..spec\.serviceAccountTokenInSecrets is unset.*attributes\W*\]$'
+# 1.35 took the column of Secrets away.
+- 'ServiceAccount, table: .*, ours (\["Name[^,]*, "Age[^,]*|\["w", "AGE")\]$'
 # docs/api-differences.md, "Bookkeeping".
 - '^autoscaling/v1 .*(/current-metrics|currentAverageValue|\.f:targetCPUUtilizationPercentage: )'
 - 'FlowSchema, .*managedFields\.(api-priority-and-fairness-config-consumer-v1 Apply|kube-apiserver Update) status: '

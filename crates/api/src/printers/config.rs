@@ -51,8 +51,7 @@ pub fn secret() -> Printer {
 }
 
 pub fn service_account() -> Printer {
-    let columns = vec![column("Secrets", "string", "The number of secrets of the account."), age_column()];
-    printer(columns, |object| vec![meta::name(object).into(), list(object, "/secrets").len().into(), age(object)])
+    printer(vec![age_column()], |object| vec![meta::name(object).into(), age(object)])
 }
 
 pub fn resource_quota() -> Printer {

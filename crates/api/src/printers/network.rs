@@ -183,7 +183,9 @@ pub fn ingress_class() -> Printer {
             }
             None => NONE.to_owned(),
         };
-        vec![meta::name(class).into(), text(class, "/spec/controller").into(), parameters.into(), age(class)]
+        let is_default = meta::annotation(class, "ingressclass.kubernetes.io/is-default-class") == Some("true");
+        let name = format!("{}{}", meta::name(class), if is_default { " (default)" } else { "" });
+        vec![name.into(), text(class, "/spec/controller").into(), parameters.into(), age(class)]
     })
 }
 

@@ -39,9 +39,17 @@ fn cells(node: &Value) -> Vec<Cell> {
         address(node, "InternalIP").into(),
         address(node, "ExternalIP").into(),
         info("osImage"),
-        info("kernelVersion"),
+        kernel(node).into(),
         info("containerRuntimeVersion"),
     ]
+}
+
+fn kernel(node: &Value) -> String {
+    let version = text_or(node, "/status/nodeInfo/kernelVersion", UNKNOWN);
+    match text(node, "/status/nodeInfo/architecture") {
+        "" => version.to_owned(),
+        architecture => format!("{version} ({architecture})"),
+    }
 }
 
 fn status(node: &Value) -> String {

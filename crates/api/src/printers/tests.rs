@@ -223,6 +223,17 @@ fn services_and_endpoints() {
 }
 
 #[test]
+fn cells_that_changed_after_1_34() {
+    check(("", "v1", "ServiceAccount"), json!({"secrets": [{"name": "s"}]}), &["x", "3m20s"].map(Value::from));
+    let node = json!({"status": {"nodeInfo": {"kernelVersion": "6.1", "architecture": "arm64"}}});
+    assert_eq!(cells(("", "v1", "Node"), &node)[8], "6.1 (arm64)");
+    for (default, name) in [("true", "x (default)"), ("false", "x")] {
+        let metadata = json!({"name": "x", "annotations": {"ingressclass.kubernetes.io/is-default-class": default}});
+        assert_eq!(cells(("networking.k8s.io", "v1", "IngressClass"), &json!({"metadata": metadata}))[0], name);
+    }
+}
+
+#[test]
 fn nodes_and_events() {
     check(
         ("", "v1", "Node"),
