@@ -10,6 +10,10 @@ const MAX_HOSTNAME: usize = 63;
 /// The pod's host name and, with a subdomain, its domain.
 pub fn hostname(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
     let spec = pod.spec.as_ref();
+    // It stands for all of the name (KEP-4762); DNS records stay as `hostname` and `subdomain` make them.
+    if let Some(whole) = spec.and_then(|s| s.hostname_override.clone()) {
+        return (whole, None);
+    }
     let name = spec.and_then(|s| s.hostname.as_deref()).filter(|h| !h.is_empty());
     let mut name = name.unwrap_or_else(|| podsync::pod::name(pod)).to_owned();
     if name.len() > MAX_HOSTNAME {
@@ -56,5 +60,12 @@ mod tests {
         assert!(text.starts_with("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n"));
         assert!(text.contains("\n10.0.0.5\tweb-0.web.ns.svc.cluster.local\tweb-0\n"));
         assert!(text.ends_with("\n# Entries added by HostAliases.\n1.2.3.4\ta\tb\n"));
+    }
+
+    #[test]
+    fn an_override_is_the_whole_name() {
+        let spec = json!({"containers": [], "hostname": "a", "subdomain": "b", "hostnameOverride": "c.example"});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
+        assert_eq!(hostname(&pod, "cluster.local"), ("c.example".to_owned(), None));
     }
 }
