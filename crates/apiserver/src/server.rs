@@ -198,6 +198,8 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
             () = tokio::time::sleep(BOOTSTRAP_RETRY) => {}
         }
     }
+    // Before clients come: another service could be given its address. What fails is tried again, and told, below.
+    let _ = kubernetes::reconcile(&api).await;
     let (served, customs) = tokio::sync::oneshot::channel();
     let customs_kept = extensions::keep(api.clone(), served, api.stop.clone());
     let ready = async {
