@@ -28,11 +28,13 @@ LONG = "k" * 100_000
 def definition(plural, rule):
     numbers = {"type": "array", "items": {"type": "integer"}}
     long_default = {"type": "string", "default": LONG}
+    many = lambda of: {"type": "array", "default": [{}] * 500, "items": {"type": "object", "properties": {"a": of}}}
     properties = {
         "lists": {"type": "object", "additionalProperties": numbers},
         "objects": {"type": "object", "additionalProperties": {"type": "object"}},
         "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
         "defaulted": {"type": "array", "items": {"type": "object", "properties": {"a": long_default}}},
+        "nested": {"type": "object", "properties": {"a": many(many({"type": "integer", "default": 0}))}},
         "ruled": numbers | {"maxItems": 1000, "x-kubernetes-validations": [{"rule": rule}]},
     }
     schema = {"openAPIV3Schema": {"type": "object", "properties": properties}}
@@ -83,6 +85,7 @@ def bombs():
     yield "CEL that would be costly", "exceeds budget", ("POST", DEFINITIONS, cubic, JSON)
     yield "CEL that is costly", "cost limit", ("POST", TARGETS, target(ruled=[1] * 1000), JSON)
     yield "a long default in every item", "defaults come to", ("POST", TARGETS, target(defaulted=[{}] * 3000), JSON)
+    yield "defaults of defaults", "defaults come to", ("POST", TARGETS, target(nested={}), JSON)
     many = [{"name": "c", "image": "i"}] * 3000
     mounted = pod(many, volumes=[{"name": f"kube-api-access-{LONG}"}])
     yield "a long volume in every container", "spec.volumes[0].name", ("POST", PODS, mounted, JSON)

@@ -6,6 +6,8 @@ use super::place::Place;
 
 /// No larger object can be stored. Each item of a list may get the same long default, and each item of that one more.
 const MAX_FILLED_BYTES: usize = (3 << 20) / 2;
+/// The least that a value counts for: `{"a":0}` is seven bytes as text and hundreds in memory.
+const VALUE_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its defaults come to more than {MAX_FILLED_BYTES} bytes")]
@@ -14,17 +16,25 @@ pub struct TooManyDefaults;
 #[derive(Debug)]
 pub(super) struct DefaultValue {
     pub value: Value,
-    encoded_bytes: usize,
+    bytes: usize,
 }
 
 impl DefaultValue {
     pub fn new(value: &Value) -> Self {
-        Self { value: value.clone(), encoded_bytes: value.to_string().len() }
+        Self { value: value.clone(), bytes: value.to_string().len().max(VALUE_BYTES * count(value)) }
     }
 
     fn copy(&self, name: &str, room: &mut usize) -> Result<Value, TooManyDefaults> {
-        *room = room.checked_sub(name.len() + self.encoded_bytes).ok_or(TooManyDefaults)?;
+        *room = room.checked_sub(name.len() + self.bytes).ok_or(TooManyDefaults)?;
         Ok(self.value.clone())
+    }
+}
+
+fn count(value: &Value) -> usize {
+    match value {
+        Value::Object(members) => 1 + members.values().map(count).sum::<usize>(),
+        Value::Array(items) => 1 + items.iter().map(count).sum::<usize>(),
+        _ => 1,
     }
 }
 
