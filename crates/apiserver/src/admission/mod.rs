@@ -105,8 +105,7 @@ impl Attributes<'_> {
     }
 }
 
-/// Lets plugins and webhooks change the object, in upstream's order; true when a webhook has, and what it set is still to
-/// be held against the kind's rules.
+/// Lets plugins and webhooks change the object, in upstream's order.
 pub async fn mutate(
     api: &Api,
     kind: &Kind,
@@ -115,18 +114,17 @@ pub async fn mutate(
     subresource: &str,
     old: Option<&Value>,
     object: &mut Value,
-) -> Result<bool, ApiError> {
+) -> Result<(), ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
     plugins(&attributes, object).await?;
-    let Some(mut asking) = Asking::of(&attributes, object).await? else { return Ok(false) };
+    let Some(mut asking) = Asking::of(&attributes, object).await? else { return Ok(()) };
     if !asking.mutate(object).await? {
-        return Ok(false);
+        return Ok(());
     }
     // What was added may lack what plugins give.
     let left = object.clone();
     plugins(&attributes, object).await?;
-    asking.mutate_again(object, left != *object).await?;
-    Ok(true)
+    asking.mutate_again(object, left != *object).await
 }
 
 async fn plugins(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {

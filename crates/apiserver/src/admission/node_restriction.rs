@@ -40,7 +40,6 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
             check_pod(a, object, node)
         }
         ("", "pods", "status") => check_status(a, object, node),
-        ("", "pods", "eviction") => check_bound(a, object, node),
         ("", "pods", other) => {
             let why = format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed");
             Err(a.refuse(meta::name(object), &why))
@@ -240,6 +239,11 @@ fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Api
     let bound = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
     if bound == node {
         return Ok(());
+    }
+    // An eviction comes here as the deletion that it leads to.
+    if a.writer.request.is_some_and(|request| request.info.subresource == "eviction") {
+        let why = format!("node {node} can only evict pods with spec.nodeName set to itself");
+        return Err(a.refuse(meta::name(object), &why));
     }
     let verb = match a.operation {
         Operation::Create => "create pods for",

@@ -58,8 +58,16 @@ pub fn names_version(object: &Value) -> bool {
 }
 
 pub type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
-/// The old object with what a subresource may change of the new one, if that is valid.
-pub type Fold<'a> = &'a (dyn Fn(&Value, &Value) -> Result<Value, ApiError> + Send + Sync);
+pub type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send + Sync);
+
+/// A subresource with rules of its own. Both take the old object, then the new one.
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    /// The old object with what the subresource may change of the new one.
+    pub fold: fn(&Value, &Value) -> Value,
+    /// Of what was folded, once admission has changed it.
+    pub check: Check<'a>,
+}
 
 /// The object after the change, as it is served.
 pub struct Updated {
@@ -124,7 +132,7 @@ pub async fn update_served(
     let updated = match kind.ruled_by() {
         Some(kept) => {
             let of_kept = Target { kind: kept, owns: Owns::Settled, ..*target };
-            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target), fold: None }).await?
+            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target), part: None }).await?
         }
         None => update(api, writer, target, mutate).await?,
     };
@@ -138,25 +146,25 @@ pub async fn update(
     target: &Target<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
-    carry_through(api, writer, target, &Change { mutate, spoken: None, fold: None }).await
+    carry_through(api, writer, target, &Change { mutate, spoken: None, part: None }).await
 }
 
-/// The same for a subresource with rules of its own, which hold for what webhooks change as well.
+/// The same for a part, whose rules hold for what plugins and webhooks change as well.
 pub async fn update_part(
     api: &Api,
     writer: &Writer<'_>,
     target: &Target<'_>,
-    fold: Fold<'_>,
+    part: Part<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
-    carry_through(api, writer, target, &Change { mutate, spoken: None, fold: Some(fold) }).await
+    carry_through(api, writer, target, &Change { mutate, spoken: None, part: Some(part) }).await
 }
 
 /// What is to be changed, and as what, if the client speaks another version than the one that is kept.
 struct Change<'a> {
     mutate: Mutation<'a>,
     spoken: Option<&'a Target<'a>>,
-    fold: Option<Fold<'a>>,
+    part: Option<Part<'a>>,
 }
 
 impl Change<'_> {
@@ -228,12 +236,12 @@ async fn attempt(
     meta::set_type(&mut new, &kind.row);
     // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
     let operation = Operation::Update;
-    if admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await?
-        && let Some(fold) = change.fold
-    {
+    admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await?;
+    if let Some(part) = change.part {
         let mutated = std::mem::take(&mut new);
-        new = fold(&old.value, &mutated)?;
+        new = (part.fold)(&old.value, &mutated);
         keep(meta::metadata_mut(&mut new), &mutated["metadata"], "managedFields");
+        (part.check)(&old.value, &new)?;
     }
     prepare(target, &mut new, &old.value, &ctx)?;
     // A binding completes the spec that was asked for; it is not another one.

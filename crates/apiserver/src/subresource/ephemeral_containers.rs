@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::status;
 use crate::http::reply::Reply;
+use crate::rest::update::Part;
 use crate::rest::{Call, read};
 
 const FIELD: &str = "ephemeralContainers";
@@ -16,21 +17,25 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if call.request.info.verb == "get" {
         return read::get(call).await;
     }
-    status::change(call, added).await
+    status::change(call, Part { fold: added, check: &check }).await
 }
 
-fn added(old: &Value, new: &Value) -> Result<Value, ApiError> {
+fn added(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
     meta::copy(&mut out["spec"], &new["spec"], FIELD);
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
+    out
+}
+
+fn check(old: &Value, new: &Value) -> Result<(), ApiError> {
     let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
-    let (after, before) = (typed(&out)?, typed(old)?);
+    let (after, before) = (typed(new)?, typed(old)?);
     // A pod that today's rules would refuse can still be debugged.
     let known = validate_ephemeral_containers(&before, &before);
     let found = validate_ephemeral_containers(&after, &before);
     let errors: ErrorList =
         found.iter().filter(|error| found.is_full() || known.iter().all(|old| old != *error)).cloned().collect();
-    if errors.is_empty() { Ok(out) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
 }
 
 #[cfg(test)]
@@ -50,7 +55,8 @@ mod tests {
             pod
         };
         let check = |old: Value, new: Value, expected: bool| {
-            assert_eq!(added(&pod(old), &pod(new.clone())).is_ok(), expected, "{new}");
+            let old = pod(old);
+            assert_eq!(check(&old, &added(&old, &pod(new.clone()))).is_ok(), expected, "{new}");
         };
         let debug = json!({"name": "debug", "image": "busybox"});
         check(json!([]), json!([debug]), true);

@@ -5,20 +5,20 @@ use serde_json::Value;
 
 use super::status;
 use crate::http::reply::Reply;
-use crate::rest::update::{self, Rules};
+use crate::rest::update::{self, Part, Rules};
 use crate::rest::write::{self, Writer};
 use crate::rest::{Call, decode};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
-    status::change(call, |old, new| {
-        let (kind, new) = (call.kind, finalized(old, new));
+    let check = |old: &Value, new: &Value| {
+        let kind = call.kind;
         // All that is asked of a new Namespace is about these finalizers.
         let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
-        let errors = kind.strategy.validate_create(&new, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;
-        write::refuse(kind, &new, &errors)?;
-        write::validate(kind, &new, Some(old), &ctx).map(|_| new)
-    })
-    .await
+        let errors = kind.strategy.validate_create(new, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;
+        write::refuse(kind, new, &errors)?;
+        write::validate(kind, new, Some(old), &ctx).map(drop)
+    };
+    status::change(call, Part { fold: finalized, check: &check }).await
 }
 
 fn finalized(old: &Value, new: &Value) -> Value {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::http::reply::Reply;
 use crate::rest::options::WriteOptions;
-use crate::rest::update::{self, Owns, Rules, Target};
+use crate::rest::update::{self, Owns, Part, Rules, Target};
 use crate::rest::write::Writer;
 use crate::rest::{Call, decode, patch, present, read};
 
@@ -25,11 +25,11 @@ pub async fn resize(call: &Call<'_>) -> Result<Reply, ApiError> {
     if call.request.info.verb == "get" {
         return read::get(call).await;
     }
-    change(call, resized).await
+    change(call, Part { fold: resized, check: &check_resize }).await
 }
 
 /// The old pod with the resources of the new one; whatever else is told to change stays as it is.
-fn resized(old: &Value, new: &Value) -> Result<Value, ApiError> {
+fn resized(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
     for list in ["containers", "initContainers"] {
         let wanted = new["spec"][list].as_array().cloned().unwrap_or_default();
@@ -53,17 +53,18 @@ fn resized(old: &Value, new: &Value) -> Result<Value, ApiError> {
         meta::copy(&mut out["spec"], &new["spec"], "resources");
     }
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
-    let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
-    let mut errors = ErrorList::new();
-    pod_resize(&typed(&out)?, &typed(old)?, &mut errors);
-    if errors.is_empty() { Ok(out) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
+    out
 }
 
-/// A PUT or PATCH whose result is folded into the old object by `fold(old, new)`.
-pub async fn change(
-    call: &Call<'_>,
-    fold: impl Fn(&Value, &Value) -> Result<Value, ApiError> + Send + Sync,
-) -> Result<Reply, ApiError> {
+fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
+    let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
+    let mut errors = ErrorList::new();
+    pod_resize(&typed(new)?, &typed(old)?, &mut errors);
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
+}
+
+/// A PUT or PATCH whose result is folded into the old object as `part` says.
+pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
     let info = &request.info;
     let target = |conditional: bool, owns: Owns| Target {
@@ -85,18 +86,18 @@ pub async fn change(
         update::check_name(&put, &info.name)?;
         let put = defaulted(put)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update_part(api, &writer, &target(update::names_version(&put), Owns::Changes), &fold, &|old| {
+        update::update_part(api, &writer, &target(update::names_version(&put), Owns::Changes), part, &|old| {
             update::check_uid(kind, &put, meta::uid(old))?;
-            fold(old, &put)
+            Ok((part.fold)(old, &put))
         })
         .await?
     } else {
         let patch = patch::read(call).await?;
         let options = patch.options(&request.query)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), &fold, &|old| {
+        update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), part, &|old| {
             let new = defaulted(patch::patched(call, &patch, old, &options)?)?;
-            let mut folded = fold(old, &new)?;
+            let mut folded = (part.fold)(old, &new);
             if patch.owns() == Owns::Settled {
                 folded["metadata"]["managedFields"] = new["metadata"]["managedFields"].clone();
             }

@@ -316,5 +316,7 @@ async fn a_node_is_restricted_before_anything_is_dropped_or_validated() {
     c.post(pods, &pod("other")).await;
     let invalid = json!({"status": {"podIP": "none"}});
     assert_eq!(n1.patch(&format!("{pods}/other/status"), "merge", &invalid).await.0, 403);
+    let (_, refused) = n1.post(&format!("{pods}/other/eviction"), &json!({"metadata": {"name": "other"}})).await;
+    assert!(refused.to_string().contains("node n1 can only evict pods"), "{refused}");
     assert_eq!(token(&c, json!({"apiVersion": "a.io/v1", "kind": "Pod", "name": "other"})).await.0, 400);
 }

@@ -64,6 +64,7 @@ async fn answer(path: &str, request: &Value) -> Value {
             {"op": "add", "path": "/spec/type", "value": "NodePort"},
             {"op": "remove", "path": "/metadata/namespace"},
         ])),
+        "/image" => patch(&json!([{"op": "add", "path": "/spec/ephemeralContainers/0/image", "value": "tools"}])),
         "/nothing" => patch(&Value::Null),
         "/convert" => conversions::converted(request),
         "/replicas" => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
@@ -404,4 +405,15 @@ async fn a_validating_webhook_is_shown_what_the_server_fills_in() {
     let [deletion, token] = &hooks.take()[..] else { panic!("asked once about each") };
     assert_eq!(deletion["options"]["gracePeriodSeconds"], 30);
     assert_eq!(token["object"]["spec"]["audiences"], json!(["https://kubernetes.default.svc"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subresource_is_validated_after_webhooks_have_completed_it() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    c.post(PODS, &pod("p")).await;
+    register(&c, MUTATING, "image", &[hooks.hook("image", "/image", json!(["pods/ephemeralcontainers"]))]).await;
+    let debug = json!({"spec": {"ephemeralContainers": [{"name": "d"}]}});
+    let (code, pod) = c.patch(&format!("{PODS}/p/ephemeralcontainers"), "merge", &debug).await;
+    assert_eq!((code, &pod["spec"]["ephemeralContainers"][0]["image"]), (200, &json!("tools")), "{pod}");
 }

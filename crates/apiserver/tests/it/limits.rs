@@ -63,3 +63,14 @@ async fn a_limit_range_gives_defaults_and_bounds() {
     assert_eq!(c.patch(&format!("{RANGES}/limits"), "json", &looser).await.0, 200);
     assert_eq!(c.post(PODS, &asking("small", json!({"requests": {"cpu": "10m"}}))).await.0, 201);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resize_is_validated_with_what_a_limit_range_gives() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    assert_eq!(c.post(PODS, &pod("p")).await.0, 201);
+    let limits = json!([{"type": "Container", "default": {"cpu": "500m"}}]);
+    assert_eq!(c.post(RANGES, &json!({"metadata": {"name": "later"}, "spec": {"limits": limits}})).await.0, 201);
+    let (code, refused) = c.patch(&format!("{PODS}/p/resize"), "merge", &json!({})).await;
+    assert!(code == 422 && refused.to_string().contains("QOS"), "{refused}");
+}
