@@ -136,7 +136,8 @@ impl Keeper {
         }
     }
 
-    /// Caches first: a kind in the catalog can be read.
+    /// Caches first: a kind in the catalog can be read. The catalog at once: who has read an object by a new schema writes it
+    /// by that one.
     async fn publish(&mut self, defined: HashMap<Identity, Arc<Defined>>) -> Result<(), ApiError> {
         let same = |one: &HashMap<Identity, Arc<Defined>>, other: &HashMap<Identity, Arc<Defined>>| {
             one.len() == other.len() && one.keys().all(|key| other.contains_key(key))
@@ -144,11 +145,16 @@ impl Keeper {
         if same(&defined, &self.defined) && self.api.knows_customs() {
             return Ok(());
         }
-        self.api.caches.serve(defined.values().map(|found| found.stored.clone()).collect()).await?;
         let mut kinds: Vec<Arc<Kind>> = defined.values().flat_map(|found| found.served.clone()).collect();
         kinds.sort_by(|a, b| kinds::order(&a.row).cmp(&kinds::order(&b.row)));
         let catalog: Catalog = self.api.builtin.with(&kinds, defined.values().flat_map(|found| &found.unserved));
-        self.api.catalogs.store(Arc::new(catalog));
+        let (api, stored) = (Arc::downgrade(&self.api), defined.values().map(|found| found.stored.clone()).collect());
+        let exchange = move || {
+            if let Some(api) = api.upgrade() {
+                api.catalogs.store(Arc::new(catalog));
+            }
+        };
+        self.api.caches.serve(stored, exchange).await?;
         self.defined = defined;
         Ok(())
     }

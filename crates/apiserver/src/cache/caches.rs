@@ -56,8 +56,12 @@ impl Caches {
     }
 
     /// Has exactly these custom resources cached, once it returns. Those whose kind is the same are left alone.
-    pub async fn serve(&self, kinds: Vec<Arc<Kind>>) -> Result<(), ApiError> {
-        self.customs.ask(kinds).await.map_err(|_| ApiError::service_unavailable("the server is shutting down"))
+    /// `with` runs in the same step in which the caches are exchanged.
+    pub async fn serve(&self, kinds: Vec<Arc<Kind>>, with: impl FnOnce() + Send + 'static) -> Result<(), ApiError> {
+        self.customs
+            .ask(kinds, Box::new(with))
+            .await
+            .map_err(|_| ApiError::service_unavailable("the server is shutting down"))
     }
 
     pub fn all(&self) -> impl Iterator<Item = Arc<Cache>> {

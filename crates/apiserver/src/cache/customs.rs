@@ -25,6 +25,7 @@ pub struct Customs {
 
 pub(super) struct Wanted {
     kinds: Vec<Arc<Kind>>,
+    with: Box<dyn FnOnce() + Send>,
     waiting: Vec<oneshot::Sender<()>>,
 }
 
@@ -38,13 +39,17 @@ impl Customs {
     }
 
     /// An error means that the feed has ended.
-    pub async fn ask(&self, kinds: Vec<Arc<Kind>>) -> Result<(), oneshot::error::RecvError> {
+    pub async fn ask(
+        &self,
+        kinds: Vec<Arc<Kind>>,
+        with: Box<dyn FnOnce() + Send>,
+    ) -> Result<(), oneshot::error::RecvError> {
         let (done, settled) = oneshot::channel();
         {
             let mut asked = self.asked.lock();
             let mut waiting = asked.take().map(|wanted| wanted.waiting).unwrap_or_default();
             waiting.push(done);
-            *asked = Some(Wanted { kinds, waiting });
+            *asked = Some(Wanted { kinds, with, waiting });
         }
         self.changed.notify_one();
         settled.await
@@ -81,6 +86,7 @@ impl Customs {
         let gone = before.values().filter(|cache| !after.values().any(|kept| Arc::ptr_eq(cache, kept)));
         let gone: Vec<Arc<Cache>> = gone.cloned().collect();
         self.by_path.store(Arc::new(after));
+        (wanted.with)();
         gone.iter().for_each(|cache| cache.retire());
         for waiter in wanted.waiting {
             // Whoever went away needs no answer.
