@@ -1,7 +1,7 @@
 //! Who asks, in the headers that another API server believes when they come with the certificate of a front proxy.
 
 use api::ApiError;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::authn::User;
@@ -31,6 +31,10 @@ const ESCAPED: &AsciiSet = &CONTROLS
 
 /// Puts the user in the place of whatever the client has said there.
 pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
+    // What `Connection` names ends with the next hop, and the client has no say in whether these do.
+    if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    }
     let said: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(PREFIX)).cloned().collect();
     said.iter().for_each(|name| drop(headers.remove(name)));
     let mut add = |name: &str, text: &str| {
@@ -57,11 +61,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_names_himself() {
+    fn nobody_names_or_hides_himself() {
         let mut headers = HeaderMap::new();
         headers.insert("x-remote-user", HeaderValue::from_static("root"));
         headers.insert("x-remote-extra-a", HeaderValue::from_static("b"));
         headers.insert("accept", HeaderValue::from_static("*/*"));
+        headers.insert("connection", HeaderValue::from_static("X-Remote-User, X-Remote-Group"));
         let user = User {
             name: "ann".to_owned(),
             groups: vec!["one".to_owned(), "two".to_owned()],
