@@ -37,6 +37,18 @@ fn kept_metadata(object: &Map<String, Value>) -> impl Iterator<Item = (&String, 
     metadata.into_iter().flatten().filter(|(k, v)| *k != "resourceVersion" && *k != "selfLink" && !v.is_null())
 }
 
+/// A copy without the owners of its fields, which are a third of it.
+pub fn unowned(object: &Value) -> Value {
+    let copy = |(name, value): (&String, &Value)| match value {
+        Value::Object(metadata) if name == "metadata" => {
+            let others = metadata.iter().filter(|(name, _)| *name != "managedFields");
+            (name.clone(), others.map(|(name, value)| (name.clone(), value.clone())).collect())
+        }
+        _ => (name.clone(), value.clone()),
+    };
+    object.as_object().into_iter().flatten().map(copy).collect()
+}
+
 /// Whether two objects are kept as the same.
 pub fn is_same(one: &Value, other: &Value) -> bool {
     let (Some(one), Some(other)) = (one.as_object(), other.as_object()) else { return one == other };

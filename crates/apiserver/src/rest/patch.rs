@@ -19,6 +19,7 @@ use crate::http::body;
 use crate::http::query::Query;
 use crate::http::reply::Reply;
 use crate::http::request::Request;
+use crate::object;
 
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -81,7 +82,11 @@ impl Patch {
     }
 
     fn apply(&self, form: Form<'_>, old: &Value) -> Result<Value, ApiError> {
-        let mut new = if matches!(self.content, Content::Strategic(_)) { Value::Null } else { old.clone() };
+        let mut new = match &self.content {
+            Content::Strategic(_) => Value::Null,
+            Content::Merge(patch) if patch["metadata"].get("managedFields").is_none() => object::unowned(old),
+            _ => old.clone(),
+        };
         match &self.content {
             Content::Json(patch) => carry_out(&mut new, patch).map_err(|error| match error {
                 Refused::Patch(_) => patch_errors::rejected(),

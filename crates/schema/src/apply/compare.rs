@@ -79,7 +79,7 @@ fn whole(old: Option<&Value>, new: Option<&Value>, mut found: Found) -> Found {
 
 fn attach(found: &mut Found, step: impl Fn() -> Element, below: Found) {
     for (parent, branch) in found.iter_mut().zip(below).filter(|(_, branch)| !branch.is_empty()) {
-        parent.below.0.insert(step(), branch);
+        parent.below.put(step(), branch);
     }
 }
 

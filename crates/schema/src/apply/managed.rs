@@ -77,20 +77,20 @@ impl Entry {
         })
     }
 
-    fn encode(&self) -> Value {
+    fn encode(self) -> Value {
         let mut entry = Map::new();
         if !self.manager.is_empty() {
-            entry.insert("manager".to_owned(), self.manager.as_str().into());
+            entry.insert("manager".to_owned(), self.manager.into());
         }
         entry.insert("operation".to_owned(), self.operation.name().into());
-        entry.insert("apiVersion".to_owned(), self.api_version.as_str().into());
-        if let Some(time) = &self.time {
-            entry.insert("time".to_owned(), time.as_str().into());
+        entry.insert("apiVersion".to_owned(), self.api_version.into());
+        if let Some(time) = self.time {
+            entry.insert("time".to_owned(), time.into());
         }
         entry.insert("fieldsType".to_owned(), "FieldsV1".into());
         entry.insert("fieldsV1".to_owned(), self.fields.encode());
         if !self.subresource.is_empty() {
-            entry.insert("subresource".to_owned(), self.subresource.as_str().into());
+            entry.insert("subresource".to_owned(), self.subresource.into());
         }
         Value::Object(entry)
     }
@@ -140,7 +140,7 @@ impl Managed {
             return;
         }
         self.0.sort_by(|a, b| key(a).cmp(&key(b)));
-        metadata.insert("managedFields".to_owned(), self.0.iter().map(Entry::encode).collect());
+        metadata.insert("managedFields".to_owned(), self.0.into_iter().map(Entry::encode).collect());
     }
 
     pub(super) fn find(&mut self, like: &Entry) -> Option<&mut Entry> {

@@ -5,7 +5,6 @@
 //! others own. An update takes ownership of everything that it changes.
 
 mod compare;
-mod fields;
 mod managed;
 mod merge;
 mod overlay;

@@ -1,90 +1,93 @@
 //! Where in an object: one step of a path, as `FieldsV1` writes it and as messages show it.
 
-use std::fmt;
-use std::sync::Arc;
+use std::fmt::{self, Write as _};
 
 use serde_json::{Map, Value};
 
-/// One step. Values are kept as their JSON text, so that steps can be ordered and compared.
+const FIELD: &str = "f:";
+
+/// One step, as the one text that stands for it: `f:name` is a field, `k:{"name":"a"}` an item of a list of type map, `v:"a"`
+/// one of a set, `i:0` one by its place.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Element {
-    Field(Arc<str>),
-    /// An item of a list of type map, by its keys in order.
-    Key(Arc<[(String, String)]>),
-    /// An item of a set.
-    Value(String),
-    Index(i64),
-}
+pub struct Element(String);
 
 impl Element {
     pub fn field(name: &str) -> Self {
-        Self::Field(name.into())
+        Self(String::with_capacity(FIELD.len() + name.len()) + FIELD + name)
     }
 
-    /// `f:name`, `k:{"name":"a"}`, `v:"a"`, `i:0`
-    pub fn encode(&self) -> String {
-        match self {
-            Self::Field(name) => String::with_capacity(name.len() + 2) + "f:" + name,
-            Self::Key(pairs) => {
-                let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{}:{v}", text(k))).collect();
-                format!("k:{{{}}}", pairs.join(","))
-            }
-            Self::Value(value) => format!("v:{value}"),
-            Self::Index(at) => format!("i:{at}"),
+    pub fn key<'a>(pairs: impl Iterator<Item = (&'a str, &'a Value)>) -> Self {
+        let mut pairs: Vec<(&str, &Value)> = pairs.collect();
+        pairs.sort_by_key(|(name, _)| *name);
+        let mut text = String::with_capacity(48) + "k:{";
+        for (at, (name, value)) in pairs.into_iter().enumerate() {
+            let _ = write!(text, "{}{}:{}", if at > 0 { "," } else { "" }, Value::from(name), Scalar(value));
         }
+        Self(text + "}")
+    }
+
+    pub fn value(value: &Value) -> Self {
+        Self(format!("v:{}", Scalar(value)))
     }
 
     /// `None`: no step that this server knows; upstream skips such, too.
     pub fn decode(encoded: &str) -> Option<Self> {
-        let (sort, rest) = encoded.split_once(':')?;
+        let (sort, rest) = encoded.split_at_checked(FIELD.len())?;
         match sort {
-            "f" => Some(Self::field(rest)),
-            "k" => {
+            FIELD => Some(Self::canonical(encoded)),
+            "k:" => {
                 let keys: Map<String, Value> = serde_json::from_str(rest).ok()?;
                 Some(Self::key(keys.iter().map(|(k, v)| (k.as_str(), v))))
             }
-            "v" => Some(Self::value(&serde_json::from_str(rest).ok()?)),
-            "i" => rest.parse().ok().map(Self::Index),
+            "v:" => Some(Self::value(&serde_json::from_str(rest).ok()?)),
+            "i:" => rest.parse::<i64>().ok().map(|at| Self(format!("i:{at}"))),
             _ => None,
         }
     }
 
-    pub fn key<'a>(pairs: impl Iterator<Item = (&'a str, &'a Value)>) -> Self {
-        let mut pairs: Vec<(String, String)> = pairs.map(|(k, v)| (k.to_owned(), scalar(v))).collect();
-        pairs.sort();
-        Self::Key(pairs.into())
+    /// From the text of another one.
+    pub(super) fn canonical(text: &str) -> Self {
+        Self(text.to_owned())
     }
 
-    pub fn value(value: &Value) -> Self {
-        Self::Value(scalar(value))
+    pub(super) fn text(&self) -> &str {
+        &self.0
+    }
+
+    pub(super) fn into_text(self) -> String {
+        self.0
+    }
+
+    /// Unless it is an item of a list.
+    pub(super) fn field_name(&self) -> Option<&str> {
+        self.0.strip_prefix(FIELD)
     }
 }
 
 /// Numbers that are equal read equal: `1.0` is `1`.
-fn scalar(value: &Value) -> String {
-    match value.as_f64() {
-        Some(number) if !value.is_i64() && !value.is_u64() && number.fract() == 0.0 && number.abs() < 1e15 => {
-            format!("{number:.0}")
-        }
-        _ => value.to_string(),
-    }
-}
+struct Scalar<'a>(&'a Value);
 
-fn text(text: &str) -> String {
-    Value::from(text).to_string()
+impl fmt::Display for Scalar<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.as_f64() {
+            Some(number) if self.0.is_f64() && number.fract() == 0.0 && number.abs() < 1e15 => write!(f, "{number:.0}"),
+            _ => write!(f, "{}", self.0),
+        }
+    }
 }
 
 /// As upstream's messages have it: `.spec.containers[name="a"].image`
 impl fmt::Display for Element {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Field(name) => write!(f, ".{name}"),
-            Self::Key(pairs) => {
-                let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        match self.0.split_at(FIELD.len()) {
+            (FIELD, name) => write!(f, ".{name}"),
+            ("k:", keys) => {
+                let keys: Map<String, Value> = serde_json::from_str(keys).unwrap_or_default();
+                let pairs: Vec<String> = keys.iter().map(|(k, v)| format!("{k}={v}")).collect();
                 write!(f, "[{}]", pairs.join(","))
             }
-            Self::Value(value) => write!(f, "[={value}]"),
-            Self::Index(at) => write!(f, "[{at}]"),
+            ("v:", value) => write!(f, "[={value}]"),
+            (_, at) => write!(f, "[{at}]"),
         }
     }
 }

@@ -3,17 +3,17 @@
 use serde_json::{Map, Value};
 
 use super::path::Element;
-use super::set::{Branch, FieldSet};
+use super::set::{Branch, FieldSet, Paths};
 use super::typed::{Form, Type};
 use crate::node::Node;
 
 pub(super) fn remove(object: &Value, paths: &FieldSet, node: &Node) -> Value {
-    without(object, paths, Type::of(node)).unwrap_or(Value::Object(Map::new()))
+    without(object, paths.root(), Type::of(node)).unwrap_or(Value::Object(Map::new()))
 }
 
 /// `None`: nothing is left of it.
-fn without(value: &Value, paths: &FieldSet, of: Type<'_>) -> Option<Value> {
-    if paths.is_empty() {
+fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
+    if paths.ends() {
         return Some(value.clone());
     }
     let form = of.form([Some(value), None]);
@@ -22,14 +22,14 @@ fn without(value: &Value, paths: &FieldSet, of: Type<'_>) -> Option<Value> {
         (Form::Leaf, Value::Array(_) | Value::Object(_)) => None,
         (Form::Keyed(..) | Form::Set, Value::Array(items)) => {
             let left = items.iter().filter_map(|item| {
-                let branch = form.item(item).ok().and_then(|element| paths.branch(&element));
+                let branch = form.item(item).ok().and_then(|element| paths.at(element.text()));
                 kept(item, branch, form.items(), Some(Value::Null))
             });
             filled(Value::Array(left.collect()))
         }
         (Form::Fields(_) | Form::Map(_), Value::Object(members)) => {
             let left = members.iter().filter_map(|(name, member)| {
-                let branch = paths.branch(&Element::field(name));
+                let branch = paths.at(Element::field(name).text());
                 // Somebody may own the empty object; else it is among the paths itself.
                 let is_field = matches!(&form, Form::Fields(object) if object.field(name).is_some());
                 let emptied = (is_field && member.is_object()).then(|| Map::new().into());
@@ -42,11 +42,11 @@ fn without(value: &Value, paths: &FieldSet, of: Type<'_>) -> Option<Value> {
 }
 
 /// An item of a list is not lost with its parts.
-fn kept(value: &Value, branch: Option<&Branch>, of: Type<'_>, emptied: Option<Value>) -> Option<Value> {
+fn kept(value: &Value, branch: Option<Paths<'_>>, of: Type<'_>, emptied: Option<Value>) -> Option<Value> {
     match branch {
         None => Some(value.clone()),
-        Some(Branch { member: true, .. }) => None,
-        Some(branch) => without(value, &branch.below, of).or(emptied),
+        Some(branch) if branch.is_member() => None,
+        Some(branch) => without(value, branch, of).or(emptied),
     }
 }
 
@@ -61,20 +61,18 @@ fn filled(value: Value) -> Option<Value> {
 
 /// With the fields that lead to members as members, too; the entries of maps and lists are not fields.
 pub(super) fn with_named_fields(set: &FieldSet, node: &Node) -> FieldSet {
-    named(set, Type::of(node))
+    named(set.root(), Type::of(node))
 }
 
-fn named(set: &FieldSet, of: Type<'_>) -> FieldSet {
-    let form = of.form([None, None]);
-    let branches = set.0.iter().map(|(step, branch)| {
-        let (is_field, below) = match step {
-            Element::Field(name) => {
-                (matches!(&form, Form::Fields(o) if o.field(name).is_some()), form.member_or_any(name))
-            }
-            _ => (false, form.items()),
+fn named(paths: Paths<'_>, of: Type<'_>) -> FieldSet {
+    let (form, mut set) = (of.form([None, None]), FieldSet::default());
+    for (step, branch) in paths.steps() {
+        let step = Element::canonical(step);
+        let (is_field, below) = match step.field_name() {
+            Some(name) => (matches!(&form, Form::Fields(o) if o.field(name).is_some()), form.member_or_any(name)),
+            None => (false, form.items()),
         };
-        let member = branch.member || (is_field && !branch.below.is_empty());
-        (step.clone(), Branch { member, below: named(&branch.below, below) })
-    });
-    FieldSet(branches.collect())
+        set.put(step, Branch { member: branch.is_member() || is_field, below: named(branch, below) });
+    }
+    set
 }

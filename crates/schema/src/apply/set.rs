@@ -1,14 +1,19 @@
-//! A set of paths, kept as a tree: each step may be in the set itself, and lead on.
+//! A set of paths, kept as `FieldsV1` writes it, so that a write neither decodes nor encodes the sets that it changes.
+//!
+//! Each step leads to an object of further steps. `{"f:a": {}, "f:b": {"f:c": {}}, "f:d": {".": {}, "f:e": {}}}` has the members
+//! `a`, `b.c`, `d` and `d.e`: a path is one where it ends, or where `.` says so.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as Slot;
+use serde_json::{Map, Value};
 
 use super::path::Element;
 
-/// No branch of it is without meaning: each is a member or has members below.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FieldSet(pub(super) BTreeMap<Element, Branch>);
+const SELF: &str = ".";
 
+/// Equal sets are written alike: steps are canonical, and `.` stands only beside other steps and never at the root.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FieldSet(Map<String, Value>);
+
+/// What a step leads to, while it is made or changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Branch {
     /// The path that ends here is a member.
@@ -20,48 +25,136 @@ impl Branch {
     pub fn is_empty(&self) -> bool {
         !self.member && self.below.is_empty()
     }
+
+    fn open(written: Value) -> Self {
+        let Value::Object(mut steps) = written else { return Self::default() };
+        Self { member: steps.is_empty() || steps.remove(SELF).is_some(), below: FieldSet(steps) }
+    }
+
+    fn close(self) -> Option<Value> {
+        if self.is_empty() {
+            return None;
+        }
+        let mut steps = self.below.0;
+        if self.member && !steps.is_empty() {
+            steps.insert(SELF.to_owned(), Map::new().into());
+        }
+        Some(steps.into())
+    }
+}
+
+/// What a step leads to, to be read.
+#[derive(Clone, Copy)]
+pub(super) struct Paths<'a>(&'a Map<String, Value>);
+
+impl<'a> Paths<'a> {
+    /// Whether the path that ends here is a member.
+    pub fn is_member(self) -> bool {
+        self.0.is_empty() || self.0.contains_key(SELF)
+    }
+
+    pub fn ends(self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn at(self, step: &str) -> Option<Self> {
+        self.0.get(step)?.as_object().map(Self)
+    }
+
+    pub fn steps(self) -> impl Iterator<Item = (&'a str, Self)> {
+        let steps = self.0.iter().filter(|(step, _)| *step != SELF);
+        steps.filter_map(|(step, below)| Some((step.as_str(), Self(below.as_object()?))))
+    }
+
+    fn intersection(self, other: Self) -> FieldSet {
+        let mut common = FieldSet::default();
+        for (step, ours) in self.steps() {
+            let Some(theirs) = other.at(step) else { continue };
+            let both = Branch { member: ours.is_member() && theirs.is_member(), below: ours.intersection(theirs) };
+            common.put(Element::canonical(step), both);
+        }
+        common
+    }
+
+    fn collect(self, path: &mut Vec<Element>, found: &mut Vec<Vec<Element>>) {
+        for (step, below) in self.steps() {
+            path.push(Element::canonical(step));
+            if below.is_member() {
+                found.push(path.clone());
+            }
+            below.collect(path, found);
+            path.pop();
+        }
+    }
 }
 
 impl FieldSet {
+    /// From `FieldsV1` as anybody may have written it; `None` for what is no tree of objects.
+    pub fn decode(fields: &Value) -> Option<Self> {
+        let mut set = Self::default();
+        for (name, below) in fields.as_object()? {
+            // A step of a later version is skipped with all that lies below it.
+            let Some(step) = Element::decode(name) else { continue };
+            set.put(step, Branch { member: Paths(below.as_object()?).is_member(), below: Self::decode(below)? });
+        }
+        Some(set)
+    }
+
+    /// As `FieldsV1`.
+    pub fn encode(self) -> Value {
+        self.0.into()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn insert(&mut self, path: &[Element]) {
-        let Some((first, rest)) = path.split_first() else { return };
-        let branch = match self.0.get_mut(first) {
-            Some(branch) => branch,
-            None => self.0.entry(first.clone()).or_default(),
-        };
-        if rest.is_empty() {
-            branch.member = true;
-        } else {
-            branch.below.insert(rest);
+    pub(super) fn root(&self) -> Paths<'_> {
+        Paths(&self.0)
+    }
+
+    /// Of a step that the set does not have yet.
+    pub(super) fn put(&mut self, step: Element, branch: Branch) {
+        if let Some(written) = branch.close() {
+            self.0.insert(step.into_text(), written);
         }
     }
 
-    pub fn has(&self, path: &[Element]) -> bool {
-        let Some((first, rest)) = path.split_first() else { return false };
-        let Some(branch) = self.0.get(first) else { return false };
-        if rest.is_empty() { branch.member } else { branch.below.has(rest) }
+    fn change(&mut self, step: &str, change: impl FnOnce(&mut Branch)) {
+        let mut slot = self.0.get_mut(step);
+        let mut branch = slot.as_mut().map(|written| Branch::open(written.take())).unwrap_or_default();
+        change(&mut branch);
+        match (slot, branch.close()) {
+            (Some(slot), Some(written)) => *slot = written,
+            (None, Some(written)) => drop(self.0.insert(step.to_owned(), written)),
+            (Some(_), None) => drop(self.0.remove(step)),
+            (None, None) => {}
+        }
     }
 
-    pub(super) fn branch(&self, step: &Element) -> Option<&Branch> {
-        self.0.get(step)
+    pub fn insert(&mut self, path: &[Element]) {
+        let Some((first, rest)) = path.split_first() else { return };
+        self.change(first.text(), |branch| {
+            branch.member |= rest.is_empty();
+            branch.below.insert(rest);
+        });
+    }
+
+    pub fn has(&self, path: &[Element]) -> bool {
+        let end = path.iter().try_fold(self.root(), |paths, step| paths.at(step.text()));
+        !path.is_empty() && end.is_some_and(Paths::is_member)
     }
 
     pub fn add(&mut self, other: &Self) {
-        for (step, theirs) in &other.0 {
-            match self.0.entry(step.clone()) {
-                Slot::Vacant(slot) => {
-                    slot.insert(theirs.clone());
-                }
-                Slot::Occupied(mut slot) => {
-                    let ours = slot.get_mut();
-                    ours.member |= theirs.member;
-                    ours.below.add(&theirs.below);
-                }
-            }
+        self.with(other.root());
+    }
+
+    fn with(&mut self, other: Paths<'_>) {
+        for (step, theirs) in other.steps() {
+            self.change(step, |ours| {
+                ours.member |= theirs.is_member();
+                ours.below.with(theirs);
+            });
         }
     }
 
@@ -72,26 +165,27 @@ impl FieldSet {
 
     /// Takes the members of `other` away, but not what lies below them.
     pub fn remove(&mut self, other: &Self) {
-        self.without(other, false);
+        self.without(other.root(), false);
     }
 
     /// Takes the members of `other` away and all that lies below them.
     pub fn remove_below(&mut self, other: &Self) {
-        self.without(other, true);
+        self.without(other.root(), true);
     }
 
-    fn without(&mut self, other: &Self, below: bool) {
-        for (step, theirs) in &other.0 {
-            let Some(ours) = self.0.get_mut(step) else { continue };
-            if theirs.member && below {
-                *ours = Branch::default();
-            } else {
-                ours.member &= !theirs.member;
-                ours.below.without(&theirs.below, below);
+    fn without(&mut self, other: Paths<'_>, below: bool) {
+        for (step, theirs) in other.steps() {
+            if self.is_empty() {
+                return;
             }
-            if ours.is_empty() {
-                self.0.remove(step);
-            }
+            self.change(step, |ours| {
+                if theirs.is_member() && below {
+                    *ours = Branch::default();
+                } else {
+                    ours.member &= !theirs.is_member();
+                    ours.below.without(theirs, below);
+                }
+            });
         }
     }
 
@@ -101,30 +195,14 @@ impl FieldSet {
     }
 
     pub fn intersection(&self, other: &Self) -> Self {
-        let common = self.0.iter().filter_map(|(step, ours)| {
-            let theirs = other.0.get(step)?;
-            let both = Branch { member: ours.member && theirs.member, below: ours.below.intersection(&theirs.below) };
-            (!both.is_empty()).then(|| (step.clone(), both))
-        });
-        Self(common.collect())
+        self.root().intersection(other.root())
     }
 
     /// Every member, in order.
     pub fn paths(&self) -> Vec<Vec<Element>> {
-        let (mut found, mut path) = (Vec::new(), Vec::new());
-        self.collect(&mut path, &mut found);
+        let mut found = Vec::new();
+        self.root().collect(&mut Vec::new(), &mut found);
         found
-    }
-
-    fn collect(&self, path: &mut Vec<Element>, found: &mut Vec<Vec<Element>>) {
-        for (step, branch) in &self.0 {
-            path.push(step.clone());
-            if branch.member {
-                found.push(path.clone());
-            }
-            branch.below.collect(path, found);
-            path.pop();
-        }
     }
 }
 

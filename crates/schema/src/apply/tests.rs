@@ -77,7 +77,7 @@ impl World {
 
     fn owned(&self, manager: &str) -> Value {
         let managed = Managed::of(&self.object).expect("owners");
-        managed.0.iter().find(|e| e.manager == manager).map_or(Value::Null, |e| e.fields.encode())
+        managed.0.iter().find(|e| e.manager == manager).map_or(Value::Null, |e| e.fields.clone().encode())
     }
 }
 
@@ -157,7 +157,7 @@ fn what_a_configuration_says() {
 fn what_differs() {
     let check = |old: Value, new: Value, expected: [Value; 3]| {
         let found = Comparison::of(&old, &new, deployments().node());
-        let found = [&found.added, &found.modified, &found.removed].map(FieldSet::encode);
+        let found = [found.added, found.modified, found.removed].map(FieldSet::encode);
         assert_eq!(found, expected, "{old} {new}");
     };
     let none = || json!({});
