@@ -27,8 +27,8 @@ static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
     crate::TABLE.iter().filter_map(of_row).collect()
 });
 
-/// `written` is what a generated type made of `given`.
-pub(crate) fn settle(given: &Value, written: &mut Value) {
+/// `written` is what a generated type made of an object, which had a `spec.selector` or had none.
+pub(crate) fn settle(written: &mut Value, had_selector: bool) {
     let [api_version, kind] =
         ["apiVersion", "kind"].map(|field| written[field].as_str().unwrap_or_default().to_owned());
     let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
@@ -37,7 +37,7 @@ pub(crate) fn settle(given: &Value, written: &mut Value) {
     }
     // A workload without a selector is refused in other words than one with `{}`, and the types read both alike.
     if group == "apps" && written["spec"]["selector"].as_object().is_some_and(Map::is_empty) {
-        let marked = given["spec"]["selector"].is_object().then(|| json!({"matchLabels": {}}));
+        let marked = had_selector.then(|| json!({"matchLabels": {}}));
         written["spec"]["selector"] = marked.into();
     }
 }

@@ -10,6 +10,7 @@ pub mod defaults;
 mod form;
 pub mod kinds;
 pub mod limits;
+mod overwrite;
 pub mod pod_amounts;
 pub mod pod_security;
 pub mod quota;

@@ -48,6 +48,10 @@ impl<S: Strategy> Strategy for Ratchet<S> {
         self.0.warnings(object)
     }
 
+    fn status_warnings(&self, object: &S::Object) -> Vec<String> {
+        self.0.status_warnings(object)
+    }
+
     fn has_generation(&self) -> bool {
         self.0.has_generation()
     }

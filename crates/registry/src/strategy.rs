@@ -51,6 +51,11 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The same for a write of the status.
+    fn status_warnings(&self, _object: &Self::Object) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Whether metadata.generation counts changes of this kind (it has a spec that controllers observe).
     fn has_generation(&self) -> bool {
         false
@@ -142,7 +147,8 @@ impl<S: Strategy> Erased for S {
             Some(old) => Strategy::validate_update(self, &new, &typed::<S>(old)?, ctx),
             None => Strategy::validate_create(self, &new, ctx),
         };
-        let warnings = if errors.is_empty() && !ctx.status { Strategy::warnings(self, &new) } else { Vec::new() };
+        let warn = if ctx.status { Strategy::status_warnings } else { Strategy::warnings };
+        let warnings = if errors.is_empty() { warn(self, &new) } else { Vec::new() };
         Ok((errors, warnings))
     }
 
@@ -191,17 +197,26 @@ fn typed<S: Strategy>(value: &Value) -> Result<S::Object, serde_json::Error> {
 fn edit<S: Strategy>(value: &mut Value, f: impl FnOnce(&mut S::Object)) -> Result<(), serde_json::Error> {
     let mut object = typed::<S>(value)?;
     f(&mut object);
-    let mut edited = serde_json::to_value(object)?;
-    omit_empty_metadata(&mut edited);
-    crate::form::settle(value, &mut edited);
-    if S::FRACTIONS {
-        api::meta::whole_numbers(&mut edited);
-    }
+    write_back(value, S::FRACTIONS, &|value| crate::overwrite::overwrite(value, &object))
+}
+
+/// Brings what a type writes into the form that Go gives it. The owners of fields, of which the type knows nothing, stay.
+fn write_back(
+    value: &mut Value,
+    has_fractions: bool,
+    write: &dyn Fn(&mut Value) -> Result<(), serde_json::Error>,
+) -> Result<(), serde_json::Error> {
+    let had_selector = value["spec"]["selector"].is_object();
     let owners = value.get_mut("metadata").and_then(Value::as_object_mut).and_then(|m| m.remove("managedFields"));
-    if let (Some(owners), Some(metadata)) = (owners, edited.get_mut("metadata").and_then(Value::as_object_mut)) {
+    write(value)?;
+    omit_empty_metadata(value);
+    crate::form::settle(value, had_selector);
+    if has_fractions {
+        api::meta::whole_numbers(value);
+    }
+    if let (Some(owners), Some(metadata)) = (owners, value.get_mut("metadata").and_then(Value::as_object_mut)) {
         metadata.insert("managedFields".to_owned(), owners);
     }
-    *value = edited;
     Ok(())
 }
 
