@@ -122,7 +122,8 @@ impl Keeper {
         let name = definition.metadata.name.as_deref().unwrap_or_default();
         let whole = entry.typed().map(|whole| CustomResourceDefinition { status: definition.status.clone(), ..whole });
         let told = |error: &_| tracing::error!(name, %error, "a CustomResourceDefinition does not decode");
-        match Defined::new(&whole.inspect_err(told).ok()?) {
+        let whole = whole.inspect_err(told).ok()?;
+        match crate::busy::apart(|| Defined::new(&whole)) {
             Ok(defined) => {
                 for error in &defined.faults {
                     tracing::error!(name, %error, "an unserved version is shown to admission without its schema");
@@ -154,7 +155,7 @@ impl Keeper {
                 api.catalogs.store(Arc::new(catalog));
             }
         };
-        self.api.caches.serve(stored, exchange).await?;
+        self.api.caches.serve(stored, &self.api.store, exchange).await?;
         self.defined = defined;
         Ok(())
     }

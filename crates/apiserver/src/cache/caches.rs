@@ -57,11 +57,13 @@ impl Caches {
 
     /// Has exactly these custom resources cached, once it returns. Those whose kind is the same are left alone.
     /// `with` runs in the same step in which the caches are exchanged.
-    pub async fn serve(&self, kinds: Vec<Arc<Kind>>, with: impl FnOnce() + Send + 'static) -> Result<(), ApiError> {
-        self.customs
-            .ask(kinds, Box::new(with))
-            .await
-            .map_err(|_| ApiError::service_unavailable("the server is shutting down"))
+    pub async fn serve(
+        &self,
+        kinds: Vec<Arc<Kind>>,
+        store: &Store,
+        with: impl FnOnce() + Send + 'static,
+    ) -> Result<(), ApiError> {
+        self.customs.ask(kinds, store, Box::new(with)).await
     }
 
     pub fn all(&self) -> impl Iterator<Item = Arc<Cache>> {

@@ -1,11 +1,13 @@
 //! The caches of custom resources, which come and go while the server runs.
 //!
 //! Only the feed changes them, between two batches of events, so a new cache misses none: it is read at some revision,
-//! and events that are not newer are skipped.
+//! and events that are not newer are skipped. A changed definition has all its objects read again; that is done beside the
+//! feed, which only adds what has happened to them meanwhile.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api::ApiError;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -24,7 +26,8 @@ pub struct Customs {
 }
 
 pub(super) struct Wanted {
-    kinds: Vec<Arc<Kind>>,
+    /// With the cache that was read beforehand, if any.
+    kinds: Vec<(Arc<Kind>, Option<Arc<Cache>>)>,
     with: Box<dyn FnOnce() + Send>,
     waiting: Vec<oneshot::Sender<()>>,
 }
@@ -38,12 +41,18 @@ impl Customs {
         self.by_path.load().values().cloned().collect()
     }
 
-    /// An error means that the feed has ended.
     pub async fn ask(
         &self,
-        kinds: Vec<Arc<Kind>>,
+        asked: Vec<Arc<Kind>>,
+        store: &Store,
         with: Box<dyn FnOnce() + Send>,
-    ) -> Result<(), oneshot::error::RecvError> {
+    ) -> Result<(), ApiError> {
+        let mut kinds = Vec::with_capacity(asked.len());
+        for kind in asked {
+            let has_changed = self.get(&kind.storage_path).is_some_and(|cache| !Arc::ptr_eq(&cache.kind, &kind));
+            let read = if has_changed { Some(load(&kind, store).await?) } else { None };
+            kinds.push((kind, read));
+        }
         let (done, settled) = oneshot::channel();
         {
             let mut asked = self.asked.lock();
@@ -52,7 +61,7 @@ impl Customs {
             *asked = Some(Wanted { kinds, with, waiting });
         }
         self.changed.notify_one();
-        settled.await
+        settled.await.map_err(|_| ApiError::service_unavailable("the server is shutting down"))
     }
 
     pub async fn wanted(&self) -> Wanted {
@@ -68,9 +77,10 @@ impl Customs {
     pub async fn settle(&self, wanted: Wanted, store: &Store) -> Result<(), Error> {
         let before = self.by_path.load_full();
         let mut after = HashMap::new();
-        for kind in &wanted.kinds {
-            let same = before.get(&kind.storage_path).filter(|cache| Arc::ptr_eq(&cache.kind, kind));
-            let cache = match same {
+        for (kind, read) in &wanted.kinds {
+            let old = before.get(&kind.storage_path);
+            let same = old.filter(|cache| Arc::ptr_eq(&cache.kind, kind));
+            let cache = match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.catch_up(old)))) {
                 Some(cache) => cache.clone(),
                 None => match load(kind, store).await {
                     Ok(cache) => cache,

@@ -30,7 +30,7 @@ pub use selection::Selection;
 pub use watcher::{Start, WatchLost, Watcher};
 
 use crate::catalog::Kind;
-use crate::object::EventType;
+use crate::object::{self, EventType};
 use bells::Bells;
 use entry::ByKey;
 use ring::Ring;
@@ -154,6 +154,20 @@ impl Cache {
         drop(state);
         self.bells.lock().wake_all();
         self.changed.send_modify(|n| *n += 1);
+    }
+
+    /// Applies what another cache of the same objects has seen since this one was read. False when that one has forgotten some
+    /// of it, or knows an object only as it serves it.
+    pub(super) fn catch_up(&self, other: &Self) -> bool {
+        let (revision, other) = (self.revision(), other.state.read());
+        let change = |event: &Arc<Event>| {
+            let is_put = event.event_type != EventType::Deleted;
+            let value = is_put.then(|| object::encode(&event.entry.value()));
+            let change = RawChange { key: event.entry.key.to_string(), revision: event.revision, value };
+            (!is_put || !event.entry.renewed).then_some(change)
+        };
+        let changes: Option<Vec<RawChange>> = other.ring.after(revision).map(change).collect();
+        changes.filter(|_| other.ring.floor() <= revision).map(|changes| self.apply(changes)).is_some()
     }
 
     /// Applies what the store told, in order; all of one revision become visible together.

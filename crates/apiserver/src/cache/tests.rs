@@ -123,3 +123,18 @@ async fn a_reader_keeps_a_list_only_while_the_cache_has_all_of_it() {
     tokio::time::sleep(period * 2).await;
     assert!(pod.upgrade().is_none() && loan.with(|_| ()).is_err());
 }
+
+#[test]
+fn a_cache_that_was_read_beside_another_catches_up_with_it() {
+    let shown = |cache: &Cache| cache.all().iter().map(|entry| entry.body.clone()).collect::<Vec<_>>();
+    let (old, new) = (pods(), pods());
+    ["a/stays", "a/changes", "a/goes"].into_iter().for_each(|key| write(&old, key, Some("x")));
+    new.install(old.all(), old.revision());
+    for (key, node) in [("a/changes", Some("y")), ("a/goes", None), ("a/comes", Some("z"))] {
+        write(&old, key, node);
+    }
+    assert!(new.catch_up(&old));
+    assert_eq!((shown(&new), new.revision()), (shown(&old), 6));
+    old.install(Vec::new(), 9);
+    assert!(!new.catch_up(&old), "nobody knows what has happened up to 9");
+}
