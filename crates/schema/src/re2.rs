@@ -1,14 +1,19 @@
 //! Regular expressions as Go reads them: `\d`, `\w`, `\s` and `\b` know ASCII only, and within a class a bracket is a sign like
 //! any other.
 
+mod alphabet;
+
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use regex::{Error, Regex, RegexBuilder};
 
-/// How large a compiled pattern is shows only in the limit that it fits in. `\p{L}{1,1000}` needs the last.
-const SIZES_BYTES: [usize; 5] = [128 << 10, 1 << 20, 4 << 20, 16 << 20, 64 << 20];
+use alphabet::Alphabet;
+
+/// How large a compiled pattern is shows only in the limit that it fits in.
+const SIZES_BYTES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
 /// Of all patterns that are remembered; beyond, all are forgotten.
 const MAX_REMEMBERED_BYTES: usize = 256 << 20;
 /// A pattern is parsed before its size is looked at, and each `\pL` is kilobytes then.
@@ -20,6 +25,8 @@ const MAX_WRITTEN_BYTES: usize = 100 << 10;
 pub struct Pattern {
     written: Arc<str>,
     regex: Arc<Regex>,
+    /// That of the regex, if it has one of its own.
+    alphabet: Option<Arc<Alphabet>>,
     size_bytes: usize,
 }
 
@@ -56,26 +63,42 @@ impl Pattern {
     }
 
     fn compile(written: &str) -> Result<Self, Error> {
-        let mut builder = RegexBuilder::new(&translated(written)?);
-        for limit in SIZES_BYTES {
-            let built = builder.octal(true).size_limit(limit).build();
-            if !matches!(built, Err(Error::CompiledTooBig(_))) {
-                return Ok(Self {
-                    written: written.into(),
-                    regex: Arc::new(built?),
-                    size_bytes: limit + written.len(),
-                });
-            }
+        let build = |pattern: &str, alphabet: &Option<Arc<Alphabet>>, limit: usize| {
+            let regex = Arc::new(RegexBuilder::new(pattern).octal(true).size_limit(limit).build()?);
+            Ok(Self { written: written.into(), regex, alphabet: alphabet.clone(), size_bytes: limit + written.len() })
+        };
+        let is_settled = |built: &Result<Self, Error>| !matches!(built, Err(Error::CompiledTooBig(_)));
+        let pattern = translated(written)?;
+        let plain = build(&pattern, &None, SIZES_BYTES[0]);
+        if is_settled(&plain) {
+            return plain;
         }
-        Err(Error::CompiledTooBig(SIZES_BYTES[SIZES_BYTES.len() - 1]))
+        let (alphabet, pattern) =
+            Alphabet::of(&pattern).map_or((None, pattern), |(of, narrow)| (Some(of.into()), narrow));
+        let mut tries = SIZES_BYTES.into_iter().map(|limit| build(&pattern, &alphabet, limit));
+        tries.find(is_settled).unwrap_or(Err(Error::CompiledTooBig(SIZES_BYTES[SIZES_BYTES.len() - 1])))
+    }
+
+    /// At most so much memory is its own.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     pub fn is_match(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+        self.regex.is_match(&self.spell(text))
     }
 
-    pub(crate) fn find_all<'t>(&self, text: &'t str) -> impl Iterator<Item = &'t str> {
-        self.regex.find_iter(text).map(|found| found.as_str())
+    /// Hands the matches to `read`.
+    pub(crate) fn find_all<'t, R>(
+        &self,
+        text: &'t str,
+        read: impl FnOnce(&mut dyn Iterator<Item = &'t str>) -> R,
+    ) -> R {
+        read(&mut self.regex.find_iter(&self.spell(text)).map(|found| &text[found.range()]))
+    }
+
+    fn spell<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        self.alphabet.as_ref().filter(|_| !text.is_ascii()).map_or(text.into(), |alphabet| alphabet.spell(text).into())
     }
 }
 
@@ -230,5 +253,15 @@ mod tests {
     #[test]
     fn compiled_once() {
         assert_eq!([(); 2].map(|()| Pattern::remembered("^once$").1 > 0), [true, false]);
+    }
+
+    #[test]
+    fn a_thousand_letters_take_little_room() {
+        let pattern = Pattern::new(r"^\p{L}{1,1000}$").expect("a pattern");
+        assert!(pattern.size_bytes < 2 << 20, "{}", pattern.size_bytes);
+        assert_eq!(
+            ["aé語", "aé1", "→", &"é".repeat(1001)].map(|text| pattern.is_match(text)),
+            [true, false, false, false]
+        );
     }
 }

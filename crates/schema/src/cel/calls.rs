@@ -63,14 +63,15 @@ fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget)
     let before = budget.spent();
     operands.iter().try_for_each(|operand| budget.weigh(operand))?;
     surcharge(name, operands, budget.spent() - before, budget)?;
-    let own = quantity::call(name, operands).or_else(|| sum_of_durations(name, operands));
+    let own = quantity::call(name, operands).or_else(|| sum(name, operands));
     let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
     budget.weigh(&result).map(|()| result)
 }
 
-fn sum_of_durations(name: &str, operands: &[Value]) -> Option<ResolveResult> {
+/// As `+` adds: what overflows is an error.
+fn sum(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     let ("sum", [Value::List(items)]) = (name, operands) else { return None };
-    let [first @ Value::Duration(_), rest @ ..] = &items[..] else { return None };
+    let [first @ (Value::Duration(_) | Value::Int(_) | Value::UInt(_)), rest @ ..] = &items[..] else { return None };
     Some(rest.iter().try_fold(first.clone(), |sum, item| sum + item.clone()))
 }
 
@@ -103,8 +104,8 @@ fn search(name: &str, text: &str, pattern: &str, most: usize, budget: &mut Budge
     let pattern = pattern.map_err(fault)?;
     match name {
         "matches" => Ok(Value::Bool(pattern.is_match(text))),
-        "find" => Ok(pattern.find_all(text).next().unwrap_or_default().into()),
-        _ => pieces(pattern.find_all(text).take(most), budget),
+        "find" => Ok(pattern.find_all(text, |found| found.next()).unwrap_or_default().into()),
+        _ => pattern.find_all(text, |found| pieces(found.take(most), budget)),
     }
 }
 

@@ -29,6 +29,9 @@ fn conditions() {
     check("sets.contains(object.spec.list, [2]) && 'ab'.startsWith('a') && size('ab') == 2", Ok(true));
     check("oldObject == null || oldObject.spec == object.spec", Ok(true));
     check("object.?spec.?other.orValue(7) == 7", Ok(true));
+    check("[1, 2].sum() == 3 && [1u].sum() == 1u", Ok(true));
+    let overflows = Expression::compile("[9223372036854775807, 1].sum() < 0", ALL).expect("known").holds(&variables());
+    assert!(overflows.as_ref().is_err_and(|error| error.cause.to_lowercase().contains("overflow")), "{overflows:?}");
     check("quantity('1Gi').isGreaterThan(quantity('1Mi'))", Ok(true));
 }
 

@@ -1,5 +1,7 @@
 //! Values against what the schema says of them, in the words of upstream's OpenAPI validator.
 
+use std::cmp::Ordering;
+
 use api::ErrorList;
 use api::field::{Error, Path};
 use serde_json::{Map, Value};
@@ -20,6 +22,8 @@ fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mu
     if value.is_null() {
         if !place.types.is_empty() && !place.nullable {
             errors.push(mistyped(path, &place.types.join(","), "null"));
+        } else if place.nullable {
+            among_allowed(value, &place.checks, path, errors);
         }
         return;
     }
@@ -149,11 +153,16 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
         errors.push(invalid(path, value, &format!("should be a multiple of {factor}")));
     }
     let or_equal = |exclusive: bool| if exclusive { "" } else { " or equal to" };
-    let above = |limit: &Limit| number > limit.value || (limit.exclusive && number >= limit.value);
+    // Large integers that differ may be the same as floats.
+    let compare = |limit: &Limit| {
+        let exactly = || value.as_i64().map_or(Ordering::Equal, |whole| i128::from(whole).cmp(&(limit.value as i128)));
+        number.partial_cmp(&limit.value).unwrap_or(Ordering::Equal).then_with(exactly)
+    };
+    let above = |limit: &Limit| compare(limit).is_gt() || (limit.exclusive && compare(limit).is_eq());
     if let Some(Limit { value: max, exclusive }) = checks.maximum.filter(above) {
         errors.push(invalid(path, value, &format!("should be less than{} {max}", or_equal(exclusive))));
     }
-    let below = |limit: &Limit| number < limit.value || (limit.exclusive && number <= limit.value);
+    let below = |limit: &Limit| compare(limit).is_lt() || (limit.exclusive && compare(limit).is_eq());
     if let Some(Limit { value: min, exclusive }) = checks.minimum.filter(below) {
         errors.push(invalid(path, value, &format!("should be greater than{} {min}", or_equal(exclusive))));
     }

@@ -8,6 +8,8 @@ mod lists;
 mod nested;
 mod rules;
 
+use std::collections::BTreeMap;
+
 use api::ErrorList;
 use api::field::{Error, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -30,7 +32,7 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     if root.nullable == Some(true) {
         found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    let mut walk = Walk { found: &mut found, costs: Costs::default(), root: path };
+    let mut walk = Walk { found: &mut found, costs: Costs::default(), root: path, patterns: BTreeMap::new() };
     walk.place(root, path, Level::Root, Within::NOTHING, None);
     walk.costs.check_total(path, walk.found);
     if found.is_empty() {
@@ -62,6 +64,8 @@ struct Walk<'a> {
     found: &'a mut ErrorList,
     costs: Costs,
     root: &'a Path,
+    /// What each takes, in bytes.
+    patterns: BTreeMap<String, usize>,
 }
 
 impl Walk<'_> {
@@ -179,10 +183,21 @@ impl Walk<'_> {
         if let Some(why) = no_defaults.filter(|_| schema.default.is_some()) {
             self.found.push(Error::forbidden(&path.child("default"), &format!("must not be set {why}")));
         }
-        let pattern = schema.pattern.as_deref().unwrap_or_default();
-        if let Err(error) = Pattern::new(pattern) {
-            let why = format!("must be a valid regular expression, but isn't: {error}");
-            self.found.push(Error::invalid(&path.child("pattern"), pattern, &why));
+        schema.pattern.iter().for_each(|pattern| self.pattern(pattern, &path.child("pattern")));
+    }
+
+    fn pattern(&mut self, pattern: &str, path: &Path) {
+        const MAX_BYTES: usize = 128 << 20;
+        if !self.patterns.contains_key(pattern) && self.patterns.values().sum::<usize>() > MAX_BYTES {
+            let why = "the patterns of this schema take more than 128 MiB when compiled";
+            return self.found.push(Error::forbidden(path, why));
+        }
+        match Pattern::new(pattern) {
+            Ok(compiled) => drop(self.patterns.insert(pattern.to_owned(), compiled.size_bytes())),
+            Err(error) => {
+                let why = format!("must be a valid regular expression, but isn't: {error}");
+                self.found.push(Error::invalid(path, pattern, &why));
+            }
         }
     }
 

@@ -261,3 +261,23 @@ fn rules_hold_for_an_object_and_between_two() {
     let broken = schema(json!({"type": "object", "x-kubernetes-validations": [{"rule": "self.("}]}));
     assert_eq!(structural::validate(&broken, &Path::new("s")).len(), 1);
 }
+
+#[test]
+fn a_null_and_a_large_number_are_judged_exactly() {
+    let of = |field: Value| custom(json!({"type": "object", "properties": {"spec": field}}));
+    let fits = |field: &Custom, value: Value| field.validate(&object(value), None).is_empty();
+    let among = |values: Value| of(json!({"type": "string", "nullable": true, "enum": values}));
+    assert!(!fits(&among(json!(["a"])), Value::Null) && fits(&among(json!(["a", null])), Value::Null));
+    let bounded = of(json!({"type": "integer", "maximum": 1_i64 << 53}));
+    assert!(fits(&bounded, json!(1_i64 << 53)) && !fits(&bounded, json!((1_i64 << 53) + 1)));
+}
+
+#[test]
+fn the_patterns_of_a_schema_are_bounded_together() {
+    let faults = |distinct: usize| {
+        let field = |n: usize| (format!("f{n}"), json!({"type": "string", "pattern": format!("^a{}$", n % distinct)}));
+        let properties: Value = (0..1100).map(field).collect();
+        structural::validate(&schema(json!({"type": "object", "properties": properties})), &Path::new("s"))
+    };
+    assert!(faults(1100).to_string().contains("take more than 128 MiB") && faults(10).is_empty());
+}
