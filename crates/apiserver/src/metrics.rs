@@ -67,9 +67,10 @@ struct WaitLabels {
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct WatcherLabels {
+    verb: &'static str,
     group: String,
     version: String,
-    kind: String,
+    resource: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -125,17 +126,53 @@ impl Metrics {
         };
         registry.register(|r| {
             // The exposition adds `_total`.
-            r.register("apiserver_request", "Counter of apiserver requests broken out for each verb, group, version, resource, scope, component, and HTTP response code", this.requests.clone());
-            r.register("apiserver_request_duration_seconds", "Response latency distribution in seconds for each verb, group, version, resource, subresource, scope and component", this.duration.clone());
-            r.register("apiserver_current_inflight_requests", "Maximal number of currently used inflight request limit of this apiserver per request kind in last second", this.inflight.clone());
-            r.register("apiserver_flowcontrol_dispatched_requests", "Number of requests executed by API Priority and Fairness subsystem", this.dispatched.clone());
-            r.register("apiserver_flowcontrol_rejected_requests", "Number of requests rejected by API Priority and Fairness subsystem", this.rejected.clone());
-            r.register("apiserver_flowcontrol_current_inqueue_requests", "Requests that wait for a seat", this.queued.clone());
-            r.register("apiserver_flowcontrol_current_executing_requests", "Requests that have a seat", this.executing.clone());
-            r.register("apiserver_flowcontrol_request_wait_duration_seconds", "How long requests waited for a seat", this.waited.clone());
-            r.register("apiserver_flowcontrol_current_executing_seats", "Seats that requests have", this.seated.clone());
-            r.register("apiserver_admission_webhook_admission_duration_seconds", "How long webhooks took to answer", this.webhooks.clone());
-            r.register("apiserver_registered_watchers", "Number of currently registered watchers for a given resources", this.watchers.clone());
+            r.register("apiserver_request", "Requests that were answered", this.requests.clone());
+            r.register(
+                "apiserver_request_duration_seconds",
+                "How long requests took until their answers began",
+                this.duration.clone(),
+            );
+            r.register(
+                "apiserver_current_inflight_requests",
+                "Requests under way that do not run long",
+                this.inflight.clone(),
+            );
+            r.register(
+                "apiserver_flowcontrol_dispatched_requests",
+                "Requests that were given a seat",
+                this.dispatched.clone(),
+            );
+            r.register(
+                "apiserver_flowcontrol_rejected_requests",
+                "Requests that were refused a seat",
+                this.rejected.clone(),
+            );
+            r.register(
+                "apiserver_flowcontrol_current_inqueue_requests",
+                "Requests that wait for a seat",
+                this.queued.clone(),
+            );
+            r.register(
+                "apiserver_flowcontrol_current_executing_requests",
+                "Requests that have a seat",
+                this.executing.clone(),
+            );
+            r.register(
+                "apiserver_flowcontrol_request_wait_duration_seconds",
+                "How long requests waited for a seat",
+                this.waited.clone(),
+            );
+            r.register(
+                "apiserver_flowcontrol_current_executing_seats",
+                "Seats that requests have",
+                this.seated.clone(),
+            );
+            r.register(
+                "apiserver_admission_webhook_admission_duration_seconds",
+                "How long webhooks took to answer",
+                this.webhooks.clone(),
+            );
+            r.register("apiserver_longrunning_requests", "Watches that are open", this.watchers.clone());
             r.register("etcd_request_duration_seconds", "How long writes wait for the store", this.store.clone());
         });
         this
@@ -214,11 +251,8 @@ impl Metrics {
 
     /// Counts a watcher for as long as the guard lives.
     pub fn watcher(&self, row: &Arc<Resource>) -> Counted {
-        let labels = WatcherLabels {
-            group: row.group.to_string(),
-            version: row.version.to_string(),
-            kind: row.kind.to_string(),
-        };
+        let [group, version, resource] = [&row.group, &row.version, &row.plural].map(|text| text.to_string());
+        let labels = WatcherLabels { verb: "WATCH", group, version, resource };
         Counted::new(self.watchers.get_or_create(&labels).clone())
     }
 }

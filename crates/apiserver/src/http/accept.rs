@@ -68,7 +68,9 @@ impl Accept {
         let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
         let pretty = if query.get("pretty").is_some() { query.truthy("pretty") } else { by_hand };
         let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let gzip = encodings.split(',').any(|e| e.split(';').next().is_some_and(|e| e.trim() == "gzip"));
+        let is_refused = |weight: &str| weight.trim().strip_prefix("q=").and_then(|q| q.parse().ok()) == Some(0.0);
+        let mut encodings = encodings.split(',').map(|one| one.split_once(';').unwrap_or((one, "")));
+        let gzip = encodings.any(|(name, weight)| name.trim() == "gzip" && !is_refused(weight));
         Ok(Self { shape, encoding, pretty, gzip })
     }
 }

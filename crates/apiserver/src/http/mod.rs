@@ -1,6 +1,7 @@
 //! HTTP: what a request says, how an answer is written, and serving both over TLS.
 
 pub mod accept;
+mod batch;
 pub mod body;
 pub mod callers;
 pub mod chain;
@@ -14,4 +15,5 @@ pub mod reply;
 pub mod request;
 mod rope;
 pub mod serve;
+pub mod stall;
 pub mod websocket;

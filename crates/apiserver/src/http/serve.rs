@@ -9,7 +9,7 @@ use daemon::CancellationToken;
 use daemon::trust::Shown;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use rustls::ServerConfig;
@@ -18,8 +18,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::batch::Batched;
 use super::callers::{Caller, Callers};
 use super::chain::Chain;
+use super::stall;
 use crate::authn::{Certified, User, x509};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +68,7 @@ pub async fn run(
             let _place = place;
             let served = async {
                 if let Some(stream) = handshake(&acceptor, stream, peer).await {
-                    connection(stream, caller.clone(), chain, watcher).await;
+                    stall::bounded(connection(stream, caller.clone(), chain, watcher)).await;
                 }
             };
             tokio::select! {
@@ -136,7 +138,7 @@ async fn connection(
             Ok::<_, Infallible>(Box::pin(chain.serve(request, caller, certified)).await)
         }
     });
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(stall::Executor);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder
         .http2()
@@ -146,7 +148,7 @@ async fn connection(
         .max_pending_accept_reset_streams(MAX_GIVEN_UP)
         .max_local_error_reset_streams(MAX_GIVEN_UP)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(Batched::new(stream)), service);
     if let Err(error) = watcher.watch(connection.into_owned()).await {
         tracing::debug!(%error, "connection ended");
     }

@@ -137,7 +137,7 @@ fn switch(request: &Request, reply: Reply, protocol: Option<&str>, framing: Fram
     if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
         switched = switched.with(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     }
-    tokio::spawn(send(upgrade, chunks, framing));
+    tokio::spawn(super::stall::bounded(send(upgrade, chunks, framing)));
     Ok(switched)
 }
 

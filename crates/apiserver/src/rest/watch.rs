@@ -17,6 +17,7 @@ use crate::cache::{Entry, Event, Selection, Start, Watcher};
 use crate::http::loan::Loan;
 use crate::http::query::Query;
 use crate::http::reply::{BoxError, Reply};
+use crate::http::stall::Handed;
 use crate::object::EventType;
 use crate::state::Api;
 
@@ -187,9 +188,11 @@ impl Session {
     }
 
     fn stream(self) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
-        futures::stream::unfold(self, |mut session| async move {
+        futures::stream::unfold((self, None), |(mut session, last): (Self, Option<Handed>)| async move {
+            drop(last);
             let frame = session.frame().await?;
-            Some((Ok(frame), session))
+            let handed = Handed::within(session.api.config.request_timeout);
+            Some((Ok(frame), (session, Some(handed))))
         })
     }
 

@@ -121,3 +121,17 @@ async fn every_resource_is_explained() {
         assert!(text.contains("ownerReferences\t<[]OwnerReference>") && !text.contains("<empty>"), "{text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_of_many_frames_come_whole() {
+    let h = Harness::start().await;
+    let lengths = [16 << 10, 100_000, 1_000_000];
+    for (n, length) in lengths.into_iter().enumerate() {
+        let map = crate::harness::config_map(&format!("m{n}"), serde_json::json!({"k": "v".repeat(length)}));
+        assert_eq!(h.admin().post("/api/v1/namespaces/default/configmaps", &map).await.0, 201);
+    }
+    let config = h.kubeconfig();
+    let get = move || kubectl(&config, "get configmaps --disable-compression -o jsonpath={..data.k}");
+    let said = tokio::task::spawn_blocking(get).await.expect("it ends").expect("a list");
+    assert_eq!(said.split(' ').map(str::len).collect::<Vec<_>>(), lengths);
+}

@@ -180,3 +180,20 @@ async fn a_watch_shows_no_more_than_it_was_authorized_for() {
     assert_eq!(Events::open(&c, WATCHED).await.text().await, "ADDED default");
     assert_eq!(c.post(&format!("{WATCHED}/services/kubernetes/proxy/"), &json!({})).await.0, 404);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watcher_that_does_not_read_is_let_go() {
+    let h = Harness::with_flags(&["--request-timeout=8s"]).await;
+    let (c, watcher) = (h.admin(), h.admin());
+    let is_watched = |metrics: &Value| {
+        let mut lines = metrics.as_str().unwrap_or_default().lines();
+        lines.any(|line| line.contains("longrunning_requests{") && line.contains("configmaps") && line.ends_with(" 1"))
+    };
+    let _unread = Events::open(&watcher, &format!("{MAPS}?watch=1")).await;
+    assert!(is_watched(&c.get("/metrics").await.1));
+    // More than the sockets between them hold.
+    for n in 0..16 {
+        c.post(MAPS, &config_map(&format!("m{n}"), json!({"k": "v".repeat(1_000_000)}))).await;
+    }
+    crate::customs::until_that(&c, "/metrics", |_, metrics| !is_watched(metrics)).await;
+}

@@ -1,0 +1,97 @@
+//! Ends the answer to a watcher who has stopped reading, and so frees the event that it was being sent.
+//!
+//! Nobody polls the body of such an answer, so the body cannot end itself. It tells the task that sends it, and the task ends:
+//! in HTTP/2 that resets one stream, in HTTP/1.1 it closes the connection.
+
+use std::cell::Cell;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep};
+
+tokio::task_local! {
+    static STATE: Cell<State>;
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Reading,
+    /// The next frame is to be asked for within this time.
+    Handed(Duration),
+    /// And the clock runs. Mostly it is asked for at once, and none is started.
+    Overdue,
+}
+
+/// A frame on its way; to be dropped when the next one is asked for.
+pub struct Handed(());
+
+impl Handed {
+    pub fn within(patience: Duration) -> Self {
+        tell(State::Handed(patience));
+        Self(())
+    }
+}
+
+impl Drop for Handed {
+    fn drop(&mut self) {
+        tell(State::Reading);
+    }
+}
+
+fn tell(state: State) {
+    // Another task than the sender's has nothing to end.
+    let _ = STATE.try_with(|cell| cell.set(state));
+}
+
+/// Runs what sends answers, until it ends or a frame is not taken in time.
+pub async fn bounded(task: impl Future) {
+    let (mut task, mut clock) = (pin!(task), None::<Pin<Box<Sleep>>>);
+    let watched = std::future::poll_fn(|cx| {
+        if task.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        match STATE.get().get() {
+            State::Reading => clock = None,
+            State::Handed(patience) => {
+                clock = Some(Box::pin(tokio::time::sleep_until(Instant::now() + patience)));
+                tell(State::Overdue);
+            }
+            State::Overdue => {}
+        }
+        clock.as_mut().map_or(Poll::Pending, |clock| clock.as_mut().poll(cx))
+    });
+    STATE.scope(Cell::new(State::Reading), watched).await;
+}
+
+/// Gives each stream of HTTP/2 such a task.
+#[derive(Clone, Copy)]
+pub struct Executor;
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, task: F) {
+        tokio::spawn(bounded(task));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reader_stays_and_a_stalled_one_goes() {
+        let (begun, seconds) = (Instant::now(), Duration::from_secs);
+        bounded(async {
+            for reading in [9, 9, 9, 100] {
+                let handed = Handed::within(seconds(10));
+                sleep(seconds(reading)).await;
+                drop(handed);
+                sleep(seconds(20)).await;
+            }
+        })
+        .await;
+        assert_eq!(begun.elapsed(), seconds(3 * 29 + 10));
+    }
+}
