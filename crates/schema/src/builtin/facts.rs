@@ -85,9 +85,10 @@ fn fields(table: &'static str) -> impl Iterator<Item = (&'static str, &'static s
 
 pub(super) fn enums() -> impl Iterator<Item = ((&'static str, &'static str), Vec<&'static str>)> {
     ENUMS.lines().filter(|line| !line.starts_with('#')).map(|line| {
-        let mut words = line.split(' ').map(|word| if word == "\"\"" { "" } else { word });
-        let mut next = || words.next().expect("the table is built in and names a field on each line");
-        ((next(), next()), words.collect())
+        let mut columns = line.splitn(3, ' ');
+        let mut next = || columns.next().expect("the table is built in and has three columns");
+        let (field, values) = ((next(), next()), next().split(if line.contains(',') { ',' } else { ' ' }));
+        (field, values.map(|value| if value == "\"\"" { "" } else { value }).collect())
     })
 }
 

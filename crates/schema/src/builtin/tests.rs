@@ -64,7 +64,9 @@ fn fields_with_few_values_are_texts() {
     let schemas = Schemas::builtin();
     for ((definition, field), values) in facts::enums() {
         let found = schemas.definition(definition).and_then(|found| found.node().field(field));
-        let is_text = found.is_some_and(|field| matches!(field.node.shape, Shape::Scalar(Scalar::String)));
+        let is_text = found.is_some_and(|field| {
+            matches!(field.node.element().unwrap_or(&field.node).shape, Shape::Scalar(Scalar::String))
+        });
         assert!(is_text && values.is_sorted() && !values.is_empty(), "{definition} {field}");
     }
 }

@@ -202,7 +202,11 @@ fn field_body(dialect: Dialect, field: &Field) -> Map<String, Value> {
         body.insert("default".to_owned(), Value::clone(default));
     }
     if !field.values.is_empty() {
-        body.insert("enum".to_owned(), field.values.iter().copied().collect());
+        let values = field.values.iter().copied().collect();
+        match body.get_mut("items") {
+            Some(items) => items["enum"] = values,
+            None => drop(body.insert("enum".to_owned(), values)),
+        }
     }
     body
 }

@@ -26,7 +26,7 @@ pub(super) fn paths(dialect: Dialect, rows: &[&Arc<Resource>]) -> Map<String, Va
     let mut paths = Map::new();
     let mut add = |path: &str, tag: &str, id: &str, answer: &str| {
         if definitions(dialect).contains(&answer) {
-            let get = json!({"tags": [tag], "operationId": id, "responses": responses(dialect, Some(answer), "get")});
+            let get = json!({"tags": [tag], "operationId": id, "responses": responses(dialect, Some(answer), "get", &[super::paths::JSON])});
             paths.insert(format!("/{path}/"), json!({"get": get}));
         }
     };

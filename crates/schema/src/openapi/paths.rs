@@ -10,6 +10,7 @@ use super::{Dialect, discovery};
 use crate::builtin::Schemas;
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
+pub(super) const JSON: &str = "application/json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", STRATEGIC, "application/apply-patch+yaml"];
@@ -216,17 +217,40 @@ impl Place<'_> {
         let id = format!("{verb}{middle}{space}{}{suffix}", self.row.kind);
         let pretty = (action != "connect").then_some(&"pretty");
         let parameters: Vec<Value> = query.iter().chain(pretty).map(|name| self.parameter("query", name)).collect();
+        let produces = self.produces(action, target);
         let mut operation = json!({
             "tags": [tag],
             "operationId": id,
-            "responses": responses(self.dialect, target.definition.as_deref(), action),
+            "responses": responses(self.dialect, target.definition.as_deref(), action, &produces),
             "x-kubernetes-action": action,
             "x-kubernetes-group-version-kind": target.gvk,
         });
         if !parameters.is_empty() {
             operation["parameters"] = parameters.into();
         }
+        if matches!(self.dialect, Dialect::V2) {
+            operation["produces"] = produces.into();
+            operation["consumes"] = json!(["*/*"]);
+            operation["schemes"] = json!(["https"]);
+        }
         operation
+    }
+
+    /// The media types of the answer.
+    fn produces(&self, action: &str, target: &Target) -> Vec<&'static str> {
+        if action == "connect" {
+            return vec!["*/*"];
+        }
+        let (is_builtin, streams) = (self.row.custom.is_none(), matches!(action, "list" | "watch" | "watchlist"));
+        let types = [
+            (target.definition.is_none(), "text/plain"),
+            (true, JSON),
+            (true, "application/yaml"),
+            (is_builtin, "application/vnd.kubernetes.protobuf"),
+            (is_builtin && streams, "application/json;stream=watch"),
+            (is_builtin && streams, "application/vnd.kubernetes.protobuf;stream=watch"),
+        ];
+        types.into_iter().filter_map(|(is_offered, name)| is_offered.then_some(name)).collect()
     }
 
     fn add_body(&self, operation: &mut Value, definition: Option<&str>, types: &[&str]) {
@@ -244,6 +268,9 @@ impl Place<'_> {
             Dialect::V3 => {
                 let content = types.iter().map(|kind| ((*kind).to_owned(), json!({"schema": schema})));
                 operation["requestBody"] = json!({"content": content.collect::<Map<_, _>>()});
+                if required {
+                    operation["requestBody"]["required"] = true.into();
+                }
             }
         }
     }
@@ -301,7 +328,7 @@ impl Target {
     }
 }
 
-pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str) -> Value {
+pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str, types: &[&str]) -> Value {
     let successes: &[(&str, &str)] = match action {
         "post" => &[("200", "OK"), ("201", "Created"), ("202", "Accepted")],
         "put" | "patch" => &[("200", "OK"), ("201", "Created")],
@@ -317,7 +344,7 @@ pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str
             definition.map_or_else(|| json!({"type": "string"}), |name| json!({"$ref": dialect.reference(name)}));
         match dialect {
             Dialect::V2 => answer["schema"] = schema,
-            Dialect::V3 => answer["content"] = json!({"application/json": {"schema": schema}}),
+            Dialect::V3 => answer["content"] = types.iter().map(|name| (*name, json!({"schema": schema}))).collect(),
         }
     }
     responses

@@ -68,6 +68,7 @@ static OPERATION: Message = Message {
         ("consumes", 7, Kind::Texts),
         ("parameters", 8, Kind::Many(&Kind::Parameter)),
         ("responses", 9, Kind::Entries(1, &Kind::Wrapped(&Kind::One(&RESPONSE)))),
+        ("schemes", 10, Kind::Texts),
     ],
     extensions: 13,
 };
