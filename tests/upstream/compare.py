@@ -41,7 +41,7 @@ class Comparison:
         answers = [server.send(method, path, body, media_type, headers) for server in self.servers]
         (status, sent, text), (our_status, our_sent, our_text) = [(a.code, a.headers, a.text) for a in answers]
         found = [f"status: {status}, ours {our_status}"] if status != our_status else []
-        headers = [(name, sent.get_all(name), our_sent.get_all(name)) for name in HEADERS]
+        headers = [(name, *(sorted(of.get_all(name, [])) for of in (sent, our_sent))) for name in HEADERS]
         found += [f"{name}: {theirs}, ours {ours}" for name, theirs, ours in headers if theirs != ours]
         try:
             found += differences(common(json.loads(text)), common(json.loads(our_text)), "")
@@ -50,7 +50,7 @@ class Comparison:
         self.asked += 1
         if found:
             self.differing += 1
-            print("\n    ".join([f"{what}: {method} {path}", *(line[:1000] for line in found[:12])]))
+            print("\n    ".join([f"{what}: {method} {path}", *(line[:2000] for line in found[:12])]))
 
 
 def common(value):

@@ -16,7 +16,7 @@ pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Of classes whose volumes are made by hand.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// Where old clients name the class.
-const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+pub const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 fn annotation<'m>(meta: &'m ObjectMeta, key: &str) -> Option<&'m str> {
     meta.annotations.as_ref()?.get(key).map(String::as_str)

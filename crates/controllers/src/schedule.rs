@@ -8,6 +8,7 @@ use std::time::Duration;
 use jiff::civil::Date;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ToSpan, Zoned};
+use registry::validation::cron;
 
 /// A schedule that does not fire within this many years (30 February) never does.
 const HORIZON_YEARS: i16 = 5;
@@ -76,7 +77,8 @@ impl Schedule {
                 let Some(every) = descriptor.strip_prefix("every ") else {
                     return Err(ScheduleError::Descriptor(format!("@{descriptor}")));
                 };
-                return parse_duration(every).map(Self::Every).ok_or_else(|| ScheduleError::Every(every.into()));
+                let period = cron::period(every).map(Duration::from_secs);
+                return period.map(Self::Every).ok_or_else(|| ScheduleError::Every(every.into()));
             }
         };
         Fields::parse(fields).map(Self::Fields)
@@ -92,26 +94,6 @@ impl Schedule {
             Self::Fields(fields) => fields.next(after, zone),
         }
     }
-}
-
-/// Go's duration syntax in whole units: `1h30m`, `90s`. Shorter than a second counts as a second.
-fn parse_duration(text: &str) -> Option<Duration> {
-    let (mut total, mut number) = (0_u64, String::new());
-    for character in text.trim().chars() {
-        if character.is_ascii_digit() {
-            number.push(character);
-            continue;
-        }
-        let unit = match character {
-            'h' => 3600,
-            'm' => 60,
-            's' => 1,
-            _ => return None,
-        };
-        total = total.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)?;
-        number.clear();
-    }
-    number.is_empty().then_some(Duration::from_secs(total.max(1)))
 }
 
 impl Fields {
@@ -133,6 +115,10 @@ impl Fields {
     }
 
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+        // A field that is only a comma allows nothing, which is not worth looking for minute by minute.
+        if self.minutes == 0 || self.hours == 0 {
+            return None;
+        }
         let minute = Timestamp::from_second(after.as_second().div_euclid(60) * 60 + 60).ok()?;
         let mut at: Zoned = minute.to_zoned(zone.clone());
         let last_year = at.year() + HORIZON_YEARS;
@@ -169,7 +155,7 @@ fn start_of(date: Date, zone: &TimeZone) -> Option<Zoned> {
 
 fn parse_field(text: &str, min: u32, max: u32, names: &[&str]) -> Result<u64, ScheduleError> {
     let mut bits = 0;
-    for part in text.split(',') {
+    for part in text.split(',').filter(|part| !part.is_empty()) {
         let (range, step) = match part.split_once('/') {
             Some((range, step)) => (range, Some(parse_value(step, min, &[])?)),
             None => (part, None),
@@ -232,6 +218,9 @@ mod tests {
         check("5/20 * * * *", "UTC", "2026-01-01T00:06:00Z", Some("2026-01-01T00:25:00Z"));
         check("@hourly", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T01:00:00Z"));
         check("@weekly", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-04T00:00:00Z"));
+        check("@every 1.5h", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T01:30:00Z"));
+        check(", * * * *", "UTC", "2026-01-01T00:00:00Z", None);
+        check("30, * * * *", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T00:30:00Z"));
         check("@every 1h30m", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T01:30:00Z"));
     }
 

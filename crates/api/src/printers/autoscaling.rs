@@ -14,9 +14,15 @@ pub fn scale() -> Printer {
     let columns = vec![
         column("Desired", "integer", "How many replicas are asked for."),
         column("Available", "integer", "How many there are."),
+        age_column(),
     ];
     printer(columns, |scale| {
-        vec![meta::name(scale).into(), number(scale, "/spec/replicas").into(), number(scale, "/status/replicas").into()]
+        vec![
+            meta::name(scale).into(),
+            number(scale, "/spec/replicas").into(),
+            number(scale, "/status/replicas").into(),
+            age(scale),
+        ]
     })
 }
 
@@ -76,7 +82,8 @@ fn metric(wanted: &Value, current: Option<&Value>) -> String {
         _ => return "<unknown type>".to_owned(),
     };
     let target = |field: &str| wanted.pointer(&format!("/{part}/target/{field}")).map(|_| field.to_owned());
-    let Some(field) = ["averageUtilization", "averageValue", "value"].into_iter().find_map(target) else {
+    let Some(field) = ["averageValue", if named { "averageUtilization" } else { "value" }].into_iter().find_map(target)
+    else {
         return UNKNOWN.to_owned();
     };
     let unit = if field == "averageUtilization" { "%" } else { "" };

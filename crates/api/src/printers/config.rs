@@ -62,7 +62,7 @@ pub fn resource_quota() -> Printer {
     ];
     printer(columns, |object| {
         let (limits, requests): (BTreeMap<&String, &Value>, BTreeMap<_, _>) =
-            map(object, "/status/hard").into_iter().flatten().partition(|(name, _)| name.starts_with("limits"));
+            map(object, "/status/hard").into_iter().flatten().partition(|(name, _)| name.starts_with("limits."));
         let used = |name: &str| map(object, "/status/used").and_then(|used| used.get(name));
         let line = |hard: BTreeMap<&String, &Value>| {
             let parts =

@@ -125,9 +125,9 @@ pub fn endpoint_slice() -> Printer {
         age_column(),
     ];
     printer(columns, |slice| {
-        let ports = list(slice, "/ports").iter().map(|port| match number(port, "/port") {
-            0 => port["name"].as_str().unwrap_or("*").to_owned(),
-            port => port.to_string(),
+        let ports = list(slice, "/ports").iter().map(|port| match port["port"].as_i64() {
+            Some(port) => port.to_string(),
+            None => port["name"].as_str().unwrap_or("*").to_owned(),
         });
         let endpoints = list(slice, "/endpoints").iter().flat_map(|e| list(e, "/addresses"));
         let addresses = endpoints.filter_map(|a| a.as_str().map(str::to_owned));
@@ -154,18 +154,29 @@ pub fn ingress() -> Printer {
         age_column(),
     ];
     printer(columns, |ingress| {
-        let hosts: Vec<String> = list(ingress, "/spec/rules").iter().map(|r| text(r, "/host").to_owned()).collect();
-        let hosts: Vec<String> = hosts.into_iter().filter(|host| !host.is_empty()).collect();
         let ports = if list(ingress, "/spec/tls").is_empty() { "80" } else { "80, 443" };
         vec![
             meta::name(ingress).into(),
             text_or(ingress, "/spec/ingressClassName", NONE).into(),
-            if hosts.is_empty() { "*".to_owned() } else { at_most_three(&hosts) }.into(),
+            hosts(list(ingress, "/spec/rules")).into(),
             balancers(ingress).into(),
             ports.into(),
             age(ingress),
         ]
     })
+}
+
+/// The first three. Once there is a rule after them, all other rules are counted, also those without a host.
+fn hosts(rules: &[Value]) -> String {
+    const SHOWN: usize = 3;
+    let mut rest = rules.iter();
+    let named = rest.by_ref().map(|rule| text(rule, "/host")).filter(|host| !host.is_empty());
+    let shown = named.take(SHOWN).collect::<Vec<_>>().join(",");
+    match rest.next() {
+        Some(_) => format!("{shown} + {} more...", rules.len() - SHOWN),
+        None if shown.is_empty() => "*".to_owned(),
+        None => shown,
+    }
 }
 
 pub fn ingress_class() -> Printer {

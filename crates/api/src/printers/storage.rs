@@ -5,10 +5,15 @@ use serde_json::Value;
 use super::{UNSET, age, age_column, boolean, column, list, printer, text, text_or, wide};
 use crate::meta;
 use crate::table::{Column, Printer};
+use crate::volumes::OLD_CLASS;
 
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const NONE: &str = "<none>";
 const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
+
+fn class(object: &Value) -> &str {
+    meta::annotation(object, OLD_CLASS).unwrap_or_else(|| text(object, "/spec/storageClassName"))
+}
 
 pub fn persistent_volume() -> Printer {
     let columns = vec![
@@ -35,7 +40,7 @@ pub fn persistent_volume() -> Printer {
             text(volume, "/spec/persistentVolumeReclaimPolicy").into(),
             phase(volume).into(),
             claim.into(),
-            text(volume, "/spec/storageClassName").into(),
+            class(volume).into(),
             text_or(volume, "/spec/volumeAttributesClassName", UNSET).into(),
             text(volume, "/status/reason").into(),
             age(volume),
@@ -65,7 +70,7 @@ pub fn persistent_volume_claim() -> Printer {
             volume.into(),
             if bound { text_or(claim, "/status/capacity/storage", "0") } else { "" }.into(),
             modes.into(),
-            text(claim, "/spec/storageClassName").into(),
+            class(claim).into(),
             text_or(claim, "/spec/volumeAttributesClassName", UNSET).into(),
             age(claim),
             text_or(claim, "/spec/volumeMode", UNSET).into(),
@@ -133,7 +138,7 @@ pub fn csi_driver() -> Printer {
             (driver.pointer("/spec/attachRequired") != Some(&Value::Bool(false))).into(),
             boolean(driver, "/spec/podInfoOnMount").into(),
             boolean(driver, "/spec/storageCapacity").into(),
-            if audiences.is_empty() { UNSET } else { &audiences }.into(),
+            if list(driver, "/spec/tokenRequests").is_empty() { UNSET } else { &audiences }.into(),
             boolean(driver, "/spec/requiresRepublish").into(),
             if modes.is_empty() { NONE } else { &modes }.into(),
             age(driver),

@@ -351,3 +351,17 @@ fn api_services() {
     let remote = json!({"spec": {"service": {"namespace": "n", "name": "s"}}, "status": {"conditions": conditions}});
     check(remote, "n/s", "False (MissingEndpoints)");
 }
+
+#[test]
+fn unusual_states() {
+    let one = |kind: (&str, &str, &str), object: Value, at: usize, expected: &str| {
+        assert_eq!(cells(kind, &object)[at], expected, "{object}");
+    };
+    let rules = ["a", "", "b", "c", "d"].map(|host| json!({"host": host}));
+    one(("networking.k8s.io", "v1", "Ingress"), json!({"spec": {"rules": rules}}), 2, "a,b,c + 2 more...");
+    one(("discovery.k8s.io", "v1", "EndpointSlice"), json!({"ports": [{"name": "", "port": 0}]}), 2, "0");
+    one(("storage.k8s.io", "v1", "CSIDriver"), json!({"spec": {"tokenRequests": [{"audience": ""}]}}), 4, "");
+    one(("", "v1", "ResourceQuota"), json!({"status": {"hard": {"limitsx.a/b": "1"}}}), 1, "limitsx.a/b: 0/1");
+    let metric = json!({"type": "Pods", "pods": {"target": {"averageValue": "1", "averageUtilization": 5}}});
+    one(("autoscaling", "v2", "HorizontalPodAutoscaler"), json!({"spec": {"metrics": [metric]}}), 2, "<unknown>/1");
+}

@@ -36,6 +36,8 @@ impl View<'_> {
         let known = |index: &i32| Some(*index) < self.completions() && !self.succeeded_indexes.contains(index);
         let failed: Vec<i32> = failed.into_iter().filter(known).collect();
         self.failed_indexes.extend(failed);
+        // A pod that was given up may succeed after all, and no status may name an index on both sides.
+        self.failed_indexes.retain(|index| !self.succeeded_indexes.contains(index));
         self.status.failed_indexes = Some(indexes::format(&self.failed_indexes));
     }
 

@@ -43,7 +43,7 @@ pub fn field(pod: &Pod, path: &str, facts: &Facts) -> Result<String, String> {
         "metadata.uid" => meta.uid.clone().unwrap_or_default(),
         "metadata.labels" => lines(meta.labels.as_ref()),
         "metadata.annotations" => lines(meta.annotations.as_ref()),
-        "spec.nodeName" => facts.node_name.clone(),
+        "spec.nodeName" | "spec.host" => facts.node_name.clone(),
         "spec.serviceAccountName" => account.unwrap_or_default(),
         "status.hostIP" => facts.host_ips.first().cloned().unwrap_or_default(),
         "status.hostIPs" => facts.host_ips.join(","),

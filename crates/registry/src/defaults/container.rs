@@ -41,13 +41,29 @@ fn pull_policy(image: &str, policy: &mut Option<String>) {
 /// `Always` for `:latest` or neither tag nor digest, `IfNotPresent` for the rest.
 pub(crate) fn pull_policy_of(image: &str) -> &'static str {
     let (named, digest) = image.split_once('@').unwrap_or((image, ""));
-    let last = named.rsplit('/').next().unwrap_or(named);
-    let (name, tag) = last.split_once(':').unwrap_or((last, if digest.is_empty() { "latest" } else { "" }));
-    let is_name = !name.is_empty() && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'));
-    // With the default namespace before it, a name has 255 bytes at most.
-    let is_name = is_name && name.len() + "library/".len() <= 255;
+    let (name, tag) = match named.rsplit_once(':') {
+        Some((name, tag)) if !tag.contains('/') => (name, tag),
+        _ => (named, if digest.is_empty() { "latest" } else { "" }),
+    };
+    let is_id = image.len() == 64 && image.bytes().all(|b| b.is_ascii_hexdigit());
+    let is_name = !is_id && is_repository(name);
     let is_digest = digest.is_empty() || digest.split_once(':').is_some_and(|(_, hex)| hex.len() >= 64);
     if is_name && is_digest && tag == "latest" { "Always" } else { "IfNotPresent" }
+}
+
+/// By the grammar of the OCI distribution specification, after a host if there is one.
+fn is_repository(name: &str) -> bool {
+    let is_host = |first: &str| {
+        let (host, port) = first.rsplit_once(':').filter(|_| !first.ends_with(']')).unwrap_or((first, "0"));
+        port.parse::<u32>().is_ok() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-[:]".contains(&b))
+    };
+    let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_joint = |joint: &str| matches!(joint, "." | "_" | "__") || joint.bytes().all(|b| b == b'-');
+    let is_part =
+        |part: &str| part.starts_with(is_letter) && part.ends_with(is_letter) && part.split(is_letter).all(is_joint);
+    let path = name.split_once('/').filter(|(first, _)| is_host(first)).map_or(name, |(_, path)| path);
+    // With the default namespace before it, a path has 255 bytes at most.
+    path.len() + "library/".len() <= 255 && path.split('/').all(is_part)
 }
 
 fn port(p: &mut ContainerPort) {

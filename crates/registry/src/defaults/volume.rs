@@ -1,7 +1,8 @@
 //! Volumes: file modes, types and the old drivers' own defaults.
 
 use k8s_openapi::api::core::v1::{
-    AzureDiskVolumeSource, DownwardAPIVolumeFile, PersistentVolumeClaimSpec, RBDVolumeSource, Volume, VolumeProjection,
+    AzureDiskVolumeSource, DownwardAPIVolumeFile, PersistentVolumeClaimSpec, PersistentVolumeSpec, Volume,
+    VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -102,7 +103,7 @@ fn old_drivers(v: &mut Volume) {
         fill_text(&mut iscsi.iscsi_interface, "default");
     }
     if let Some(rbd) = &mut v.rbd {
-        rados(rbd);
+        rados(&mut rbd.pool, &mut rbd.user, &mut rbd.keyring);
     }
     if let Some(disk) = &mut v.azure_disk {
         azure_disk(disk);
@@ -113,10 +114,27 @@ fn old_drivers(v: &mut Volume) {
     }
 }
 
-fn rados(rbd: &mut RBDVolumeSource) {
-    fill_text(&mut rbd.pool, "rbd");
-    fill_text(&mut rbd.user, "admin");
-    fill_text(&mut rbd.keyring, "/etc/ceph/keyring");
+/// The same drivers have types of their own in a PersistentVolume.
+pub fn persistent(spec: &mut PersistentVolumeSpec) {
+    if let Some(iscsi) = &mut spec.iscsi {
+        fill_text(&mut iscsi.iscsi_interface, "default");
+    }
+    if let Some(rbd) = &mut spec.rbd {
+        rados(&mut rbd.pool, &mut rbd.user, &mut rbd.keyring);
+    }
+    if let Some(disk) = &mut spec.azure_disk {
+        azure_disk(disk);
+    }
+    if let Some(scale_io) = &mut spec.scale_io {
+        fill_text(&mut scale_io.storage_mode, "ThinProvisioned");
+        fill_text(&mut scale_io.fs_type, "xfs");
+    }
+}
+
+fn rados(pool: &mut Option<String>, user: &mut Option<String>, keyring: &mut Option<String>) {
+    fill_text(pool, "rbd");
+    fill_text(user, "admin");
+    fill_text(keyring, "/etc/ceph/keyring");
 }
 
 fn azure_disk(disk: &mut AzureDiskVolumeSource) {

@@ -16,6 +16,8 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         if object.data.is_none() {
             errs.push(Error::required(&Path::new("data"), "data is mandatory"));
+        } else if object.data.as_ref().is_some_and(|data| !data.0.is_object()) {
+            errs.push(Error::required(&Path::new("data"), "data must be a valid JSON object"));
         }
         non_negative(object.revision, &Path::new("revision"), &mut errs);
         errs

@@ -6,7 +6,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, cron, maybe_non_negative, metadata, one_of, spec, text};
-use crate::warnings;
 
 /// A job's name is its CronJob's with the scheduled minute behind it, and must still fit a label.
 const MAX_NAME: usize = 52;
@@ -56,8 +55,11 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &CronJob) -> Vec<String> {
-        let path = spec().child("jobTemplate").child("spec").child("template");
-        warnings::workload(&object.metadata, object.spec.job_template.spec.as_ref().map(|job| &job.template), &path)
+        super::job::spec_warnings(
+            &object.metadata,
+            object.spec.job_template.spec.as_ref(),
+            &spec().child("jobTemplate.spec"),
+        )
     }
 
     fn has_generation(&self) -> bool {
@@ -113,6 +115,11 @@ fn without_zone(schedule: &str) -> &str {
     if zoned { schedule.split_once(' ').map_or("", |(_, rest)| rest.trim()) } else { schedule }
 }
 
+/// By the bundled database, which the controller uses too: no file of this machine decides. That one ignores case.
+fn is_zone(name: &str) -> bool {
+    jiff::tz::TimeZoneDatabase::bundled().get(name).is_ok_and(|zone| zone.iana_name() == Some(name))
+}
+
 fn time_zone(s: &CronJobSpec, errs: &mut ErrorList) {
     let at = spec().child("timeZone");
     match s.time_zone.as_deref() {
@@ -121,8 +128,7 @@ fn time_zone(s: &CronJobSpec, errs: &mut ErrorList) {
             let detail = "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones";
             errs.push(Error::invalid(&at, zone, detail));
         }
-        // The bundled database, which the controller uses too: no file of this machine decides.
-        Some(zone) if jiff::tz::TimeZoneDatabase::bundled().get(zone).is_err() => {
+        Some(zone) if !is_zone(zone) => {
             errs.push(Error::invalid(&at, zone, &format!("unknown time zone {zone}")));
         }
         _ => {}

@@ -1,13 +1,15 @@
 //! CSINode: the drivers on a node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver};
+use k8s_openapi::api::storage::v1::CSINode;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, each, maybe_non_negative, names, repeated, required, shown, spec, volume_driver,
 };
+
+const MAX_ID_BYTES: usize = 256;
 
 pub struct Rules;
 
@@ -23,13 +25,16 @@ impl Strategy for Rules {
             let path = spec().child("drivers").index(i);
             required(&driver.name, &path.child("name"), &mut errs);
             volume_driver::driver_name(&driver.name, &path.child("name"), &mut errs);
-            if driver.node_id.is_empty() {
-                errs.push(Error::required(&path.child("nodeID"), ""));
+            required(&driver.node_id, &path.child("nodeID"), &mut errs);
+            if driver.node_id.len() > MAX_ID_BYTES {
+                let detail = format!("must be {MAX_ID_BYTES} characters or less");
+                errs.push(Error::invalid(&path.child("nodeID"), driver.node_id.as_str(), &detail));
             }
             let count = driver.allocatable.as_ref().and_then(|a| a.count);
             maybe_non_negative(count, &path.child("allocatable").child("count"), &mut errs);
             for key in driver.topology_keys.iter().flatten() {
-                required(key, &path, &mut errs); each(names::qualified_name(key), key, &path, &mut errs);
+                required(key, &path, &mut errs);
+                each(names::qualified_name(key), key, &path, &mut errs);
             }
             for (_, key) in repeated(driver.topology_keys.iter().flatten()) {
                 errs.push(Error::duplicate(&path, key.as_str()));
@@ -43,11 +48,11 @@ impl Strategy for Rules {
 
     fn validate_update(&self, new: &CSINode, old: &CSINode, ctx: &Context) -> ErrorList {
         let mut errs = Strategy::validate_create(self, new, ctx);
+        let drivers: BTreeMap<_, _> = new.spec.drivers.iter().map(|driver| (&driver.name, driver)).collect();
         for before in &old.spec.drivers {
-            let now = new.spec.drivers.iter().find(|d| d.name == before.name);
+            let now = drivers.get(&before.name).copied();
             if let Some(now) = now.filter(|d| d.node_id != before.node_id || d.topology_keys != before.topology_keys) {
-                let fixed = CSINodeDriver { allocatable: None, ..now.clone() };
-                errs.push(shown::invalid(&spec().child("drivers"), &fixed, "field is immutable"));
+                errs.push(shown::invalid(&spec().child("drivers"), now, "field is immutable"));
             }
         }
         errs

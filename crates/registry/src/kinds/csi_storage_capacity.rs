@@ -33,9 +33,13 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &CSIStorageCapacity) -> Vec<String> {
-        let labels = object.node_topology.iter().flat_map(|of| of.match_labels.iter().flatten());
-        let path = Path::new("nodeTopology.matchLabels");
-        labels.filter_map(|(key, _)| warnings::old_node_label(key, &path.child(key))).collect()
+        let (Some(selector), path) = (&object.node_topology, Path::new("nodeTopology")) else { return Vec::new() };
+        let expressions = selector.match_expressions.iter().flatten().enumerate();
+        let at = |at| path.child("matchExpressions").index(at).child("key");
+        let labels = selector.match_labels.iter().flatten();
+        (expressions.filter_map(|(i, requirement)| warnings::old_node_key(&requirement.key, &at(i))))
+            .chain(labels.filter_map(|(key, _)| warnings::old_node_label(key, &path.child("matchLabels").child(key))))
+            .collect()
     }
 
     fn allow_unconditional_update(&self) -> bool {

@@ -38,6 +38,9 @@ impl Strategy for Rules {
     fn prepare_update(&self, new: &mut CustomResourceDefinition, old: &CustomResourceDefinition, ctx: &Context) {
         if ctx.status {
             new.spec.clone_from(&old.spec);
+            if new.status.as_ref().and_then(|status| status.stored_versions.as_ref()).is_none_or(Vec::is_empty) {
+                note_storage(new);
+            }
             return;
         }
         new.status.clone_from(&old.status);
@@ -70,6 +73,7 @@ impl Strategy for Rules {
         if new.spec != old.spec {
             errs.extend(crd::changed_spec(&new.spec, &old.spec));
         }
+        crd::approval(new, &mut errs);
         crd::stored_versions(new, &mut errs);
         if is_established(old) {
             immutable(&new.spec.scope, &old.spec.scope, &spec().child("scope"), &mut errs);
@@ -81,12 +85,13 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &CustomResourceDefinition) -> Vec<String> {
-let schemas = object.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
-let formats: BTreeSet<_> = schemas.flat_map(structural::unknown_formats).collect();
-formats.iter().map(|format| format!("unrecognized format {format:?}")).collect()
-}
+        let schemas =
+            object.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+        let formats: BTreeSet<_> = schemas.flat_map(structural::unknown_formats).collect();
+        formats.iter().map(|format| format!("unrecognized format {format:?}")).collect()
+    }
 
-fn has_generation(&self) -> bool {
+    fn has_generation(&self) -> bool {
         true
     }
 
@@ -156,7 +161,8 @@ mod tests {
     #[test]
     fn a_stored_schema_does_not_block_other_changes() {
         let old = definition(|object| {
-            object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-validations"] = json!([{"rule": "1"}]);
+            object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-validations"] =
+                json!([{"rule": "1"}]);
             object["status"] = json!({"storedVersions": ["v1"]});
         });
         let mut new = old.clone();
@@ -213,18 +219,20 @@ mod tests {
         assert_eq!(found.to_string(), r#"spec.names.kind: Invalid value: "Other": field is immutable"#);
     }
 
-#[test]
-fn unknown_formats_are_warned_of_once() {
-let of = |kind: &str, format: &str| json!({"type": kind, "format": format});
-let list = json!({"type": "array", "format": "cidr", "items": of("string", "url")});
-let fields = json!({"a": of("string", "date-time"), "b": of("integer", "int32"), "c": list, "d": list});
-let object = definition(|o| o["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = fields);
-assert_eq!(Erased::warnings(&Rules, &object).expect("fits"), [r#"unrecognized format "url""#]);
-}
+    #[test]
+    fn unknown_formats_are_warned_of_once() {
+        let of = |kind: &str, format: &str| json!({"type": kind, "format": format});
+        let list = json!({"type": "array", "format": "cidr", "items": of("string", "url")});
+        let fields = json!({"a": of("string", "date-time"), "b": of("integer", "int32"), "c": list, "d": list});
+        let object = definition(|o| o["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = fields);
+        assert_eq!(Erased::warnings(&Rules, &object).expect("fits"), [r#"unrecognized format "url""#]);
+    }
 
-#[test]
-fn a_schema_names_no_dialect() {
-check(|o| o["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["$schema"] = "a".into(),
-&[r#"spec.validation.openAPIV3Schema: Invalid value: "": OpenAPIV3Schema 'schema' is not supported"#]);
-}
+    #[test]
+    fn a_schema_names_no_dialect() {
+        check(
+            |o| o["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["$schema"] = "a".into(),
+            &[r#"spec.validation.openAPIV3Schema: Invalid value: "": OpenAPIV3Schema 'schema' is not supported"#],
+        );
+    }
 }

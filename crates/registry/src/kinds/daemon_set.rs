@@ -38,6 +38,9 @@ impl Strategy for Rules {
 
     fn prepare_create(&self, object: &mut DaemonSet, _ctx: &Context) {
         object.status = Some(DaemonSetStatus::default());
+        if template_generation(object).parse::<i64>().is_ok_and(|given| given < 1) {
+            object.metadata.annotations.get_or_insert_default().insert(TEMPLATE_GENERATION.to_owned(), "1".to_owned());
+        }
     }
 
     fn prepare_update(&self, new: &mut DaemonSet, old: &DaemonSet, ctx: &Context) {
@@ -45,20 +48,24 @@ impl Strategy for Rules {
         let template = |set: &DaemonSet| set.spec.as_ref().map(|spec| spec.template.clone());
         let annotation = |set: &DaemonSet| template_generation(set).parse::<i64>().ok();
         // What is no number is left for validation to refuse, unless it was stored so.
-if annotation(new).is_none() && annotation(old).is_some() { return; }
-let before = annotation(old).unwrap_or(1);
+        if annotation(new).is_none() && annotation(old).is_some() {
+            return;
+        }
+        let before = annotation(old).unwrap_or(1);
         let generation = if template(new) == template(old) { before } else { before.saturating_add(1) };
         let annotations = new.metadata.annotations.get_or_insert_default();
         annotations.insert(TEMPLATE_GENERATION.to_owned(), generation.to_string());
     }
 
     fn validate_create(&self, object: &DaemonSet, _ctx: &Context) -> ErrorList {
-        let mut errs = validate_generation(object); validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        let mut errs = validate_generation(object);
+        validate(&object.spec.clone().unwrap_or_default(), &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &DaemonSet, old: &DaemonSet, ctx: &Context) -> ErrorList {
-        let mut errs = validate_generation(new); if ctx.status {
+        let mut errs = validate_generation(new);
+        if ctx.status {
             validate_status(&new.status.clone().unwrap_or_default(), old, &mut errs);
             return errs;
         }
@@ -78,12 +85,12 @@ let before = annotation(old).unwrap_or(1);
 }
 
 fn template_generation(set: &DaemonSet) -> &str {
-set.metadata.annotations.as_ref().and_then(|all| all.get(TEMPLATE_GENERATION)).map_or("1", String::as_str)
+    set.metadata.annotations.as_ref().and_then(|all| all.get(TEMPLATE_GENERATION)).map_or("1", String::as_str)
 }
 
 fn validate_generation(set: &DaemonSet) -> ErrorList {
-let (given, path) = (template_generation(set), Path::new("metadata.annotations").key(TEMPLATE_GENERATION));
-given.parse::<i64>().err().map(|_| Error::invalid(&path, given, "must be an integer")).into_iter().collect()
+    let (given, path) = (template_generation(set), Path::new("metadata.annotations").key(TEMPLATE_GENERATION));
+    given.parse::<i64>().err().map(|_| Error::invalid(&path, given, "must be an integer")).into_iter().collect()
 }
 
 fn validate(s: &DaemonSetSpec, errs: &mut ErrorList) {

@@ -13,6 +13,7 @@ use crate::validation::{
 
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
+const MAX_HINTS: usize = 8;
 const MAX_PORTS: usize = 20000;
 const TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
 
@@ -88,6 +89,9 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
 }
 
 fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+    if list.len() > MAX_HINTS {
+        return errs.push(Error::too_many(path, list.len(), MAX_HINTS));
+    }
     for (i, name) in list.iter().enumerate() {
         each(rule(name), name, &path.index(i).child("name"), errs);
     }
@@ -97,13 +101,34 @@ fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut E
 fn address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorList) {
     let (path, faults) = (list.index(index), names::ip(value));
     match kind {
-        "FQDN" => each(names::dns_subdomain(value), value, &path, errs),
+        "FQDN" => domain(value, &path, errs),
         "IPv4" | "IPv6" if !faults.is_empty() => each(faults, value, &path, errs),
         "IPv4" | "IPv6" if value.contains(':') != (kind == "IPv6") => {
             errs.push(Error::invalid(list, value, &format!("must be an {kind} address")));
         }
-        "IPv4" | "IPv6" => routable(value, &path, errs),
+        "IPv4" | "IPv6" => match value.parse::<std::net::IpAddr>().map(|ip| ip.to_string()) {
+            Ok(canonical) if canonical != value => {
+                errs.push(Error::invalid(&path, value, &format!("must be in canonical form ({canonical:?})")));
+            }
+            _ => routable(value, &path, errs),
+        },
         _ => {}
+    }
+}
+
+/// A name of two labels or more, which may end in the dot of the root.
+fn domain(value: &str, path: &Path, errs: &mut ErrorList) {
+    if value.is_empty() {
+        return errs.push(Error::required(path, ""));
+    }
+    let name = value.strip_suffix('.').unwrap_or(value);
+    let faults = names::dns_subdomain(name);
+    if !faults.is_empty() {
+        errs.push(Error::invalid(path, name, &faults.join(",")));
+    } else if !name.contains('.') {
+        errs.push(Error::invalid(path, name, "should be a domain with at least two segments separated by dots"));
+    } else {
+        name.split('.').for_each(|label| each(names::dns_label(label), label, path, errs));
     }
 }
 

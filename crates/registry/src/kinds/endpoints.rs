@@ -105,7 +105,7 @@ pub(super) fn routable(value: &str, path: &Path, errs: &mut ErrorList) {
         IpAddr::V4(v4) if v4.octets()[..3] == [224, 0, 0] => {
             "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)".to_owned()
         }
-        IpAddr::V6(v6) if v6.segments()[0] == 0xff02 => {
+        IpAddr::V6(v6) if (v6.segments()[0] & 0xff0f) == 0xff02 => {
             "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)".to_owned()
         }
         _ => return,

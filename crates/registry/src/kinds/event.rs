@@ -26,7 +26,7 @@ impl Strategy for Rules {
         let namespace = text(&object.metadata.namespace);
         let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
         let involved = text(&object.involved_object.namespace);
-        agree(namespace, involved, &Path::new("involvedObject").child("namespace"), &mut errs);
+        agree(namespace, involved, object.event_time.is_some(), &mut errs);
         if object.event_time.is_some() {
             recorded(object, &mut errs);
         }
@@ -42,14 +42,15 @@ impl Strategy for Rules {
     }
 }
 
-/// An event lives beside its object; those of cluster-wide objects in `default` or `kube-system`.
-pub(super) fn agree(namespace: &str, involved: &str, path: &Path, errs: &mut ErrorList) {
+/// An event lives beside its object, or in `default` if that is cluster-wide. One with an `eventTime` may live anywhere
+/// if its object has a namespace, and also in `kube-system` if not.
+pub(super) fn agree(namespace: &str, involved: &str, is_timed: bool, errs: &mut ErrorList) {
     let fits = match involved {
-        "" => matches!(namespace, "default" | "kube-system"),
-        involved => involved == namespace,
+        "" => namespace == "default" || (is_timed && namespace == "kube-system"),
+        involved => is_timed || involved == namespace,
     };
     if !fits {
-        errs.push(Error::invalid(path, involved, "does not match event.namespace"));
+        errs.push(Error::invalid(&Path::new("involvedObject.namespace"), involved, "does not match event.namespace"));
     }
 }
 

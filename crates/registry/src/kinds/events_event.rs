@@ -55,7 +55,7 @@ fn common(object: &Event, ctx: &Context, errs: &mut ErrorList) {
     let namespace = text(&object.metadata.namespace);
     let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
     let involved = object.regarding.as_ref().map_or("", |r| text(&r.namespace));
-    event::agree(namespace, involved, &Path::new("involvedObject").child("namespace"), errs);
+    event::agree(namespace, involved, object.event_time.is_some(), errs);
     if object.event_time.is_some() {
         event::recorder(
             "reportingController",

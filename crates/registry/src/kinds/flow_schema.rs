@@ -49,7 +49,8 @@ impl Strategy for Rules {
             let why = "only the schema named 'exempt' may have matchingPrecedence 1";
             errs.push(Error::invalid(&at, precedence, why));
         }
-        let method = of.distinguisher_method.as_ref(); if let Some(method) = method.filter(|method| !METHODS.contains(&method.type_.as_str())) {
+        let method = of.distinguisher_method.as_ref();
+        if let Some(method) = method.filter(|method| !METHODS.contains(&method.type_.as_str())) {
             errs.push(shown::not_supported(&spec().child("distinguisherMethod.type"), method, METHODS));
         }
         let level = &of.priority_level_configuration.name;
@@ -186,8 +187,9 @@ fn urls(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
         let why = match url.as_str() {
             "" => "must not be empty",
             url if !url.starts_with('/') => "must start with slash",
+            url if url.contains(' ') => "must not contain white-space",
             url if url.contains("//") => "must not contain double slash",
-            url if url.trim_end_matches('*').contains('*') => "wildcard can only do suffix matching",
+            url if url.strip_suffix("/*").unwrap_or(url).contains('*') => "wildcard can only do suffix matching",
             _ => continue,
         };
         errs.push(Error::invalid(&at.index(n), url.as_str(), why));

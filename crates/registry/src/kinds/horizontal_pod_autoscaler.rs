@@ -122,6 +122,7 @@ fn validate(s: &HorizontalPodAutoscalerSpec, errs: &mut ErrorList) {
 
 fn scaled(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
     reference::kind_and_name(&r.kind, &r.name, path, errs);
+    reference::api_version(text(&r.api_version), path, errs);
     // Nothing else of the core group has a scale.
     let version = text(&r.api_version);
     if r.kind != "ReplicationController" && version.split_once('/').is_none_or(|(group, _)| group.is_empty()) {

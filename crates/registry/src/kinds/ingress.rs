@@ -66,6 +66,11 @@ impl Strategy for Rules {
         Vec::from_iter(applies.then(|| advice.to_owned()))
     }
 
+    fn status_warnings(&self, object: &Ingress) -> Vec<String> {
+        let all = object.status.iter().filter_map(|of| of.load_balancer.as_ref()?.ingress.as_ref()).flatten();
+        warnings::balancer(all.map(|ingress| &ingress.ip))
+    }
+
     fn has_generation(&self) -> bool {
         true
     }
@@ -112,9 +117,10 @@ fn host(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         return;
     }
-    if name.parse::<std::net::IpAddr>().is_ok() {
+    if names::lenient_ip(name).is_some() {
         errs.push(Error::invalid(path, name, "must be a DNS name, not an IP address"));
-    } else if name.contains('*') {
+    }
+    if name.contains('*') {
         each(names::wildcard_subdomain(name), name, path, errs);
     } else {
         each(names::dns_subdomain(name), name, path, errs);

@@ -2,6 +2,8 @@
 //! `prepare_create`.
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
+use k8s_openapi::api::core::v1::{Affinity, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::keep_other_half;
 use crate::defaults::{fill, fill_text, template};
@@ -17,6 +19,8 @@ const OLD_UID_LABEL: &str = "controller-uid";
 const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const OLD_NAME_LABEL: &str = "job-name";
 const MAX_INDEXED: i32 = 100_000;
+/// Of a job with more indexes than that, so many may run at once, and so many may fail.
+const MAX_SCATTERED: i32 = 10_000;
 const MAX_MANAGER_BYTES: usize = 63;
 
 pub struct Rules;
@@ -75,7 +79,7 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, object: &Job) -> Vec<String> {
-        warnings::workload(&object.metadata, object.spec.as_ref().map(|s| &s.template), &spec().child("template"))
+        spec_warnings(&object.metadata, object.spec.as_ref(), &spec())
     }
 
     fn orphans_by_default(&self) -> bool {
@@ -85,6 +89,20 @@ impl Strategy for Rules {
     fn has_generation(&self) -> bool {
         true
     }
+}
+
+/// Also of a CronJob's template.
+pub(super) fn spec_warnings(of: &ObjectMeta, job: Option<&JobSpec>, path: &Path) -> Vec<String> {
+    let advice = "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
+        Kubernetes might not be able to track completedIndexes when a big number of indexes fail";
+    let is_large = job.is_some_and(|job| {
+        text(&job.completion_mode) == "Indexed"
+            && job.completions > Some(MAX_INDEXED)
+            && job.parallelism > Some(MAX_SCATTERED)
+    });
+    let mut found = warnings::workload(of, job.map(|job| &job.template), &path.child("template"));
+    found.extend(is_large.then(|| format!("{path}: {advice}")));
+    found
 }
 
 fn defaults(spec: &mut JobSpec) {
@@ -219,9 +237,33 @@ fn restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
-let Some(most) = job.max_failed_indexes else { return };
-if job.completions.is_some_and(|all| most > all) { errs.push(Error::invalid(path, most, "must be less than or equal to completions")); }
-if most > MAX_INDEXED { errs.push(Error::invalid(path, most, &format!("must be less than or equal to {MAX_INDEXED}"))); }
+    let Some(most) = job.max_failed_indexes else { return };
+    if job.completions.is_some_and(|all| most > all) {
+        errs.push(Error::invalid(path, most, "must be less than or equal to completions"));
+    }
+    if most > MAX_INDEXED {
+        errs.push(Error::invalid(path, most, &format!("must be less than or equal to {MAX_INDEXED}")));
+    }
+}
+
+/// The status lists the indexes that have ended, and must fit into the object however they fall.
+fn scattered(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+    if job.completions <= Some(MAX_INDEXED) || job.backoff_limit_per_index.is_none() {
+        return;
+    }
+    if job.max_failed_indexes.is_none() {
+        let detail = format!("must be specified when completions is above {MAX_INDEXED}");
+        errs.push(Error::required(&path.child("maxFailedIndexes"), &detail));
+    }
+    let detail = format!(
+        "must be less than or equal to {MAX_SCATTERED} when completions are above {MAX_INDEXED} and used with backoff \
+         limit per index"
+    );
+    for (count, field) in [(job.parallelism, "parallelism"), (job.max_failed_indexes, "maxFailedIndexes")] {
+        if count > Some(MAX_SCATTERED) {
+            errs.push(Error::invalid(&path.child(field), count, &detail));
+        }
+    }
 }
 
 fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
@@ -239,6 +281,7 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
             let detail = format!("must be less than or equal to {MAX_INDEXED} when completion mode is Indexed");
             errs.push(Error::invalid(&path.child("parallelism"), n, &detail));
         }
+        scattered(job, path, errs);
     } else if job.completion_mode.is_none() || mode == "NonIndexed" {
         for (limit, field) in
             [(job.backoff_limit_per_index, "backoffLimitPerIndex"), (job.max_failed_indexes, "maxFailedIndexes")]
@@ -254,10 +297,10 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
 fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
     let path = spec().child("completions");
     let indexed = text(&was.completion_mode) == "Indexed";
-    if now.completions == was.completions {
+    if now.completions == was.completions || (indexed && now.completions.is_none()) {
         return;
     }
-    if !indexed || now.completions.is_none() || was.completions.is_none() {
+    if !indexed || was.completions.is_none() {
         immutable(&now.completions, &was.completions, &path, errs);
     } else if now.completions != now.parallelism {
         let detail = "can only be modified in tandem with spec.parallelism";
@@ -280,7 +323,9 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
         for (new, old) in new.containers.iter_mut().zip(&old.containers).chain(init) {
             new.resources.clone_from(&old.resources);
         }
-        new.affinity.clone_from(&old.affinity);
+        if among_pods(new) == among_pods(old) {
+            new.affinity.clone_from(&old.affinity);
+        }
         new.node_selector.clone_from(&old.node_selector);
         new.tolerations.clone_from(&old.tolerations);
         new.scheduling_gates.clone_from(&old.scheduling_gates);
@@ -289,4 +334,9 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     if template != was.template {
         immutable(&now.template, &was.template, &spec().child("template"), errs);
     }
+}
+
+/// The part of the affinity that stays fixed even then.
+fn among_pods(pod: &PodSpec) -> Affinity {
+    Affinity { node_affinity: None, ..pod.affinity.clone().unwrap_or_default() }
 }

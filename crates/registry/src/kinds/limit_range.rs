@@ -95,6 +95,19 @@ fn validate(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     ordered(item, path, errs);
     ratios(item, &path.child("maxLimitRequestRatio"), errs);
     by_type(item, path, errs);
+    not_overcommitted(item, &path.child("defaultRequest"), errs);
+}
+
+/// With such defaults every pod that takes them would be refused.
+fn not_overcommitted(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+    for (name, request) in item.default_request.iter().flatten().filter(|(name, _)| !resources::may_overcommit(name)) {
+        let Some(limit) = item.default.as_ref().and_then(|limits| limits.get(name)) else { continue };
+        if resources::value(&limit.0) != resources::value(&request.0) {
+            let detail =
+                format!("default value {} must equal to defaultRequest value {} in {name}", limit.0, request.0);
+            errs.push(Error::invalid(&path.key(name), request.0.as_str(), &detail));
+        }
+    }
 }
 
 fn by_type(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {

@@ -1,5 +1,67 @@
 //! The table: one row and one file per kind.
 
+// Written out, or rustfmt would not find them.
+pub mod api_service;
+pub mod certificate_signing_request;
+pub mod cluster_role;
+pub mod cluster_role_binding;
+pub mod config_map;
+pub mod controller_revision;
+pub mod cron_job;
+pub mod csi_driver;
+pub mod csi_node;
+pub mod csi_storage_capacity;
+pub mod custom_resource_definition;
+pub mod daemon_set;
+pub mod deployment;
+pub mod device_class;
+pub mod endpoint_slice;
+pub mod endpoints;
+pub mod event;
+pub mod events_event;
+pub mod flow_schema;
+pub mod horizontal_pod_autoscaler;
+pub mod horizontal_pod_autoscaler_v1;
+pub mod ingress;
+pub mod ingress_class;
+pub mod ip_address;
+pub mod job;
+pub mod lease;
+pub mod limit_range;
+pub mod mutating_admission_policy;
+pub mod mutating_admission_policy_binding;
+pub mod mutating_webhook_configuration;
+pub mod namespace;
+pub mod network_policy;
+pub mod node;
+pub mod persistent_volume;
+pub mod persistent_volume_claim;
+pub mod pod;
+pub mod pod_disruption_budget;
+pub mod pod_template;
+pub mod priority_class;
+pub mod priority_level_configuration;
+pub mod replica_set;
+pub mod replication_controller;
+pub mod resource_claim;
+pub mod resource_claim_template;
+pub mod resource_quota;
+pub mod resource_slice;
+pub mod role;
+pub mod role_binding;
+pub mod runtime_class;
+pub mod secret;
+pub mod service;
+pub mod service_account;
+pub mod service_cidr;
+pub mod stateful_set;
+pub mod storage_class;
+pub mod validating_admission_policy;
+pub mod validating_admission_policy_binding;
+pub mod validating_webhook_configuration;
+pub mod volume_attachment;
+pub mod volume_attributes_class;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::ratchet::Ratchet;
@@ -15,8 +77,6 @@ pub struct Row {
 
 macro_rules! table {
     ($( $group:literal $version:literal $kind:ident $module:ident; )*) => {
-        $( pub mod $module; )*
-
         /// Every kind this server has rules for.
         pub static TABLE: &[Row] = &[
             $( Row { group: $group, version: $version, kind: stringify!($kind), strategy: &Ratchet($module::Rules) }, )*

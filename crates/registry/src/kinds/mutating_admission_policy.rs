@@ -5,7 +5,9 @@ use schema::cel::{Scope, Wanted};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::admission::{FAILURE_POLICIES, Names, REINVOCATION_POLICIES, conditions, expression, matching, policy};
+use crate::validation::admission::{
+    FAILURE_POLICIES, Names, REINVOCATION_POLICIES, conditions, expression, matching, policy,
+};
 use crate::validation::{Error, ErrorList, Path, items, one_of, spec, text};
 
 const CONFIGURATION: &str = "ApplyConfiguration";

@@ -45,6 +45,21 @@ impl Strategy for Rules {
         Strategy::validate_create(self, new, ctx)
     }
 
+    fn warnings(&self, object: &NetworkPolicy) -> Vec<String> {
+        let (Some(s), mut found) = (&object.spec, Vec::new()) else { return Vec::new() };
+        let ingress = s.ingress.iter().flatten().enumerate().map(|(at, rule)| ("ingress", at, "from", &rule.from));
+        let egress = s.egress.iter().flatten().enumerate().map(|(at, rule)| ("egress", at, "to", &rule.to));
+        for (rules, at, side, peers) in ingress.chain(egress) {
+            for (path, peer) in items(peers, &spec().child(rules).index(at).child(side)) {
+                let Some(block) = &peer.ip_block else { continue };
+                found.extend(crate::warnings::range(&block.cidr, &path.child("ipBlock.cidr")));
+                let path = path.child("ipBlock.except");
+                found.extend(items(&block.except, &path).filter_map(|(at, range)| crate::warnings::range(range, &at)));
+            }
+        }
+        found
+    }
+
     fn has_generation(&self) -> bool {
         true
     }

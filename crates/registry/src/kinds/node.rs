@@ -63,7 +63,9 @@ impl Strategy for Rules {
     fn warnings(&self, object: &Node) -> Vec<String> {
         let advice = "spec.externalID: this field is deprecated, and is unused by Kubernetes";
         let applies = object.spec.as_ref().is_some_and(|s| !text(&s.external_id).is_empty());
-        Vec::from_iter(applies.then(|| advice.to_owned()))
+        let ranges = object.spec.iter().flat_map(|s| s.pod_cidrs.iter().flatten()).enumerate();
+        let odd = ranges.filter_map(|(at, range)| crate::warnings::range(range, &Path::new("spec.podCIDRs").index(at)));
+        applies.then(|| advice.to_owned()).into_iter().chain(odd).collect()
     }
 }
 
@@ -73,6 +75,15 @@ fn drop_config_source(node: &mut Node) {
 }
 
 fn validate(object: &Node, errs: &mut ErrorList) {
+    const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+    if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(TAINTS)) {
+        let path = Path::new("metadata.annotations");
+        scheduling::taints(
+            &crate::validation::pod_annotations::embedded(TAINTS, json, &path, errs),
+            &path.child(TAINTS),
+            errs,
+        );
+    }
     let Some(node) = &object.spec else { return };
     scheduling::taints(&node.taints, &Path::new("metadata").child("taints"), errs);
     for (path, cidr) in items(&node.pod_cidrs, &spec().child("podCIDRs")) {
@@ -87,6 +98,9 @@ fn validate(object: &Node, errs: &mut ErrorList) {
 
 fn capacity(object: &Node, errs: &mut ErrorList) {
     let Some(node) = &object.status else { return };
+    if let Some(swap) = node.node_info.as_ref().and_then(|of| of.swap.as_ref()?.capacity).filter(|bytes| *bytes < 0) {
+        errs.push(Error::invalid(&Path::new("metadata.nodeSwapStatus.capacity"), swap, "must be greater than zero"));
+    }
     for (list, name) in [(&node.capacity, "capacity"), (&node.allocatable, "allocatable")] {
         for (resource, quantity) in list.iter().flatten() {
             resources::quantity(resource, quantity, &status().child(name).child(resource), errs);

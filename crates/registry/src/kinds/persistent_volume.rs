@@ -1,5 +1,6 @@
 //! PersistentVolume: where it lies is given once.
 
+use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, VolumeNodeAffinity,
 };
@@ -11,8 +12,9 @@ use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, items, json, maybe_name, maybe_one_of, names, reference, required,
     resources, selector, shown, spec, text, volume, volume_driver,
 };
-use crate::warnings::OLD_NODE_LABELS;
+use crate::warnings::{self, OLD_NODE_LABELS};
 
+const OLD_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
 pub(super) const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 /// Of several the first is checked, and the others are refused.
 const SOURCES: &str = "hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi \
@@ -30,9 +32,7 @@ impl Strategy for Rules {
         fill_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
         fill(&mut spec.volume_mode, "Filesystem".to_owned());
         round([&mut spec.capacity]);
-        if let Some(iscsi) = &mut spec.iscsi {
-            fill_text(&mut iscsi.iscsi_interface, "default");
-        }
+        crate::defaults::volume::persistent(spec);
         if let Some(path) = &mut spec.host_path {
             fill(&mut path.type_, String::new());
         }
@@ -60,6 +60,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &PersistentVolume, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        old_options(object, &mut errs);
         errs
     }
 
@@ -68,6 +69,7 @@ impl Strategy for Rules {
         if ctx.status {
             return errs;
         }
+        old_options(new, &mut errs);
         let (new, mut old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
         // A driver may learn to expand volumes after it has made them.
@@ -81,6 +83,10 @@ impl Strategy for Rules {
             errs.push(shown::changed(&spec().child("persistentvolumesource"), detail, &new, &old));
         }
         crate::validation::immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
+        if old.volume_attributes_class_name.is_some() && new.volume_attributes_class_name.is_none() {
+            let detail = "update from non-nil value to nil is forbidden";
+            errs.push(Error::forbidden(&spec().child("volumeAttributesClassName"), detail));
+        }
         if old.node_affinity.is_some()
             && new.node_affinity != old.node_affinity
             && new.node_affinity != with_new_labels(&old)
@@ -94,8 +100,27 @@ impl Strategy for Rules {
     fn warnings(&self, object: &PersistentVolume) -> Vec<String> {
         let advice = "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. \
             Instead, the recommended approach is to use dynamic provisioning.";
-        let applies = object.spec.as_ref().is_some_and(|s| text(&s.persistent_volume_reclaim_policy) == "Recycle");
-        Vec::from_iter(applies.then(|| advice.to_owned()))
+        let mut found = Vec::from_iter(warnings::superseded(&object.metadata, OLD_CLASS, "v1.8", "storageClassName"));
+        found.extend(warnings::superseded(&object.metadata, OLD_OPTIONS, "v1.31", "mountOptions"));
+        let Some(s) = &object.spec else { return found };
+        found.extend((text(&s.persistent_volume_reclaim_policy) == "Recycle").then(|| advice.to_owned()));
+        if let Some(nodes) = s.node_affinity.as_ref().and_then(|of| of.required.as_ref()) {
+            warnings::node_terms(&nodes.node_selector_terms, &spec().child("nodeAffinity.required"), &mut found);
+        }
+        found.extend(warnings::gone_drivers!(s, spec()));
+        found
+    }
+}
+
+/// The annotation is read by the drivers that there were in its day.
+fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
+    let is_set = object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(OLD_OPTIONS));
+    let Some(s) = object.spec.as_ref().filter(|_| is_set) else { return };
+    let deaf = [s.host_path.is_some(), s.local.is_some(), s.csi.is_some(), s.fc.is_some(), s.flex_volume.is_some()];
+    let gone = [s.flocker.is_some(), s.portworx_volume.is_some(), s.scale_io.is_some(), s.storageos.is_some()];
+    if deaf.contains(&true) || gone.contains(&true) {
+        let path = Path::new("metadata.annotations").child(OLD_OPTIONS);
+        errs.push(Error::forbidden(&path, "may not specify mount options for this volume type"));
     }
 }
 
@@ -165,16 +190,20 @@ fn classes(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
         errs.push(Error::required(&at, "an empty string is disallowed"));
     }
     maybe_name(text(&s.volume_attributes_class_name), names::dns_subdomain, &at, errs);
+    if s.volume_attributes_class_name.is_some() && s.csi.is_none() {
+        errs.push(Error::required(&spec().child("csi"), "has to be specified when using volumeAttributesClassName"));
+    }
 }
 
 fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     let fields = source(s);
     let mut set = SOURCES.split(' ').filter(|name| fields.get(name).is_some());
     let Some(first) = set.next() else { return errs.push(Error::required(&spec(), "must specify a volume type")) };
-    
+
     if let Some(path) = &s.host_path {
         volume::host_path(path, &spec().child("hostPath"), errs);
-        if path.path == "/" && text(&s.persistent_volume_reclaim_policy) == "Recycle" {
+        let is_root = path.path.starts_with('/') && path.path.split('/').all(|part| matches!(part, "" | "."));
+        if is_root && text(&s.persistent_volume_reclaim_policy) == "Recycle" {
             let detail = "may not be 'recycle' for a hostPath mount of '/'";
             errs.push(Error::forbidden(&spec().child("persistentVolumeReclaimPolicy"), detail));
         }
@@ -182,11 +211,14 @@ fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     if s.local.is_some() && s.node_affinity.is_none() {
         errs.push(Error::required(&spec().child("nodeAffinity"), "Local volume requires node affinity"));
     }
-    volume_driver::sources(&serde_json::json!({first: fields[first]}), &spec(), errs);
-    s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));set.for_each(|name| errs.push(Error::forbidden(&spec().child(name), "may not specify more than 1 volume type")));
+    let source = serde_json::json!({first: fields[first]});
+    volume_driver::sources(&source, &spec(), errs);
+    volume_driver::secret_namespaces(&source, &spec(), errs);
+    s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));
+    set.for_each(|name| errs.push(Error::forbidden(&spec().child(name), "may not specify more than 1 volume type")));
 }
 
-fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {
+pub(super) fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {
     required(&of.volume_handle, &path.child("volumeHandle"), errs);
     let secrets = [
         (&of.controller_publish_secret_ref, "controllerPublishSecretRef"),

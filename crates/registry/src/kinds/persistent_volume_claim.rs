@@ -1,5 +1,6 @@
 //! PersistentVolumeClaim: what is asked for is given once; a bound claim may ask for more room.
 
+use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
 
 use super::keep_other_half;
@@ -8,8 +9,8 @@ use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{Amount, ResourceList};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, immutable, maybe_name, names, required, resources, selector, shown,
-    spec, status, supported, text,
+    Error, ErrorList, IMMUTABLE, Path, absent_or_one_of, each, immutable, maybe_name, names, required, resources,
+    selector, shown, spec, status, supported, text,
 };
 use crate::warnings;
 
@@ -63,47 +64,81 @@ impl Strategy for Rules {
         }
         let capacity = storage(old.status.as_ref().and_then(|s| s.capacity.as_ref()));
         let bound = old.status.as_ref().is_some_and(|s| text(&s.phase) == "Bound");
+        let is_modified = old.status.as_ref().is_some_and(|s| s.current_volume_attributes_class_name.is_some());
+        let annotated = [new, old].map(|claim| claim.metadata.annotations.as_ref().and_then(|all| all.get(OLD_CLASS)));
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         claim_spec(&new, &spec(), &mut errs);
-        let rest = masked(&new, &old, bound);
+        let mut rest = masked(&new, &old, bound);
+        class(&mut rest, &old, annotated, &mut errs);
         if rest != old {
             errs.push(shown::changed(&spec(), ONLY, &rest, &old));
         }
         shrunk(&new, &old, capacity, &mut errs);
         immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
+        if is_modified && new.volume_attributes_class_name != old.volume_attributes_class_name {
+            attributes_kept(&new, &mut errs);
+        }
         errs
     }
 
     fn warnings(&self, object: &PersistentVolumeClaim) -> Vec<String> {
-        object.spec.iter().filter_map(|of| warnings::claim(of, &spec())).collect()
+        let class = warnings::superseded(&object.metadata, OLD_CLASS, "v1.8", "storageClassName");
+        class.into_iter().chain(object.spec.iter().flat_map(|of| warnings::claim(of, &spec()))).collect()
     }
 }
 
 fn settle_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVolumeClaimSpec>) {
-// Sources in other namespaces are behind a gate that is off upstream.
-if old.is_none_or(|old| old.data_source_ref.is_none()) { spec.data_source_ref.take_if(|source| !text(&source.namespace).is_empty()); }
-if old.is_none_or(|old| old.data_source.is_none()) && spec.data_source_ref.is_none() {
+    // Sources in other namespaces are behind a gate that is off upstream.
+    if old.is_none_or(|old| old.data_source_ref.is_none()) {
+        spec.data_source_ref.take_if(|source| !text(&source.namespace).is_empty());
+    }
+    if old.is_none_or(|old| old.data_source.is_none()) && spec.data_source_ref.is_none() {
         spec.data_source.take_if(|source| !OLD_SOURCES.contains(&(text(&source.api_group), &source.kind)));
     }
     volume::data_sources(spec);
 }
 
-/// The new spec with what may change put back: the volume while none is bound, the class while none is set, the size.
+/// The new spec with what may change put back: the volume while none is bound, the size.
 fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, bound: bool) -> PersistentVolumeClaimSpec {
     let mut spec = new.clone();
     if text(&old.volume_name).is_empty() {
         spec.volume_name.clone_from(&old.volume_name);
     }
-    if old.storage_class_name.is_none() {
-        spec.storage_class_name = None;
-    }
-    if bound && let (Some(now), Some(was)) = (&mut spec.resources, &old.resources) {
-        now.requests.clone_from(&was.requests);
+    let was = old.resources.as_ref().and_then(|r| r.requests.as_ref()?.get("storage"));
+    if bound && let (Some(now), Some(was)) = (spec.resources.as_mut().and_then(|r| r.requests.as_mut()), was) {
+        now.insert("storage".to_owned(), was.clone());
     }
     if bound {
         spec.volume_attributes_class_name.clone_from(&old.volume_attributes_class_name);
     }
     spec
+}
+
+/// A class may be named once, and may move from the old annotation into the spec; there it is put back for the comparison.
+fn class(
+    new: &mut PersistentVolumeClaimSpec,
+    old: &PersistentVolumeClaimSpec,
+    [now, was]: [Option<&String>; 2],
+    errs: &mut ErrorList,
+) {
+    let is_first = old.storage_class_name.is_none() && (was.is_none() || was == new.storage_class_name.as_ref());
+    let has_moved = is_first && was.is_some() && now.is_none();
+    let [now, was] = [now, was].map(|class| class.map_or("", String::as_str));
+    if now != was && !has_moved {
+        errs.push(Error::invalid(&Path::new("metadata.annotations").child(OLD_CLASS), now, IMMUTABLE));
+    }
+    new.storage_class_name.take_if(|_| is_first);
+}
+
+/// A volume that has taken on the attributes of a class can only go on to those of another.
+fn attributes_kept(new: &PersistentVolumeClaimSpec, errs: &mut ErrorList) {
+    let what = match new.volume_attributes_class_name.as_deref() {
+        None => "nil",
+        Some("") => "empty string",
+        Some(_) => return,
+    };
+    let detail = format!("update to {what} is forbidden when status.currentVolumeAttributesClassName is not nil");
+    errs.push(Error::forbidden(&spec().child("volumeAttributesClassName"), &detail));
 }
 
 fn storage(list: Option<&ResourceList>) -> Amount {
@@ -163,10 +198,10 @@ fn data_sources(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList
         }
     }
     let namespace = s.data_source_ref.as_ref().map_or("", |of| text(&of.namespace));
-maybe_name(namespace, names::dns_label, &path.child("dataSourceRef.namespace"), errs);
-if old.is_some() && !namespace.is_empty() {
-errs.push(Error::invalid_shown(path, "{}", "may not be specified when dataSourceRef.namespace is specified"));
-} else if old.is_some() && new.is_some() && old != new {
+    maybe_name(namespace, names::dns_label, &path.child("dataSourceRef.namespace"), errs);
+    if old.is_some() && !namespace.is_empty() {
+        errs.push(Error::invalid_shown(path, "{}", "may not be specified when dataSourceRef.namespace is specified"));
+    } else if old.is_some() && new.is_some() && old != new {
         errs.push(Error::invalid_shown(path, "{}", "must match dataSourceRef"));
     }
 }

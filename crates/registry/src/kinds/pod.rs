@@ -1,5 +1,7 @@
 //! Pod. Its spec is all but immutable once written; its status belongs to the kubelet.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodIP, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -62,6 +64,9 @@ impl Strategy for Rules {
         if !class.is_empty() {
             fill_text(&mut status.qos_class, class);
         }
+        if let Some(before) = &old.status {
+            keep_observed(status, before);
+        }
     }
 
     fn validate_create(&self, object: &Pod, _ctx: &Context) -> ErrorList {
@@ -80,8 +85,10 @@ impl Strategy for Rules {
             let detail = "cannot be set until all schedulingGates have been cleared";
             errs.push(Error::forbidden(&spec().child("nodeName"), detail));
         }
-        pod_annotations::annotations(&object.metadata.annotations, pod, &Path::new("metadata.annotations"), &mut errs);
-        mirror(object, pod, &mut errs);
+        let (annotations, at) = (&object.metadata.annotations, Path::new("metadata.annotations"));
+        pod_annotations::annotations(annotations, pod, &at, &mut errs);
+        pod_annotations::mirror(annotations, pod, &at, &mut errs);
+        pod_annotations::same_profiles(annotations, pod, &spec(), &mut errs);
         errs
     }
 
@@ -108,9 +115,19 @@ impl Strategy for Rules {
             return Vec::new();
         }
         let mut found = Vec::from_iter(warnings::host_name(&object.metadata, "the Pod's hostname"));
-        warnings::old_annotations(object.metadata.annotations.as_ref(), &Path::new("metadata"), &mut found);
-        found.extend(object.spec.iter().flat_map(|s| warnings::pod_spec(s, &spec())));
+        if let Some(own) = &object.spec {
+            warnings::old_annotations(&object.metadata, own, true, &Path::new("metadata"), &mut found);
+            found.extend(warnings::pod_spec(own, &spec()));
+        }
         found
+    }
+
+    fn status_warnings(&self, object: &Pod) -> Vec<String> {
+        let Some(status) = &object.status else { return Vec::new() };
+        let own = status.pod_ips.iter().flatten().enumerate().map(|(at, of)| ("podIPs", at, &of.ip));
+        let hosts = status.host_ips.iter().flatten().enumerate().map(|(at, of)| ("hostIPs", at, &of.ip));
+        let path = |list, at| Path::new("status").child(list).index(at).child("ip");
+        own.chain(hosts).filter_map(|(list, at, ip)| warnings::address(ip, &path(list, at))).collect()
     }
 
     fn has_generation(&self) -> bool {
@@ -151,12 +168,12 @@ fn waiting_for_gates(now: jiff::Timestamp) -> PodCondition {
     }
 }
 
-/// A mirror pod stands for a static one, which is bound to its node from the start.
-fn mirror(object: &Pod, pod: &PodSpec, errs: &mut ErrorList) {
-    let marked = object.metadata.annotations.as_ref().is_some_and(|a| a.contains_key(MIRROR));
-    if marked && text(&pod.node_name).is_empty() {
-        let at = Path::new("metadata").child("annotations").key(MIRROR);
-        errs.push(Error::invalid(&at, "", "must set spec.nodeName if mirror pod annotation is set"));
+/// Clients that are older than `observedGeneration` leave it out, and must not wipe it by that.
+fn keep_observed(new: &mut PodStatus, old: &PodStatus) {
+    new.observed_generation = new.observed_generation.filter(|n| *n != 0).or(old.observed_generation);
+    let before: BTreeMap<_, _> = old.conditions.iter().flatten().map(|c| (&c.type_, c.observed_generation)).collect();
+    for condition in new.conditions.iter_mut().flatten().filter(|c| c.observed_generation.unwrap_or(0) == 0) {
+        condition.observed_generation = before.get(&condition.type_).copied().flatten();
     }
 }
 

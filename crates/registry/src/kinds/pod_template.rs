@@ -33,5 +33,4 @@ impl Strategy for Rules {
     fn has_generation(&self) -> bool {
         true
     }
-
 }

@@ -23,10 +23,10 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let (name, value) = (text(&object.metadata.name), object.value.unwrap_or(0));
         if name.starts_with("system-") {
-            if !SYSTEM.contains(&(name, value)) {
-                let detail = "priority class names with 'system-' prefix are reserved for system use only. error: "
-                    .to_owned()
-                    + &format!("{name} is not a known system priority class");
+            if let Some(why) = unlike_system(name, value, object.global_default == Some(true)) {
+                let detail = format!(
+                    "priority class names with 'system-' prefix are reserved for system use only. error: {why}"
+                );
                 errs.push(Error::forbidden(&metadata().child("name"), &detail));
             }
         } else if value > USER_MAX {
@@ -53,6 +53,15 @@ impl Strategy for Rules {
 
     fn has_generation(&self) -> bool {
         true
+    }
+}
+
+/// In what a class differs from the system's own of that name.
+fn unlike_system(name: &str, value: i32, is_default: bool) -> Option<String> {
+    match SYSTEM.iter().find(|(known, _)| *known == name) {
+        None => Some(format!("{name} is not a known system priority class")),
+        Some((_, fixed)) if *fixed != value => Some(format!("value of {name} PriorityClass must be {fixed}")),
+        Some(_) => is_default.then(|| format!("globalDefault of {name} PriorityClass must be false")),
     }
 }
 

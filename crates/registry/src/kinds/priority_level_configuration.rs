@@ -48,11 +48,13 @@ impl Strategy for Rules {
         let exempt = text(&object.metadata.name) == "exempt";
         supported(&of.type_, &["Exempt", "Limited"], &spec().child("type"), &mut errs);
         if exempt != (of.type_ == "Exempt") {
-            let why = format!("must be 'Exempt' if and only if `name` is 'exempt', but is {:?}", of.type_);
-            errs.push(Error::invalid(&spec().child("type"), of.type_.as_str(), &why));
+            let why = "must be 'Exempt' if and only if `name` is 'exempt'";
+            errs.push(Error::invalid(&spec().child("type"), of.type_.as_str(), why));
         }
         if of.type_ == "Limited" && of.exempt.is_some() {
             errs.push(Error::forbidden(&spec().child("exempt"), "must be nil if the type is Limited"));
+        } else if let Some(given) = &of.exempt {
+            seats(given.nominal_concurrency_shares, given.lendable_percent, &spec().child("exempt"), &mut errs);
         }
         match (&of.limited, of.type_.as_str()) {
             (None, "Limited") => {
@@ -85,17 +87,22 @@ impl Strategy for Rules {
     }
 }
 
-fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut ErrorList) {
-    let shares = limited.nominal_concurrency_shares.unwrap_or(0);
+/// What a level has and what it lends, be it limited or exempt.
+fn seats(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorList) {
+    let shares = shares.unwrap_or(0);
     if shares < 0 {
         let at = path.child("nominalConcurrencyShares");
         errs.push(Error::invalid(&at, shares, "must be a non-negative integer"));
     }
-    let lends = limited.lendable_percent.unwrap_or(0);
+    let lends = lends.unwrap_or(0);
     if !(0..=100).contains(&lends) {
         let at = path.child("lendablePercent");
         errs.push(Error::invalid(&at, lends, "must be between 0 and 100, inclusive"));
     }
+}
+
+fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut ErrorList) {
+    seats(limited.nominal_concurrency_shares, limited.lendable_percent, path, errs);
     if let Some(borrows) = limited.borrowing_limit_percent.filter(|borrows| *borrows < 0) {
         let at = path.child("borrowingLimitPercent");
         errs.push(Error::invalid(&at, borrows, "if specified, must be a non-negative integer"));
@@ -134,7 +141,7 @@ fn queues(queuing: &QueuingConfiguration, path: &Path, errs: &mut ErrorList) {
     let at = path.child("handSize");
     if hand > queues {
         errs.push(Error::invalid(&at, hand, &format!("should not be greater than queues ({queues})")));
-    } else if (0..hand).map(|taken| f64::from(queues - taken).log2()).sum::<f64>() > MAX_ENTROPY {
+    } else if f64::from(hand) * f64::from(queues).log2() > MAX_ENTROPY {
         let why = format!(
             "required entropy bits of deckSize {queues} and handSize {hand} should not be greater than {MAX_ENTROPY}"
         );

@@ -75,16 +75,24 @@ fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     if SCOPES.iter().any(|scope| held(scope) && !covers(scope, s)) {
         errs.push(shown::invalid(&path, &s.scopes, NOT_COVERED));
     }
-    if (held("BestEffort") && held("NotBestEffort")) || (held("Terminating") && held("NotTerminating")) {
+    if conflict(held) {
         errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
     }
     scope_selector(s, errs);
 }
 
+fn conflict(held: impl Fn(&str) -> bool) -> bool {
+    (held("BestEffort") && held("NotBestEffort")) || (held("Terminating") && held("NotTerminating"))
+}
+
+/// Storage is counted as `requests.storage`.
+fn is_counted(name: &str) -> bool {
+    resources::is_standard(name) && name != "storage"
+}
+
 /// Whether the scope has a bearing on each standard resource that the quota limits.
 fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
-    let mut standard =
-        s.hard.iter().flatten().map(|(name, _)| name.as_str()).filter(|name| resources::is_standard(name));
+    let mut standard = s.hard.iter().flatten().map(|(name, _)| name.as_str()).filter(|name| is_counted(name));
     standard.all(|name| match scope {
         "BestEffort" => name == "pods",
         "VolumeAttributesClass" => matches!(name, "persistentvolumeclaims" | "requests.storage"),
@@ -120,12 +128,18 @@ fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
             other => errs.push(Error::invalid(&path.child("operator"), other, "not a valid selector operator")),
         }
     }
+    if conflict(|scope| expressions().any(|e| e.scope_name == scope)) {
+        errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
+    }
 }
 
 fn amounts(list: &Option<ResourceList>, path: &Path, errs: &mut ErrorList) {
     for (name, quantity) in list.iter().flatten() {
         let path = path.key(name);
         resources::resource_name(name, &path, errs);
+        if !name.contains('/') && !is_counted(name) {
+            errs.push(Error::invalid(&path, name.as_str(), "must be a standard resource for quota"));
+        }
         resources::quantity(name, quantity, &path, errs);
     }
 }

@@ -46,9 +46,8 @@ impl Strategy for Rules {
     fn warnings(&self, object: &ResourceSlice) -> Vec<String> {
         let driver = &object.spec.driver;
         let upper = driver.chars().any(char::is_uppercase);
-        let words = || {
-            format!("spec.driver: driver names should be lowercase; {driver:?} contains uppercase characters")
-        };
+        let words =
+            || format!("spec.driver: driver names should be lowercase; {driver:?} contains uppercase characters");
         upper.then(words).into_iter().collect()
     }
 

@@ -1,5 +1,6 @@
 //! RuntimeClass: its handler is given once.
 
+use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::api::node::v1::RuntimeClass;
 
 use crate::strategy::{Context, Strategy};
@@ -16,11 +17,9 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &RuntimeClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         each(names::dns_label(&object.handler), &object.handler, &Path::new("handler"), &mut errs);
-        let path = Path::new("overhead").child("limits");
-        for (name, quantity) in object.overhead.iter().flat_map(|o| o.pod_fixed.iter().flatten()) {
-            resources::container_resource_name(name, &path.key(name), &mut errs);
-            resources::quantity(name, quantity, &path.key(name), &mut errs);
-        }
+        let limits = object.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.clone());
+        let overhead = ResourceRequirements { limits, ..ResourceRequirements::default() };
+        resources::requirements(&overhead, &Path::new("overhead"), &mut errs);
         if let Some(s) = &object.scheduling {
             let path = Path::new("scheduling");
             selector::labels(&s.node_selector, &path.child("nodeSelector"), &mut errs);

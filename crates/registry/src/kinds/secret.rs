@@ -105,7 +105,7 @@ fn docker(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&at.key(key), ""));
         return;
     };
-    if let Err(error) = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&value.0) {
+    if let Err(error) = serde_json::from_slice::<Option<serde_json::Map<String, serde_json::Value>>>(&value.0) {
         let why = schema::syntax_error(&value.0).unwrap_or_else(|| error.to_string());
         errs.push(Error::invalid(&at.key(key), "<secret contents redacted>", &why));
     }

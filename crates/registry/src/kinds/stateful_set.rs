@@ -1,19 +1,21 @@
 //! StatefulSet. Its pods mount what its claim templates make, so those count as volumes of the template.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::apps::v1::{
     StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy, StatefulSetSpec, StatefulSetStatus,
     StatefulSetUpdateStrategy,
 };
 use k8s_openapi::api::core::v1::{
-    PersistentVolumeClaimStatus, PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume,
+    PersistentVolumeClaim, PersistentVolumeClaimStatus, PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume,
 };
 
 use super::{keep_other_half, persistent_volume_claim};
 use crate::defaults::{fill, fill_text, template, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, items, maybe_name, maybe_non_negative, names, non_negative, one_of, rolling, shown, spec,
-    status, template as check, text,
+    Error, ErrorList, Path, items, maybe_name, maybe_non_negative, names, non_negative, one_of, resources, rolling,
+    shown, spec, status, template as check, text,
 };
 use crate::warnings;
 
@@ -87,7 +89,7 @@ impl Strategy for Rules {
         let Some(s) = &object.spec else { return Vec::new() };
         let mut found = warnings::template(&s.template, &spec().child("template"));
         for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {
-            found.extend(claim.spec.as_ref().and_then(|of| warnings::claim(of, &path)));
+            found.extend(claim.spec.iter().flat_map(|of| warnings::claim(of, &path)));
         }
         if s.revision_history_limit.is_some_and(i32::is_negative) {
             let advice = "a negative value retains all historical revisions; a value >= 0 is recommended";
@@ -107,8 +109,30 @@ fn masked(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
         selector: new.selector.clone(),
         service_name: new.service_name.clone(),
         pod_management_policy: new.pod_management_policy.clone(),
-        volume_claim_templates: new.volume_claim_templates.clone(),
+        volume_claim_templates: claims_as_written(new, old),
         ..old.clone()
+    }
+}
+
+/// The new claim templates, in which an amount that is only written in another way is written as before.
+fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec<PersistentVolumeClaim>> {
+    let mut claims = new.volume_claim_templates.clone()?;
+    for (now, was) in claims.iter_mut().zip(old.volume_claim_templates.iter().flatten()) {
+        let now = now.spec.as_mut().and_then(|of| of.resources.as_mut());
+        let was = was.spec.as_ref().and_then(|of| of.resources.as_ref());
+        let (Some(now), Some(was)) = (now, was) else { continue };
+        keep_notation(&mut now.requests, &was.requests);
+        keep_notation(&mut now.limits, &was.limits);
+    }
+    Some(claims)
+}
+
+fn keep_notation(new: &mut Option<resources::ResourceList>, old: &Option<resources::ResourceList>) {
+    for (name, now) in new.iter_mut().flatten() {
+        let was = old.as_ref().and_then(|all| all.get(name));
+        if let Some(was) = was.filter(|was| resources::value(&was.0) == resources::value(&now.0)) {
+            now.clone_from(was);
+        }
     }
 }
 
@@ -148,9 +172,10 @@ fn with_claims(s: &StatefulSetSpec) -> PodTemplateSpec {
     // The controller overwrites both.
     (pod.hostname, pod.subdomain) = (None, None);
     let volumes = pod.volumes.get_or_insert_default();
-    for claim in s.volume_claim_templates.iter().flatten() {
-        let name = claim.metadata.name.clone().unwrap_or_default();
-        volumes.retain(|v| v.name != name);
+    let claimed: BTreeSet<&str> =
+        s.volume_claim_templates.iter().flatten().map(|claim| text(&claim.metadata.name)).collect();
+    volumes.retain(|v| !claimed.contains(v.name.as_str()));
+    for name in claimed.into_iter().map(str::to_owned) {
         let source = PersistentVolumeClaimVolumeSource { claim_name: name.clone(), ..Default::default() };
         volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
     }

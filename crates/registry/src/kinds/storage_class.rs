@@ -29,16 +29,22 @@ impl Strategy for Rules {
             let lower = object.provisioner.to_lowercase();
             each(names::qualified_name(&lower), &lower, &path, &mut errs);
         }
-        for key in object.parameters.iter().flatten().map(|(key, _)| key) {
-            if key.is_empty() {
-                errs.push(Error::invalid(&Path::new("parameters"), "", "field can not be empty."));
-            }
-        }
+        super::volume_attributes_class::parameters(&object.parameters, &Path::new("parameters"), &mut errs);
         maybe_one_of(text(&object.reclaim_policy), &["Delete", "Retain"], &Path::new("reclaimPolicy"), &mut errs);
         let modes = ["Immediate", "WaitForFirstConsumer"];
         supported(text(&object.volume_binding_mode), &modes, &Path::new("volumeBindingMode"), &mut errs);
         topologies(object, &mut errs);
         errs
+    }
+
+    fn warnings(&self, object: &StorageClass) -> Vec<String> {
+        let mut found = Vec::new();
+        for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {
+            for (path, requirement) in items(&term.match_label_expressions, &path.child("matchLabelExpressions")) {
+                found.extend(crate::warnings::old_node_label(&requirement.key, &path.child("key")));
+            }
+        }
+        found
     }
 
     fn validate_update(&self, new: &StorageClass, old: &StorageClass, ctx: &Context) -> ErrorList {

@@ -105,7 +105,13 @@ fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorLis
     absent_or_one_of(&rule.reason, REASONS, &path.child("reason"), errs);
 }
 
-fn audit_annotations(name: &str, list: &Option<Vec<AuditAnnotation>>, known: &Names, path: &Path, errs: &mut ErrorList) {
+fn audit_annotations(
+    name: &str,
+    list: &Option<Vec<AuditAnnotation>>,
+    known: &Names,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
     let given = list.as_deref().unwrap_or_default();
     if given.len() > MAX_ANNOTATIONS {
         let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
@@ -145,11 +151,11 @@ fn validate_status(of: &ValidatingAdmissionPolicyStatus) -> ErrorList {
 
 /// Of this JSONPath only the beginnings of words are checked, up to the first bracket or quote.
 fn field_ref(given: &str, path: &Path, errs: &mut ErrorList) {
-required(given, path, errs);
-let words = given.split(['[', '\'', '"']).take(1).flat_map(str::split_whitespace);
-let mut firsts = words.filter_map(|word| word.chars().next());
-if let Some(sign) = firsts.find(|sign| !sign.is_alphanumeric() && !"._$@+-".contains(*sign)) {
-let why = format!("invalid JSONPath: unrecognized character in action: U+{:04X} '{sign}'", u32::from(sign));
-errs.push(Error::invalid(path, given, &why));
-}}
-
+    required(given, path, errs);
+    let words = given.split(['[', '\'', '"']).take(1).flat_map(str::split_whitespace);
+    let mut firsts = words.filter_map(|word| word.chars().next());
+    if let Some(sign) = firsts.find(|sign| !sign.is_alphanumeric() && !"._$@+-".contains(*sign)) {
+        let why = format!("invalid JSONPath: unrecognized character in action: U+{:04X} '{sign}'", u32::from(sign));
+        errs.push(Error::invalid(path, given, &why));
+    }
+}

@@ -1,10 +1,12 @@
 //! VolumeAttachment: a volume is to be attached to a node, by whom it was once said.
 
+use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentStatus, VolumeError};
 
+use super::persistent_volume;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, Path, each,  names, required, shown, spec, status, text, volume_driver,
+    Error, ErrorList, IMMUTABLE, Path, each, forbid_set, names, required, shown, spec, status, text, volume_driver,
 };
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
@@ -31,11 +33,15 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &VolumeAttachment, _ctx: &Context) -> ErrorList {
         let mut errs = validate(object);
-volume_driver::driver_name(&object.spec.attacher, &spec().child("attacher"), &mut errs);
-if let Some(name) = &object.spec.source.persistent_volume_name { each(names::dns_subdomain(name), name, &spec().child("source.persistentVolumeName"), &mut errs); }
-errs }
+        volume_driver::driver_name(&object.spec.attacher, &spec().child("attacher"), &mut errs);
+        if let Some(name) = &object.spec.source.persistent_volume_name {
+            each(names::dns_subdomain(name), name, &spec().child("source.persistentVolumeName"), &mut errs);
+        }
+        errs
+    }
 
-    fn validate_update(&self, new: &VolumeAttachment, old: &VolumeAttachment, _ctx: &Context) -> ErrorList { let mut errs = validate(new);
+    fn validate_update(&self, new: &VolumeAttachment, old: &VolumeAttachment, _ctx: &Context) -> ErrorList {
+        let mut errs = validate(new);
         if new.spec != old.spec {
             errs.push(shown::invalid(&spec(), &new.spec, IMMUTABLE));
         }
@@ -47,18 +53,19 @@ errs }
     }
 }
 
-fn validate(object: &VolumeAttachment) -> ErrorList {let mut errs = ErrorList::new();
-        let of = &object.spec;
-        required(&of.attacher, &spec().child("attacher"), &mut errs);
-        source(&of.source, &spec().child("source"), &mut errs);
-        each(names::dns_subdomain(&of.node_name), &of.node_name, &spec().child("nodeName"), &mut errs);
-        if let Some(of) = &object.status {
-            metadata(of, &mut errs);
-            failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
-            failure(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
-        }
-        errs
+fn validate(object: &VolumeAttachment) -> ErrorList {
+    let mut errs = ErrorList::new();
+    let of = &object.spec;
+    required(&of.attacher, &spec().child("attacher"), &mut errs);
+    source(&of.source, &spec().child("source"), &mut errs);
+    each(names::dns_subdomain(&of.node_name), &of.node_name, &spec().child("nodeName"), &mut errs);
+    if let Some(of) = &object.status {
+        metadata(of, &mut errs);
+        failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
+        failure(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
     }
+    errs
+}
 
 fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
     let one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
@@ -69,7 +76,35 @@ fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
             let detail = "must specify non empty persistentVolumeName";
             errs.push(Error::required(&path.child("persistentVolumeName"), detail));
         }
+        (Some(volume), None) => inline(volume, &path.child("inlineVolumeSpec"), errs),
         _ => {}
+    }
+}
+
+/// A volume that a pod names itself has a driver, and nothing by which a claim could be bound to it.
+fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
+    const HERE: &str = "in the context of inline volumes";
+    let for_claims = [
+        (volume.claim_ref.is_some(), "claimRef"),
+        (volume.capacity.as_ref().is_some_and(|all| !all.is_empty()), "capacity"),
+        (volume.node_affinity.is_some(), "nodeAffinity"),
+        (!text(&volume.storage_class_name).is_empty(), "storageClassName"),
+    ];
+    forbid_set(&for_claims, &format!("may not be specified {HERE}"), path, errs);
+    if let Some(csi) = &volume.csi {
+        volume_driver::sources(&serde_json::json!({"csi": csi}), path, errs);
+        persistent_volume::csi(csi, &path.child("csi"), errs);
+    } else {
+        errs.push(Error::required(&path.child("csi"), &format!("has to be specified {HERE}")));
+    }
+    persistent_volume::access_modes(&volume.access_modes, &path.child("accessModes"), errs);
+    if !matches!(text(&volume.persistent_volume_reclaim_policy), "" | "Retain") {
+        let detail = format!("may only be Retain {HERE}");
+        errs.push(Error::forbidden(&path.child("persistentVolumeReclaimPolicy"), &detail));
+    }
+    if volume.volume_mode.as_deref().is_some_and(|mode| mode != "Filesystem") {
+        let detail = format!("may not specify volumeMode other than Filesystem {HERE}");
+        errs.push(Error::forbidden(&path.child("volumeMode"), &detail));
     }
 }
 

@@ -20,7 +20,11 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &VolumeAttributesClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         driver(&object.driver_name, &Path::new("driverName"), &mut errs);
-        parameters(&object.parameters, &Path::new("parameters"), &mut errs);
+        let path = Path::new("parameters");
+        if object.parameters.as_ref().is_none_or(BTreeMap::is_empty) {
+            errs.push(Error::required(&path, "must contain at least one key/value pair"));
+        }
+        parameters(&object.parameters, &path, &mut errs);
         errs
     }
 
@@ -45,15 +49,13 @@ fn driver(name: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn parameters(given: &Option<BTreeMap<String, String>>, path: &Path, errs: &mut ErrorList) {
+/// Also of a StorageClass.
+pub(super) fn parameters(given: &Option<BTreeMap<String, String>>, path: &Path, errs: &mut ErrorList) {
     let none = BTreeMap::new();
     let given = given.as_ref().unwrap_or(&none);
     if given.len() > MAX_PARAMETERS {
         errs.push(Error::too_long(path, MAX_PARAMETERS));
         return;
-    }
-    if given.is_empty() {
-        errs.push(Error::required(path, "must contain at least one key/value pair"));
     }
     if given.contains_key("") {
         errs.push(Error::invalid(path, "", "field can not be empty."));

@@ -72,6 +72,10 @@ fn term(t: &PodAffinityTerm, path: &Path, errs: &mut ErrorList) {
     label_keys(&t.match_label_keys, t.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
     label_keys(&t.mismatch_label_keys, t.label_selector.is_some(), &path.child("mismatchLabelKeys"), errs);
     selected_once(&t.match_label_keys, &t.label_selector, path, errs);
+    let unlike: BTreeSet<_> = t.mismatch_label_keys.iter().flatten().collect();
+    for (at, key) in items(&t.match_label_keys, &path.child("matchLabelKeys")).filter(|(_, key)| unlike.contains(key)) {
+        errs.push(Error::invalid(&at, key.as_str(), "exists in both matchLabelKeys and mismatchLabelKeys"));
+    }
     if t.topology_key.is_empty() {
         errs.push(Error::required(&path.child("topologyKey"), "can not be empty"));
     }

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{ServiceSpec, ServiceStatus};
 
+use super::selector::Labels;
 use super::{
     Error, ErrorList, IMMUTABLE, Path, absent_or_one_of, each, forbid_set, items, json, maybe_name, names, spec,
     status, text,
@@ -9,6 +10,8 @@ use super::{
 
 /// Upstream's path has the capital.
 const RANGES: &str = "LoadBalancerSourceRanges";
+const OLD_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+const ONLY_BALANCED: &str = "may only be used when `type` is 'LoadBalancer'";
 
 pub fn asked(s: &ServiceSpec, errs: &mut ErrorList) {
     if text(&s.type_) != "LoadBalancer" {
@@ -17,12 +20,25 @@ pub fn asked(s: &ServiceSpec, errs: &mut ErrorList) {
             (s.allocate_load_balancer_node_ports.is_some(), "allocateLoadBalancerNodePorts"),
             (s.load_balancer_class.is_some(), "loadBalancerClass"),
         ];
-        forbid_set(&set, "may only be used when `type` is 'LoadBalancer'", &spec(), errs);
+        forbid_set(&set, ONLY_BALANCED, &spec(), errs);
     } else if let Some(class) = &s.load_balancer_class {
         each(names::qualified_name(class), class, &spec().child("loadBalancerClass"), errs);
     }
     for (path, range) in items(&s.load_balancer_source_ranges, &spec().child(RANGES)) {
         each(names::cidr(range.trim()), range, &path, errs);
+    }
+}
+
+/// The annotation counts where the field is empty.
+pub fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
+    let has_field = s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
+    let Some(ranges) = all.get(OLD_RANGES).filter(|_| !has_field) else { return };
+    let path = Path::new("metadata.annotations").key(OLD_RANGES);
+    if text(&s.type_) != "LoadBalancer" {
+        errs.push(Error::forbidden(&path, ONLY_BALANCED));
+    }
+    if !ranges.trim().is_empty() {
+        ranges.split(',').map(str::trim).for_each(|range| each(names::cidr(range), range, &path, errs));
     }
 }
 

@@ -28,6 +28,9 @@ pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut Err
         lifecycle(&c.lifecycle, pod, &path.child("lifecycle"), errs);
         probes(c, pod, &path, errs);
         restart_policy(c, &path, errs);
+        if pod.host_network {
+            own_ports(c, pod.is_pod, &path, errs);
+        }
     }
     host_port_conflicts(list, path, errs);
 }
@@ -47,8 +50,9 @@ pub fn init_containers(list: &[Container], main: &[Container], pod: &Pod<'_>, pa
         } else {
             not_for_init(c, &path, errs);
         }
-        host_port_conflicts(std::slice::from_ref(c), &path, errs);
     }
+    // Each has the host's ports to itself. Upstream so blames the first, whichever it was.
+    list.chunks(1).for_each(|one| host_port_conflicts(one, path, errs));
 }
 
 fn not_for_init(c: &Container, path: &Path, errs: &mut ErrorList) {
@@ -101,7 +105,13 @@ pub fn ephemeral_containers(
             e.resources.as_ref().is_some_and(|r| r.limits.is_some() || r.requests.is_some() || r.claims.is_some()),
             "resources",
         );
+        forbid(e.resize_policy.as_ref().is_some_and(|p| !p.is_empty()), "resizePolicy");
         forbid(e.restart_policy.is_some(), "restartPolicy");
+        forbid(e.restart_policy_rules.as_ref().is_some_and(|r| !r.is_empty()), "restartPolicyRules");
+        for (at, mount) in e.volume_mounts.iter().flatten().enumerate() {
+            forbid(!text(&mount.sub_path).is_empty(), &format!("volumeMounts[{at}].subPath"));
+            forbid(!text(&mount.sub_path_expr).is_empty(), &format!("volumeMounts[{at}].subPathExpr"));
+        }
     }
 }
 
@@ -128,11 +138,11 @@ fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     } else {
         each(names::dns_label(&c.name), &c.name, &path.child("name"), errs);
     }
-    image(text(&c.image), &path.child("image"), errs);
+    image(text(&c.image), pod.is_pod, &path.child("image"), errs);
     required(text(&c.termination_message_path), &path.child("terminationMessagePath"), errs);
     let policy = path.child("terminationMessagePolicy");
     one_of(text(&c.termination_message_policy), &["File", "FallbackToLogsOnError"], &policy, errs);
-    ports(&c.ports, pod, &path.child("ports"), errs);
+    ports(&c.ports, &path.child("ports"), errs);
     env::env(&c.env, pod, &path.child("env"), errs);
     env::env_from(&c.env_from, &path.child("envFrom"), errs);
     volume_mount::mounts(c, pod, path, errs);
@@ -148,10 +158,11 @@ fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn image(image: &str, path: &Path, errs: &mut ErrorList) {
+/// That of a template may be a placeholder, for whatever fills it in.
+fn image(image: &str, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     if image.is_empty() {
         errs.push(Error::required(path, ""));
-    } else if image.trim() != image {
+    } else if is_pod && image.trim() != image {
         errs.push(Error::invalid(path, image, "must not have leading or trailing whitespace"));
     }
 }
@@ -216,7 +227,7 @@ fn probes(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn ports(list: &Option<Vec<ContainerPort>>, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+fn ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, p) in items(list, path) {
         let name = text(&p.name);
@@ -232,25 +243,21 @@ fn ports(list: &Option<Vec<ContainerPort>>, pod: &Pod<'_>, path: &Path, errs: &m
         } else {
             port(p.container_port, &path.child("containerPort"), errs);
         }
-        host_port(p, pod, &path.child("hostPort"), errs);
+        if let Some(number) = p.host_port.filter(|number| *number != 0) {
+            port(number, &path.child("hostPort"), errs);
+        }
         one_of(text(&p.protocol), &PROTOCOLS, &path.child("protocol"), errs);
     }
 }
 
-fn host_port(p: &ContainerPort, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
-    let host_port = p.host_port.unwrap_or(0);
-    if host_port != 0 {
-        port(host_port, path, errs);
-    }
-    if !pod.host_network || host_port == p.container_port {
-        return;
-    }
-    if pod.is_pod {
-        let detail = "must match `containerPort` when `hostNetwork` is true";
-        errs.push(Error::invalid(path, host_port, detail));
-    } else if host_port != 0 {
-        let detail = "must be unset or match `containerPort` when `hostNetwork` is true";
-        errs.push(Error::invalid(path, host_port, detail));
+/// In the host's network no port is mapped to another. A template may leave that unsaid.
+fn own_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut ErrorList) {
+    for (path, p) in items(&c.ports, &path.child("ports")) {
+        let host_port = p.host_port.unwrap_or(0);
+        if host_port != p.container_port && (is_pod || host_port != 0) {
+            let detail = "must match `containerPort` when `hostNetwork` is true";
+            errs.push(Error::invalid(&path.child("hostPort"), host_port, detail));
+        }
     }
 }
 

@@ -36,7 +36,7 @@ pub fn parse(schedule: &str) -> Result<(), String> {
 
 fn descriptor(text: &str) -> Result<(), String> {
     if let Some(duration) = text.strip_prefix("@every ") {
-        return match is_duration(duration) {
+        return match period(duration).is_some() {
             true => Ok(()),
             false => Err(format!("failed to parse duration {text}: time: invalid duration \"{duration}\"")),
         };
@@ -47,23 +47,15 @@ fn descriptor(text: &str) -> Result<(), String> {
     }
 }
 
-/// Go's notation: numbers with units, `1h30m`.
-fn is_duration(text: &str) -> bool {
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        if digits == 0 {
-            return false;
-        }
-        rest = &rest[digits..];
-        let Some(unit) = ["ns", "us", "ms", "s", "m", "h"].iter().find(|u| rest.starts_with(**u)) else { return false };
-        rest = &rest[unit.len()..];
-    }
-    !text.is_empty()
+/// The seconds between two runs of `@every 1h30m`: one at least. The controller reads it here too, so that what is
+/// accepted also runs.
+pub fn period(text: &str) -> Option<u64> {
+    let nanoseconds = schema::cel::duration::strict(text)?;
+    Some((nanoseconds / 1_000_000_000).max(1).unsigned_abs())
 }
 
 fn field(text: &str, bounds: &Bounds) -> Result<(), String> {
-    text.split(',').try_for_each(|expression| range(expression, bounds))
+    text.split(',').filter(|expression| !expression.is_empty()).try_for_each(|expression| range(expression, bounds))
 }
 
 /// `number`, `from-to`, `*`, each with an optional `/step`.
@@ -131,6 +123,7 @@ mod tests {
         };
         check("*/5 * * * *", "");
         check("0 0 1 JAN-mar mon,WED", "");
+        check("0,30, * * * *", "");
         check("@hourly", "");
         check("@every 1h30m", "");
         check("nope", "expected exactly 5 fields, found 1: [nope]");

@@ -99,12 +99,16 @@ pub(crate) fn field_ref(field: &ObjectFieldSelector, allowed: &[&str], path: &Pa
         match map {
             "metadata.annotations" => each(names::qualified_name(&key.to_lowercase()), key, path, errs),
             "metadata.labels" => each(names::qualified_name(key), key, path, errs),
-            _ => errs.push(Error::invalid(path, map, "does not support subscript")),
+            _ => {
+                let given = field.field_path.as_str();
+                let detail = format!("error converting fieldPath: field label does not support subscript: {given}");
+                errs.push(Error::invalid(&at, given, &detail));
+            }
         }
     } else if !KNOWN_FIELDS.contains(&field.field_path.as_str()) {
         let detail = format!("error converting fieldPath: field label not supported: {}", field.field_path);
         errs.push(Error::invalid(&at, field.field_path.as_str(), &detail));
-    } else if !allowed.contains(&field.field_path.as_str()) {
+    } else if !allowed.contains(&if field.field_path == "spec.host" { "spec.nodeName" } else { &field.field_path }) {
         errs.push(Error::not_supported(&at, field.field_path.as_str(), allowed));
     }
 }
@@ -142,13 +146,15 @@ pub(crate) fn resource_field_ref(field: &ResourceFieldSelector, volume: bool, pa
     } else if let Some(divisor) = &field.divisor
         && !divisor_fits(&field.resource, &divisor.0)
     {
-        let detail = match field.resource.ends_with(".cpu") {
-            true => "only divisor's values 1m and 1 are supported with the cpu resource",
-            false => {
-                "only divisor's values 1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei are supported with the memory resource"
-            }
+        const BYTES: &str = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei";
+        let (values, what) = match field.resource.split_once('.').map_or("", |(_, name)| name) {
+            "cpu" => ("1m and 1", "cpu"),
+            "memory" => (BYTES, "memory"),
+            "ephemeral-storage" => (BYTES, "local ephemeral storage"),
+            _ => (BYTES, "hugepages"),
         };
-        errs.push(Error::invalid(&path.child("divisor"), field.resource.as_str(), detail));
+        let detail = format!("only divisor's values {values} are supported with the {what} resource");
+        errs.push(Error::invalid(&path.child("divisor"), field.resource.as_str(), &detail));
     }
 }
 
@@ -180,10 +186,10 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut Er
             each(names::env_name(prefix), prefix, &path.child("prefix"), errs);
         }
         if let Some(config_map) = &source.config_map_ref {
-            required_name(&config_map.name, names::dns_subdomain, &path.child("configMapRef").child("name"), errs);
+            required_name(&config_map.name, source_name, &path.child("configMapRef").child("name"), errs);
         }
         if let Some(secret) = &source.secret_ref {
-            required_name(&secret.name, names::dns_subdomain, &path.child("secretRef").child("name"), errs);
+            required_name(&secret.name, source_name, &path.child("secretRef").child("name"), errs);
         }
         match (&source.config_map_ref, &source.secret_ref) {
             (None, None) => {
@@ -195,6 +201,11 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut Er
             _ => {}
         }
     }
+}
+
+/// Upstream checks it as the beginning of a name.
+fn source_name(name: &str) -> Vec<String> {
+    api::names::NameRule::Subdomain.check(name, true)
 }
 
 fn file_ref(file: &FileKeySelector, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {

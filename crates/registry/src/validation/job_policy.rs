@@ -10,6 +10,8 @@ use super::{
 
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
+const MAX_PATTERNS: usize = 20;
+const MAX_INDEXES_BYTES: usize = 64 << 10;
 
 pub fn policies(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(policy) = &job.pod_failure_policy {
@@ -71,6 +73,7 @@ fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &
     if let Some(codes) = &rule.on_exit_codes {
         exit_codes(codes, job, &path.child("onExitCodes"), errs);
     }
+    at_most(rule.on_pod_conditions.as_ref().map_or(0, Vec::len), MAX_PATTERNS, &path.child("onPodConditions"), errs);
     for (path, pattern) in items(&rule.on_pod_conditions, &path.child("onPodConditions")) {
         each(names::qualified_name(&pattern.type_), &pattern.type_, &path.child("type"), errs);
         maybe_one_of(text(&pattern.status), &["False", "True", "Unknown"], &path.child("status"), errs);
@@ -121,6 +124,9 @@ fn success(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorL
 fn success_rule(rule: &SuccessPolicyRule, completions: i32, path: &Path, errs: &mut ErrorList) {
     if rule.succeeded_count.is_none() && rule.succeeded_indexes.is_none() {
         errs.push(Error::required(path, "at least one of succeededCount or succeededIndexes must be specified"));
+    }
+    if text(&rule.succeeded_indexes).len() > MAX_INDEXES_BYTES {
+        errs.push(Error::too_long(&path.child("succeededIndexes"), MAX_INDEXES_BYTES));
     }
     let listed = rule.succeeded_indexes.as_deref().map(|list| {
         count_indexes(list, completions).unwrap_or_else(|why| {

@@ -10,11 +10,12 @@ use super::{Error, ErrorList, IMMUTABLE, items, job_policy, json, maybe_non_nega
 const MET: &str = "SuccessCriteriaMet";
 const TARGET: &str = "FailureTarget";
 /// A condition that holds, another, and whether that one must hold with it or must not.
-const PAIRS: [(&str, &str, bool, &str); 5] = [
+const PAIRS: [(&str, &str, bool, &str); 6] = [
     ("Complete", "Failed", false, "cannot set Complete=True and Failed=true conditions"),
     ("Complete", TARGET, false, "cannot set Complete=True and FailureTarget=true conditions"),
     (MET, TARGET, false, "cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"),
     ("Failed", TARGET, true, "cannot set Failed=True condition without the FailureTarget=true condition"),
+    (MET, "Failed", false, "cannot set SuccessCriteriaMet=True and Failed=true conditions"),
     ("Complete", MET, true, "cannot set Complete=True condition without the SuccessCriteriaMet=true condition"),
 ];
 
@@ -147,4 +148,28 @@ fn indexes(now: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
             errs.push(Error::invalid(&status().child(name), list, &format!("error parsing {name}: {why}")));
         }
     }
+    if let Some(index) = first_shared(completed, failed) {
+        let detail = format!("failedIndexes and completedIndexes overlap at index: {index}");
+        errs.push(Error::invalid(&status().child("failedIndexes"), failed, &detail));
+    }
+}
+
+/// The lowest index that two rising lists such as `1,3-5` both name.
+fn first_shared(one: &str, other: &str) -> Option<i32> {
+    let (mut one, mut other) = (one.split(',').map_while(interval), other.split(',').map_while(interval));
+    let (mut a, mut b) = (one.next()?, other.next()?);
+    loop {
+        if a.1 < b.0 {
+            a = one.next()?;
+        } else if b.1 < a.0 {
+            b = other.next()?;
+        } else {
+            return Some(a.0.max(b.0));
+        }
+    }
+}
+
+fn interval(range: &str) -> Option<(i32, i32)> {
+    let (first, last) = range.split_once('-').unwrap_or((range, range));
+    first.parse().ok().zip(last.parse().ok())
 }

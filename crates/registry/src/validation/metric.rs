@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec, MetricTarget};
 
-use super::{Error, ErrorList, Path, json, maybe_name, names, reference, resources, supported};
+use super::{Error, ErrorList, Path, json, maybe_name, names, reference, resources, supported, text};
 
 pub fn metric(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     let types = ["ContainerResource", "External", "Object", "Pods", "Resource"];
@@ -72,6 +72,7 @@ fn custom(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(of) = &m.object {
         let (object, path) = (&of.described_object, path.child("object"));
         reference::kind_and_name(&object.kind, &object.name, &path.child("describedObject"), errs);
+        reference::api_version(text(&object.api_version), &path.child("describedObject"), errs);
         named(&of.metric, &of.target, "must set either a target value or averageValue", &path, errs);
     }
     if let Some(of) = &m.pods {

@@ -1,11 +1,15 @@
 //! Annotations of pods and templates that mean something to the system.
 
-use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec};
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec, SeccompProfile};
 
 use super::selector::Labels;
-use super::{Error, ErrorList, Path};
+use super::{Error, ErrorList, Path, scheduling, security, text, volume_mount};
 
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+pub(crate) const POD_SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
+pub(crate) const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
 const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -16,11 +20,8 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
         if let Some(name) = key.strip_prefix(APP_ARMOR).filter(|name| !has_container(spec, name)) {
             errs.push(Error::invalid(&path.key(key), name, "container not found"));
         }
-        if key == TOLERATIONS
-            && !value.is_empty()
-            && let Some(why) = schema::syntax_error(value.as_bytes())
-        {
-            errs.push(Error::invalid(path, TOLERATIONS, &why));
+        if key == TOLERATIONS {
+            scheduling::tolerations(&embedded(TOLERATIONS, value, path, errs), &path.child(TOLERATIONS), errs);
         }
         if key == DELETION_COST && !is_cost(value) {
             errs.push(Error::invalid(&path.key(key), value, "must be a 32bit integer"));
@@ -28,8 +29,74 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
             errs.push(Error::invalid(&path.key(key), value, &format!("invalid AppArmor profile name: {value:?}")));
         } else if is_seccomp(key) && !is_profile(value) && value != "docker/default" {
             errs.push(Error::invalid(&path.child(key), value, "must be a valid seccomp profile"));
+        } else if let Some(file) = value.strip_prefix("localhost/").filter(|_| is_seccomp(key)) {
+            volume_mount::descending(file, &path.child(key), errs);
         }
     }
+}
+
+/// What an annotation holds as JSON, from the time before there was a field for it.
+pub fn embedded<T: serde::de::DeserializeOwned>(key: &str, json: &str, path: &Path, errs: &mut ErrorList) -> Option<T> {
+    let read = serde_json::from_str(if json.is_empty() { "null" } else { json });
+    read.unwrap_or_else(|error| {
+        errs.push(Error::invalid(
+            path,
+            key,
+            &schema::syntax_error(json.as_bytes()).unwrap_or_else(|| error.to_string()),
+        ));
+        None
+    })
+}
+
+/// A mirror pod stands for a static one, which is bound to its node from the start.
+pub fn mirror(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    if let Some(value) = all.as_ref().and_then(|all| all.get(MIRROR)).filter(|_| text(&spec.node_name).is_empty()) {
+        let detail = "must set spec.nodeName if mirror pod annotation is set";
+        errs.push(Error::invalid(&path.key(MIRROR), value.as_str(), detail));
+    }
+}
+
+/// An annotation and the field that has replaced it must name the same profile. `path` is that of the spec.
+pub fn same_profiles(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let Some(all) = all else { return };
+    let of_pod = spec.security_context.as_ref();
+    if let Some((said, profile)) = all.get(POD_SECCOMP).zip(of_pod.and_then(|of| of.seccomp_profile.as_ref())) {
+        same_seccomp(said, profile, &path.child("securityContext"), errs);
+    }
+    let general = of_pod.and_then(|of| of.app_armor_profile.as_ref());
+    let on_windows = spec.os.as_ref().is_some_and(|os| os.name == "windows");
+    // A long profile would be compared again for every container of the same name.
+    let mut seen = BTreeSet::new();
+    for (name, context, path) in security::contexts(spec, path).into_iter().filter(|(name, ..)| seen.insert(*name)) {
+        let said = |prefix: &str| all.get(&[prefix, name].concat());
+        if let Some((said, profile)) = said(CONTAINER_SECCOMP).zip(context.and_then(|of| of.seccomp_profile.as_ref())) {
+            same_seccomp(said, profile, &path, errs);
+        }
+        let profile = context.and_then(|of| of.app_armor_profile.as_ref()).or(general).filter(|_| !on_windows);
+        if let Some((said, profile)) = said(APP_ARMOR).zip(profile) {
+            let at = path.child("appArmorProfile");
+            errs.extend(
+                mismatch("apparmor", said, &profile.type_, &profile.localhost_profile, &at).into_iter().collect(),
+            );
+        }
+    }
+}
+
+fn same_seccomp(said: &str, profile: &SeccompProfile, context: &Path, errs: &mut ErrorList) {
+    let said = if said == "docker/default" { "runtime/default" } else { said };
+    let at = context.child("seccompProfile");
+    errs.extend(mismatch("seccomp", said, &profile.type_, &profile.localhost_profile, &at).into_iter().collect());
+}
+
+fn mismatch(module: &str, said: &str, kind: &str, file: &Option<String>, path: &Path) -> Option<Error> {
+    let (field, what) = match (kind, said.strip_prefix("localhost/")) {
+        ("Unconfined", _) if said != "unconfined" => ("type", "type"),
+        ("RuntimeDefault", _) if said != "runtime/default" => ("type", "type"),
+        ("Localhost", None) => ("type", "type"),
+        ("Localhost", named) if named != file.as_deref() => ("localhostProfile", "profile"),
+        _ => return None,
+    };
+    Some(Error::forbidden(&path.child(field), &format!("{module} {what} in annotation and field must match")))
 }
 
 /// A pod was admitted for what these said, so no write changes them, not one of its status either.
@@ -46,9 +113,8 @@ pub fn update(new: &Option<Labels>, old: &Option<Labels>, errs: &mut ErrorList) 
     }
 }
 
-pub(crate) fn is_seccomp(key: &str) -> bool {
-    key == "seccomp.security.alpha.kubernetes.io/pod"
-        || key.starts_with("container.seccomp.security.alpha.kubernetes.io/")
+fn is_seccomp(key: &str) -> bool {
+    key == POD_SECCOMP || key.starts_with(CONTAINER_SECCOMP)
 }
 
 fn is_profile(value: &str) -> bool {
@@ -68,7 +134,10 @@ pub(crate) fn app_armor_profile(all: &Labels, container: &str) -> Option<AppArmo
     let (kind, file) = match all.get(&[APP_ARMOR, container].concat())?.as_str() {
         "runtime/default" => ("RuntimeDefault", None),
         "unconfined" => ("Unconfined", None),
-        other => ("Localhost", Some(other.strip_prefix("localhost/").filter(|file| !file.is_empty())?)),
+        other => (
+            "Localhost",
+            Some(other.strip_prefix("localhost/").filter(|file| !file.is_empty() && file.trim() == *file)?),
+        ),
     };
     Some(AppArmorProfile { type_: kind.to_owned(), localhost_profile: file.map(str::to_owned) })
 }

@@ -2,9 +2,11 @@
 
 use k8s_openapi::api::core::v1::{PodSecurityContext, PodSpec, SecurityContext, WindowsSecurityContextOptions};
 
-use super::{Error, ErrorList, Path, each, forbid_set, names};
+use super::{Error, ErrorList, Path, each, forbid_set, names, security};
 
 const NOT_IN_USERS: &str = r#""/\:;|=,+*?<>@[]"#;
+const MAX_USER_BYTES: usize = 104;
+const MAX_CREDENTIAL_BYTES: usize = 64 << 10;
 const NOT_ON_WINDOWS: &str = "cannot be set for a windows pod";
 
 pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
@@ -21,12 +23,8 @@ pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(context) = &pod.security_context {
         of_pod(context, pod, &path.child("securityContext"), errs);
     }
-    for (list, field) in
-        [(pod.init_containers.as_deref().unwrap_or_default(), "initContainers"), (&pod.containers, "containers")]
-    {
-        for (i, context) in list.iter().enumerate().filter_map(|(i, c)| Some((i, c.security_context.as_ref()?))) {
-            of_container(context, pod, &path.child(field).index(i).child("securityContext"), errs);
-        }
+    for (_, context, path) in security::contexts(pod, path) {
+        context.into_iter().for_each(|context| of_container(context, pod, &path, errs));
     }
 }
 
@@ -80,11 +78,12 @@ fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs:
     if let Some(name) = &of.gmsa_credential_spec_name {
         each(names::dns_subdomain(name), name, &path.child("gmsaCredentialSpecName"), errs);
     }
-    if let Some(name) = &of.run_as_user_name
-        && name.rsplit('\\').next().is_some_and(|user| user.contains(|c| NOT_IN_USERS.contains(c)))
-    {
-        let detail = format!("runAsUserName's User cannot contain the following characters: {NOT_IN_USERS}");
-        errs.push(Error::invalid(&path.child("runAsUserName"), name.as_str(), &detail));
+    if of.gmsa_credential_spec.as_ref().is_some_and(|given| given.len() > MAX_CREDENTIAL_BYTES) {
+        let detail = "gmsaCredentialSpec size must be under 64 KiB";
+        errs.push(Error::invalid(&path.child("gmsaCredentialSpec"), of.gmsa_credential_spec.as_deref(), detail));
+    }
+    if let Some(name) = of.run_as_user_name.as_deref().filter(|name| !name.is_empty()) {
+        each(Vec::from_iter(user_fault(name)), name, &path.child("runAsUserName"), errs);
     }
     for (value, field) in [(&of.gmsa_credential_spec, "gmsaCredentialSpec"), (&of.run_as_user_name, "runAsUserName")] {
         if value.as_deref() == Some("") {
@@ -93,11 +92,53 @@ fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs:
     }
 }
 
+/// The name is `USER` or `DOMAIN\USER`.
+fn user_fault(name: &str) -> Option<String> {
+    let (domain, user) = name.split_once('\\').unwrap_or(("", name));
+    let is_dns = || names::dns_subdomain(&domain.to_lowercase()).is_empty();
+    let is_net_bios =
+        domain.len() <= 15 && !domain.starts_with('.') && !domain.contains(['/', ':', '*', '?', '"', '<', '>', '|']);
+    let why = if name.contains(|c: char| c.is_ascii_control()) {
+        "runAsUserName cannot contain control characters".to_owned()
+    } else if user.contains('\\') {
+        "runAsUserName cannot contain more than one backslash".to_owned()
+    } else if domain.len() > 255 {
+        "runAsUserName's Domain length must be under 256 characters".to_owned()
+    } else if !is_net_bios && !is_dns() {
+        "runAsUserName's Domain doesn't match the NetBios nor the DNS format".to_owned()
+    } else if user.is_empty() {
+        "runAsUserName's User cannot be empty".to_owned()
+    } else if user.len() > MAX_USER_BYTES {
+        format!("runAsUserName's User length must not be longer than {MAX_USER_BYTES} characters")
+    } else if user.trim_matches(['.', ' ']).is_empty() {
+        "runAsUserName's User cannot contain only periods or spaces".to_owned()
+    } else if user.contains(|c: char| NOT_IN_USERS.contains(c)) {
+        format!("runAsUserName's User cannot contain the following characters: {NOT_IN_USERS}")
+    } else {
+        return None;
+    };
+    Some(why)
+}
+
+/// Either all containers of a pod are processes of the host, or none.
 fn host_processes(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let of_pod = pod.security_context.as_ref().and_then(|of| of.windows_options.as_ref()?.host_process);
-    let contexts = pod.init_containers.iter().flatten().chain(&pod.containers).map(|c| c.security_context.as_ref());
-    let mut own = contexts.map(|of| of?.windows_options.as_ref()?.host_process);
-    if pod.host_network != Some(true) && own.any(|own| own.or(of_pod) == Some(true)) {
+    let (mut any, mut all) = (false, true);
+    for (_, context, at) in security::contexts(pod, path) {
+        let own = context.and_then(|of| of.windows_options.as_ref()?.host_process);
+        if let Some((own, general)) = own.zip(of_pod).filter(|(own, general)| own != general) {
+            let detail = format!("pod hostProcess value must be identical if both are specified, was {general}");
+            errs.push(Error::invalid(&at.child("windowsOptions.hostProcess"), own, &detail));
+        }
+        let is_of_host = own.or(of_pod) == Some(true);
+        any |= is_of_host;
+        all &= is_of_host;
+    }
+    if any && !all {
+        let detail = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
+        errs.push(Error::invalid(path, "", detail));
+    }
+    if any && pod.host_network != Some(true) {
         let detail = "hostNetwork must be true if pod contains any hostProcess containers";
         errs.push(Error::invalid(&path.child("hostNetwork"), false, detail));
     }

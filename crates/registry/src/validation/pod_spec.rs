@@ -60,7 +60,7 @@ impl<'a> Pod<'a> {
 }
 
 pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut ErrorList) {
-    let volumes = volume::volumes(&spec.volumes, &path.child("volumes"), errs);
+    let volumes = volume::volumes(&spec.volumes, options.is_pod, &path.child("volumes"), errs);
     pod_claims::claims(&spec.resource_claims, &path.child("resourceClaims"), errs);
     containers(spec, &Pod::new(spec, volumes, options), path, errs);
     one_of(text(&spec.restart_policy), &RESTART_POLICIES, &path.child("restartPolicy"), errs);

@@ -32,6 +32,14 @@ pub fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) 
     required_name(name, names::path_segment, &path.child("name"), errs);
 }
 
+/// `v1` or `apps/v1`
+pub fn api_version(version: &str, path: &Path, errs: &mut ErrorList) {
+    if version.matches('/').count() > 1 {
+        let detail = format!("unexpected GroupVersion string: {version}");
+        errs.push(Error::invalid(&path.child("apiVersion"), version, &detail));
+    }
+}
+
 pub fn group(group: &Option<String>, path: &Path, errs: &mut ErrorList) {
     if let Some(group) = group {
         each(names::dns_subdomain(group), group, &path.child("apiGroup"), errs);

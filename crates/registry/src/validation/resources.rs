@@ -34,7 +34,7 @@ const STANDARD_RESOURCES: [&str; 20] = [
     "services.nodeports",
     "storage",
 ];
-const INTEGER_RESOURCES: [&str; 8] = [
+const INTEGER_RESOURCES: [&str; 9] = [
     "configmaps",
     "persistentvolumeclaims",
     "pods",
@@ -42,6 +42,7 @@ const INTEGER_RESOURCES: [&str; 8] = [
     "resourcequotas",
     "secrets",
     "services",
+    "services.loadbalancers",
     "services.nodeports",
 ];
 
@@ -64,15 +65,11 @@ fn is_standard_for_containers(name: &str) -> bool {
 }
 
 pub(crate) fn is_standard(name: &str) -> bool {
-    STANDARD_RESOURCES.contains(&name)
-        || name.starts_with(HUGE_PAGES)
-        || name.starts_with("requests.hugepages-")
-        || name.starts_with("limits.hugepages-")
-        || name.starts_with("attachable-volumes-")
+    STANDARD_RESOURCES.contains(&name) || name.starts_with(HUGE_PAGES) || name.starts_with("requests.hugepages-")
 }
 
 /// Only native resources other than huge pages may be promised more than once.
-fn may_overcommit(name: &str) -> bool {
+pub(crate) fn may_overcommit(name: &str) -> bool {
     is_native(name) && !name.starts_with(HUGE_PAGES)
 }
 
@@ -192,7 +189,7 @@ pub fn qos_class(spec: &k8s_openapi::api::core::v1::PodSpec) -> &'static str {
     for part in parts {
         let (requests, limits) = (counted(&part.requests), counted(&part.limits));
         any |= !requests.is_empty() || !limits.is_empty();
-        guaranteed &= limits.len() == 2 && requests.iter().all(|(name, amount)| limits.get(name) == Some(amount));
+        guaranteed &= limits.len() == 2 && requests == limits;
     }
     match (any, guaranteed) {
         (false, _) => "BestEffort",

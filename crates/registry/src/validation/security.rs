@@ -7,7 +7,24 @@ use k8s_openapi::api::core::v1::{
 use super::{Error, ErrorList, Path, absent_or_one_of, items, maybe_one_of, shown, text};
 
 const ID_RANGE: &str = "must be between 0 and 2147483647, inclusive";
+const MAX_PROFILE_BYTES: usize = 4095;
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
+
+/// Of every container its name, its context and the path of that. `spec_path` is the path of the pod's spec.
+pub(super) fn contexts<'a>(spec: &'a PodSpec, spec_path: &Path) -> Vec<(&'a str, Option<&'a SecurityContext>, Path)> {
+    let at = |field: &str, i: usize| spec_path.child(field).index(i).child("securityContext");
+    let mut all = Vec::new();
+    for (i, c) in spec.init_containers.iter().flatten().enumerate() {
+        all.push((c.name.as_str(), c.security_context.as_ref(), at("initContainers", i)));
+    }
+    for (i, c) in spec.containers.iter().enumerate() {
+        all.push((c.name.as_str(), c.security_context.as_ref(), at("containers", i)));
+    }
+    for (i, c) in spec.ephemeral_containers.iter().flatten().enumerate() {
+        all.push((c.name.as_str(), c.security_context.as_ref(), at("ephemeralContainers", i)));
+    }
+    all
+}
 
 pub fn container(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut ErrorList) {
     id(c.run_as_user, &path.child("runAsUser"), errs);
@@ -67,6 +84,12 @@ fn app_armor(profile: &Option<AppArmorProfile>, path: &Path, errs: &mut ErrorLis
         ("Localhost", None | Some("")) => {
             errs.push(Error::required(&at, "must be set when AppArmor type is Localhost"))
         }
+        ("Localhost", Some(name)) if name.trim() != name => {
+            errs.push(Error::invalid(&at, name, "must not be padded with whitespace"));
+        }
+        ("Localhost", Some(name)) if name.len() > MAX_PROFILE_BYTES => {
+            errs.push(Error::too_long(&at, MAX_PROFILE_BYTES))
+        }
         ("RuntimeDefault" | "Unconfined", Some(name)) => {
             errs.push(Error::invalid(&at, name, "can only be set when AppArmor type is Localhost"));
         }
@@ -115,13 +138,20 @@ fn sysctls(list: &Option<Vec<Sysctl>>, spec: &PodSpec, path: &Path, errs: &mut E
         } else if !seen.insert(name) {
             errs.push(Error::duplicate(&at, name));
         }
-        if spec.host_network == Some(true) && name.starts_with("net.") {
+        let dotted = name.replace('/', ".");
+        if spec.host_network == Some(true) && dotted.starts_with("net.") {
             errs.push(Error::invalid(&at, name, "may not be specified when 'hostNetwork' is true"));
         }
-        if spec.host_ipc == Some(true) && (name.starts_with("kernel.shm") || name.starts_with("fs.mqueue.")) {
+        if spec.host_ipc == Some(true) && is_of_ipc(&dotted) {
             errs.push(Error::invalid(&at, name, "may not be specified when 'hostIPC' is true"));
         }
     }
+}
+
+fn is_of_ipc(name: &str) -> bool {
+    const KERNEL: [&str; 10] =
+        ["msg", "msgmax", "msgmnb", "msgmni", "sem", "shm", "shm_rmid_forced", "shmall", "shmmax", "shmmni"];
+    name.starts_with("fs.mqueue.") || name.strip_prefix("kernel.").is_some_and(|rest| KERNEL.contains(&rest))
 }
 
 const SYSCTL_PATTERN: &str = "^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";

@@ -15,7 +15,9 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let empty = PodSpec::default();
     let spec = t.spec.as_ref().unwrap_or(&empty);
     pod_annotations::annotations(&metadata.annotations, spec, &path.child("annotations"), errs);
+    pod_annotations::mirror(&metadata.annotations, spec, &path.child("annotations"), errs);
     pod_spec::pod_spec(spec, &pod_spec::Options { is_pod: false }, &path.child("spec"), errs);
+    pod_annotations::same_profiles(&metadata.annotations, spec, &path.child("spec"), errs);
     if spec.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
         let detail = "ephemeral containers not allowed in pod template";
         errs.push(Error::forbidden(&path.child("spec").child("ephemeralContainers"), detail));

@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{
 
 use super::volume_mount::descending;
 use super::{
-    Error, ErrorList, Path, each, env, items, json, maybe_one_of, names, required, required_name, resources, selector,
-    text, volume_driver,
+    Error, ErrorList, Path, each, env, forbid_set, items, json, maybe_name, maybe_one_of, names, required,
+    required_name, resources, selector, text, volume_driver,
 };
 
 const HOST_PATH_TYPES: [&str; 8] =
@@ -55,12 +55,23 @@ pub fn sources(v: &Volume) -> Vec<&'static str> {
 }
 
 /// The names of those without a fault, which alone can be mounted.
-pub fn volumes<'a>(list: &'a Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) -> BTreeSet<&'a str> {
+pub fn volumes<'a>(
+    list: &'a Option<Vec<Volume>>,
+    is_pod: bool,
+    path: &Path,
+    errs: &mut ErrorList,
+) -> BTreeSet<&'a str> {
     let mut sound = BTreeSet::new();
     for (path, v) in items(list, path) {
         let (at, before) = (path.child("name"), errs.len());
-        source(v, &path, errs);
+        source(v, is_pod, &path, errs);
         required_name(&v.name, names::dns_label, &at, errs);
+        if v.iscsi.as_ref().is_some_and(|of| of.initiator_name.is_some() && v.name.len() + of.target_portal.len() >= 64)
+        {
+            let why = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if \
+                iscsi.initiatorName is specified.";
+            errs.push(Error::invalid(&at, v.name.as_str(), why));
+        }
         if sound.contains(v.name.as_str()) {
             errs.push(Error::duplicate(&at, v.name.as_str()));
         }
@@ -77,14 +88,22 @@ pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mu
     if pod.len() > api::names::SUBDOMAIN_MAX {
         return;
     }
+    let mut made = BTreeSet::new();
     for (i, v) in list.iter().flatten().enumerate().filter(|(_, v)| v.ephemeral.is_some() && !v.name.is_empty()) {
         let claim = format!("{pod}-{}", v.name);
         let faults = names::dns_subdomain(&claim).into_iter().map(|why| format!("PVC name {claim:?}: {why}"));
         each(faults.collect(), &v.name, &path.index(i).child("name"), errs);
+        made.insert(claim);
+    }
+    for (path, v) in items(list, path) {
+        if let Some(used) = v.persistent_volume_claim.as_ref().filter(|used| made.contains(&used.claim_name)) {
+            let detail = "must not reference a PVC that gets created for an ephemeral volume";
+            errs.push(Error::invalid(&path.child("persistentVolumeClaim.claimName"), used.claim_name.as_str(), detail));
+        }
     }
 }
 
-fn source(v: &Volume, path: &Path, errs: &mut ErrorList) {
+fn source(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     let sources = sources(v);
     if sources.is_empty() {
         errs.push(Error::required(path, "must specify a volume type"));
@@ -107,7 +126,7 @@ fn source(v: &Volume, path: &Path, errs: &mut ErrorList) {
             csi(v, &path.child("csi"), errs);
         }
         Some("ephemeral") => v.ephemeral.iter().for_each(|e| ephemeral(e, &path.child("ephemeral"), errs)),
-        Some("image") => image(v, &path.child("image"), errs),
+        Some("image") => image(v, is_pod, &path.child("image"), errs),
         _ => volume_driver::sources(&json(v), path, errs),
     }
 }
@@ -132,6 +151,7 @@ fn csi(v: &Volume, path: &Path, errs: &mut ErrorList) {
     let Some(csi) = &v.csi else { return };
     if let Some(secret) = &csi.node_publish_secret_ref {
         required(&secret.name, &path.child("nodePublishSecretRef").child("name"), errs);
+        maybe_name(&secret.name, names::dns_subdomain, &path.child("name"), errs);
     }
 }
 
@@ -144,13 +164,24 @@ fn ephemeral(e: &EphemeralVolumeSource, path: &Path, errs: &mut ErrorList) {
     if let Some(of) = &template.metadata {
         selector::labels(&of.labels, &path.child("metadata.labels"), errs);
         selector::annotations(&of.annotations, &path.child("metadata.annotations"), errs);
+        let set = [
+            (!text(&of.name).is_empty(), "name"),
+            (!text(&of.generate_name).is_empty(), "generateName"),
+            (!text(&of.namespace).is_empty(), "namespace"),
+            (of.owner_references.as_ref().is_some_and(|all| !all.is_empty()), "ownerReferences"),
+            (of.finalizers.as_ref().is_some_and(|all| !all.is_empty()), "finalizers"),
+        ];
+        forbid_set(&set, "cannot be set", &path.child("metadata"), errs);
     }
     crate::kinds::persistent_volume_claim::claim_spec(&template.spec, &path.child("spec"), errs);
 }
 
-fn image(v: &Volume, path: &Path, errs: &mut ErrorList) {
+/// A template may leave the reference to whatever fills it in.
+fn image(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     let Some(image) = &v.image else { return };
-    required(text(&image.reference), &path.child("reference"), errs);
+    if is_pod {
+        required(text(&image.reference), &path.child("reference"), errs);
+    }
     maybe_one_of(text(&image.pull_policy), &super::container::PULL_POLICIES, &path.child("pullPolicy"), errs);
 }
 
@@ -245,7 +276,6 @@ fn paths(p: &VolumeProjection) -> Vec<&str> {
         [p.secret.as_ref().and_then(|s| s.items.as_ref()), p.config_map.as_ref().and_then(|c| c.items.as_ref())];
     all.extend(items.into_iter().flatten().flatten().map(|i| i.path.as_str()));
     all.extend(p.downward_api.iter().flat_map(|d| d.items.iter().flatten()).map(|i| i.path.as_str()));
-    all.extend(p.service_account_token.iter().map(|t| t.path.as_str()));
     all.extend(p.cluster_trust_bundle.iter().map(|t| t.path.as_str()));
     all
 }

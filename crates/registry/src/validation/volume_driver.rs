@@ -3,9 +3,10 @@
 
 use serde_json::Value;
 
-use super::{Error, ErrorList, Path, each, names, supported, volume_mount};
+use super::{Error, ErrorList, Path, each, maybe_name, names, supported, volume_mount};
 
 const MAX_DRIVER_BYTES: usize = 63;
+const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
 /// What each source cannot do without.
 const NEEDED: &[(&str, &[&str])] = &[
     ("awsElasticBlockStore", &["volumeID"]),
@@ -36,12 +37,7 @@ pub fn sources(holder: &Value, path: &Path, errs: &mut ErrorList) {
         let path = path.child(if kind == "gcePersistentDisk" { "persistentDisk" } else { kind });
         let needed = NEEDED.iter().filter(|(of, _)| of == kind).flat_map(|(_, fields)| *fields);
         for field in needed.filter(|field| !has(source, field)) {
-            let detail = if *field == "registry" {
-                "must be a host:port pair or multiple pairs separated by commas"
-            } else {
-                ""
-            };
-            errs.push(Error::required(&path.child(field), detail));
+            errs.push(Error::required(&path.child(field), if *field == "registry" { PAIRS } else { "" }));
         }
         for (field, least) in [("lun", 0), ("partition", 1)] {
             if let Some(number) = source[field].as_i64().filter(|number| !(0..=255).contains(number)) {
@@ -64,18 +60,72 @@ fn has(source: &Value, field: &str) -> bool {
 fn particular(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList) {
     match kind {
         "azureDisk" => azure_disk(source, path, errs),
+        "azureFile" if source["secretNamespace"] == "" => {
+            errs.push(Error::required(&path.child("secretNamespace"), ""))
+        }
+        "cinder" => secret(source, "name", path, errs),
         "csi" => driver_name(word(source, "driver"), &path.child("driver"), errs),
         "fc" => fibre_channel(source, path, errs),
-        "flocker" if !has(source, "datasetName") && !has(source, "datasetUUID") => {
-            errs.push(Error::required(path, "one of datasetName and datasetUUID is required"));
-        }
+        "flexVolume" => flex_options(source, &path.child("options"), errs),
+        "flocker" => flocker(source, path, errs),
         "gitRepo" => volume_mount::descending(word(source, "directory"), &path.child("directory"), errs),
+        "glusterfs" => labels(source, &["endpointsNamespace"], path, errs),
         "iscsi" => iscsi(source, path, errs),
         "local" => volume_mount::no_backsteps(word(source, "path"), &path.child("path"), errs),
         "nfs" if !word(source, "path").starts_with('/') => {
             errs.push(Error::invalid(&path.child("path"), word(source, "path"), "must be an absolute path"));
         }
+        "quobyte" => quobyte(source, path, errs),
+        "storageos" => {
+            labels(source, &["volumeName", "volumeNamespace"], path, errs);
+            secret(source, "name", path, errs);
+        }
         _ => {}
+    }
+}
+
+/// A PersistentVolume has no namespace in which these drivers could look for their secrets.
+pub fn secret_namespaces(spec: &Value, path: &Path, errs: &mut ErrorList) {
+    ["cinder", "storageos"].into_iter().for_each(|kind| secret(&spec[kind], "namespace", &path.child(kind), errs));
+}
+
+fn secret(source: &Value, field: &str, path: &Path, errs: &mut ErrorList) {
+    if source["secretRef"].is_object() && !has(&source["secretRef"], field) {
+        errs.push(Error::required(&path.child("secretRef").child(field), ""));
+    }
+}
+
+fn labels(source: &Value, fields: &[&str], path: &Path, errs: &mut ErrorList) {
+    fields.iter().for_each(|field| maybe_name(word(source, field), names::dns_label, &path.child(field), errs));
+}
+
+fn flocker(source: &Value, path: &Path, errs: &mut ErrorList) {
+    let name = word(source, "datasetName");
+    match (name.is_empty(), has(source, "datasetUUID")) {
+        (true, false) => errs.push(Error::required(path, "one of datasetName and datasetUUID is required")),
+        (false, true) => {
+            errs.push(Error::invalid(
+                path,
+                "resource",
+                "datasetName and datasetUUID can not be specified simultaneously",
+            ));
+        }
+        _ => {}
+    }
+    if name.contains('/') {
+        errs.push(Error::invalid(&path.child("datasetName"), name, "must not contain '/'"));
+    }
+}
+
+fn quobyte(source: &Value, path: &Path, errs: &mut ErrorList) {
+    let registry = word(source, "registry");
+    if word(source, "tenant").len() > 64 {
+        errs.push(Error::required(
+            &path.child("tenant"),
+            "must be a UUID and may not exceed a length of 64 characters",
+        ));
+    } else if !registry.is_empty() && !registry.split(',').all(|pair| pair.contains(':')) {
+        errs.push(Error::invalid(&path.child("registry"), registry, PAIRS));
     }
 }
 
@@ -84,6 +134,16 @@ pub(crate) fn driver_name(name: &str, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::too_long(path, MAX_DRIVER_BYTES));
     }
     each(names::dns_subdomain(&name.to_lowercase()), name, path, errs);
+}
+
+/// The kubelet tells the driver of the pod and its secrets under these keys, so nobody else may.
+fn flex_options(source: &Value, path: &Path, errs: &mut ErrorList) {
+    for (key, _) in source["options"].as_object().into_iter().flatten() {
+        let domain = format!(".{}", key.split('/').next().unwrap_or_default().to_lowercase());
+        if domain.ends_with(".kubernetes.io") || domain.ends_with(".k8s.io") {
+            errs.push(Error::invalid(&path.key(key), key.as_str(), "kubernetes.io and k8s.io namespaces are reserved"));
+        }
+    }
 }
 
 fn fibre_channel(source: &Value, path: &Path, errs: &mut ErrorList) {
@@ -104,7 +164,7 @@ fn fibre_channel(source: &Value, path: &Path, errs: &mut ErrorList) {
 fn iscsi(source: &Value, path: &Path, errs: &mut ErrorList) {
     let target = source["iqn"].as_str().filter(|name| !name.is_empty());
     for (name, field) in [(target, "iqn"), (source["initiatorName"].as_str(), "initiatorname")] {
-        if name.is_some_and(|name| !matches!(name.get(..3), Some("iqn" | "eui" | "naa"))) {
+        if name.is_some_and(|name| !is_iscsi_name(name)) {
             errs.push(Error::invalid(&path.child(field), name, "must be valid format"));
         }
     }
@@ -113,6 +173,26 @@ fn iscsi(source: &Value, path: &Path, errs: &mut ErrorList) {
     }
     if (source["chapAuthDiscovery"] == true || source["chapAuthSession"] == true) && source["secretRef"].is_null() {
         errs.push(Error::required(&path.child("secretRef"), ""));
+    }
+}
+
+/// RFC 3720: `iqn.2001-04.com.example:disk`, or a number of 64 or 128 bits.
+fn is_iscsi_name(name: &str) -> bool {
+    let is_number = |text: &str, length: usize| text.len() == length && text.bytes().all(|b| b.is_ascii_alphanumeric());
+    let is_qualified = |text: &str| {
+        let (date, rest) = text.split_once('.').unwrap_or_default();
+        let (domain, own) = rest.split_once(':').unwrap_or_default();
+        date.bytes().map(|b| if b.is_ascii_digit() { b'0' } else { b }).eq(*b"0000-00")
+            && !domain.is_empty()
+            && domain.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
+            && !own.is_empty()
+            && !own.contains(|sign: char| sign.is_whitespace() || ",;*&$|".contains(sign))
+    };
+    match name.split_at_checked(4) {
+        Some(("iqn.", rest)) => is_qualified(rest),
+        Some(("eui.", rest)) => is_number(rest, 16),
+        Some(("naa.", rest)) => is_number(rest, 32),
+        _ => false,
     }
 }
 

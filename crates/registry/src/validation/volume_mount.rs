@@ -9,6 +9,7 @@ use super::{Error, ErrorList, Path, absent_or_one_of, items, json, required, tex
 
 pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let devices: BTreeSet<&str> = c.volume_devices.iter().flatten().map(|d| d.name.as_str()).collect();
+    let device_paths: BTreeSet<&str> = c.volume_devices.iter().flatten().map(|d| d.device_path.as_str()).collect();
     let mut points = BTreeSet::new();
     let list = path.child("volumeMounts");
     for (path, mount) in items(&c.volume_mounts, &list) {
@@ -20,6 +21,10 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
         required(&mount.mount_path, &path.child("mountPath"), errs);
         if !points.insert(mount.mount_path.as_str()) {
             let detail = "must be unique";
+            errs.push(Error::invalid(&path.child("mountPath"), mount.mount_path.as_str(), detail));
+        }
+        if device_paths.contains(mount.mount_path.as_str()) {
+            let detail = "must not already exist as a path in volumeDevices";
             errs.push(Error::invalid(&path.child("mountPath"), mount.mount_path.as_str(), detail));
         }
         // Upstream does not say which mount these are about.
@@ -95,11 +100,15 @@ fn recursive_read_only(mount: &VolumeMount, path: &Path, errs: &mut ErrorList) {
 }
 
 fn devices(c: &Container, pod: &Pod<'_>, points: &BTreeSet<&str>, path: &Path, errs: &mut ErrorList) {
+    let mounted: BTreeSet<&str> = c.volume_mounts.iter().flatten().map(|m| m.name.as_str()).collect();
     let (mut paths, mut names) = (BTreeSet::new(), BTreeSet::new());
     for (path, device) in items(&c.volume_devices, path) {
         let (name, at) = (device.name.as_str(), path.child("devicePath"));
         if !names.insert(name) {
             errs.push(Error::invalid(&path.child("name"), name, "must be unique"));
+        }
+        if mounted.contains(name) {
+            errs.push(Error::invalid(&path.child("name"), name, "must not already exist in volumeMounts"));
         }
         if device.device_path.is_empty() {
             errs.push(Error::required(&at, ""));
@@ -109,7 +118,9 @@ fn devices(c: &Container, pod: &Pod<'_>, points: &BTreeSet<&str>, path: &Path, e
             let detail = "must not already exist as a path in volumeMounts";
             errs.push(Error::invalid(&at, device.device_path.as_str(), detail));
         }
-        no_backsteps(&device.device_path, &at, errs);
+        if device.device_path.split('/').any(|part| part == "..") {
+            errs.push(Error::invalid(&at, device.device_path.as_str(), "can not contain backsteps ('..')"));
+        }
         named(name, pod, &path, errs);
         let claimed = pod.claims.contains(name);
         if !name.is_empty() && pod.volumes.contains(name) && !claimed {

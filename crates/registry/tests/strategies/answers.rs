@@ -123,6 +123,22 @@ fn cluster() {
 }
 
 #[test]
+fn groups() {
+    check(include_str!("answers/groups.txt"));
+}
+
+#[test]
+fn sizes_in_the_groups() {
+    let patterns = json!([{"action": "Ignore", "onPodConditions": vec![json!({"type": "A"}); 21]}]);
+    check(&format!("Job create /spec/podFailurePolicy/rules={patterns} => onPodConditions: Too many: 21"));
+    let long = json!("0".repeat(256 << 10));
+    let rules = json!([{"succeededIndexes": long}]);
+    check(&format!("Job create /spec/completionMode=\"Indexed\" & /spec/successPolicy/rules={rules} => Too long"));
+    check(&format!("StorageClass create /parameters/a={long} => parameters: Too long"));
+    check(&format!("CSINode create /spec/drivers/0/nodeID=\"{}\" => 256 characters or less", "n".repeat(257)));
+}
+
+#[test]
 fn warnings() {
     check(include_str!("answers/warnings.txt"));
 }
@@ -135,6 +151,11 @@ fn words() {
 #[test]
 fn form() {
     check(include_str!("answers/form.txt"));
+}
+
+#[test]
+fn advice() {
+    check(include_str!("answers/advice.txt"));
 }
 
 #[test]

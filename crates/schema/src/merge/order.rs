@@ -51,7 +51,7 @@ fn list_of(value: Option<&Value>) -> Result<Option<Vec<Value>>, MergeError> {
 /// The items of the patch, but for those it deletes, must come in the stated order.
 fn check_order(patch: &[Value], wanted: &[Value], key: Option<&str>) -> Result<(), MergeError> {
     let directive = |item: &Value| item.get(PATCH).and_then(Value::as_str).map(str::to_owned);
-    if patch.iter().any(|item| directive(item).as_deref() == Some("replace")) {
+    if wanted.is_empty() || patch.iter().any(|item| directive(item).as_deref() == Some("replace")) {
         return Ok(());
     }
     let mut wanted_items = wanted.iter();

@@ -138,7 +138,7 @@ fn client_config(config: &WebhookClientConfig, path: &Path, errs: &mut ErrorList
     }
 }
 
-fn url(url: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     if scheme != "https" {
         errs.push(Error::invalid(path, scheme, &format!("'https' is the only allowed URL scheme; {FORM}")));
@@ -147,6 +147,12 @@ fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = rest.split('/').next().unwrap_or_default();
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let port = host.rsplit_once(':').map_or("", |(_, port)| port);
+    // The colons within brackets are those of an address.
+    if !port.ends_with(']') && !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        let why = format!("url must be a valid URL: parse {url:?}: invalid port \":{port}\" after host; {FORM}");
+        return errs.push(Error::required(path, &why));
+    }
     if host.is_empty() || scheme.is_empty() {
         errs.push(Error::invalid(path, "", &format!("host must be specified; {FORM}")));
     }
@@ -161,7 +167,7 @@ fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
     if service.name.is_empty() {
         errs.push(Error::required(&path.child("name"), ""));
     }

@@ -1,9 +1,13 @@
 //! How objects are made of one version from another.
 
 use api::names;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceConversion, WebhookConversion};
+use k8s_openapi::api::admissionregistration::v1::ServiceReference;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceConversion, WebhookClientConfig,
+};
 
-use crate::validation::{Error, ErrorList, Path, one_of};
+use crate::validation::admission::webhook;
+use crate::validation::{Error, ErrorList, Path, forbid_set, one_of};
 
 const STRATEGIES: &[&str] = &["None", "Webhook"];
 /// Of ConversionReview.
@@ -11,33 +15,35 @@ const REVIEWS: &[&str] = &["v1", "v1beta1"];
 
 pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut ErrorList) {
     one_of(&conversion.strategy, STRATEGIES, &path.child("strategy"), errs);
-    let config = path.child("webhookClientConfig");
-    match (&conversion.webhook, conversion.strategy.as_str()) {
-        (Some(webhook), "Webhook") => webhook_given(webhook, path, errs),
-        (None, "Webhook") => errs.push(Error::required(&config, "required when strategy is set to Webhook")),
-
-        (Some(_), _) => errs.push(Error::forbidden(&config, "should not be set when strategy is not set to Webhook")),
-        (None, _) => {}
+    let webhook = conversion.webhook.clone().unwrap_or_default();
+    let (config, versions) = (&webhook.client_config, &webhook.conversion_review_versions);
+    if conversion.strategy == "Webhook" {
+        client_config(config.as_ref(), &path.child("webhookClientConfig"), errs);
+        reviews(versions, &path.child("conversionReviewVersions"), errs);
+    } else {
+        let set = [(config.is_some(), "webhookClientConfig"), (!versions.is_empty(), "conversionReviewVersions")];
+        forbid_set(&set, "should not be set when strategy is not set to Webhook", path, errs);
     }
 }
 
-fn webhook_given(webhook: &WebhookConversion, path: &Path, errs: &mut ErrorList) {
-    let at = path.child("webhookClientConfig");
-    match &webhook.client_config {
-        None => errs.push(Error::required(&at, "required when strategy is set to Webhook")),
-        Some(config) if config.url.is_some() == config.service.is_some() => {
-            errs.push(Error::required(&at, "exactly one of url or service is required"));
+/// By the rules of an admission webhook.
+fn client_config(config: Option<&WebhookClientConfig>, path: &Path, errs: &mut ErrorList) {
+    let Some(config) = config else {
+        return errs.push(Error::required(path, "required when strategy is set to Webhook"));
+    };
+    match (&config.url, config.service.clone()) {
+        (Some(url), None) => webhook::url(url, &path.child("url"), errs),
+        (None, Some(of)) => {
+            let service = ServiceReference { name: of.name, namespace: of.namespace, path: of.path, port: of.port };
+            webhook::service(&service, &path.child("service"), errs);
         }
-        Some(config) => {
-            if let Some(url) = config.url.as_deref().filter(|url| !url.starts_with("https://")) {
-                let why = "'https' is the only allowed URL scheme; desired format: https://host[/path]";
-                errs.push(Error::invalid(&at.child("url"), url, why));
-            }
-        }
+        _ => errs.push(Error::required(path, "exactly one of url or service is required")),
     }
-    let (path, versions) = (path.child("conversionReviewVersions"), &webhook.conversion_review_versions);
+}
+
+fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
-        return errs.push(Error::required(&path, ""));
+        return errs.push(Error::required(path, ""));
     }
     for (at, version) in versions.iter().enumerate() {
         if versions[..at].contains(version) {
@@ -49,6 +55,6 @@ fn webhook_given(webhook: &WebhookConversion, path: &Path, errs: &mut ErrorList)
     }
     if !versions.iter().any(|version| REVIEWS.contains(&version.as_str())) {
         let why = format!("must include at least one of {}", REVIEWS.join(", "));
-        errs.push(Error::invalid(&path, versions.clone(), &why));
+        errs.push(Error::invalid(path, versions.to_vec(), &why));
     }
 }

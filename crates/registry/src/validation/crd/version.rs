@@ -2,7 +2,7 @@
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceColumnDefinition, CustomResourceDefinitionVersion, CustomResourceSubresources,
-    CustomResourceValidation, JSONSchemaProps,
+    CustomResourceValidation, JSONSchemaProps, JSONSchemaPropsOrBool,
 };
 use schema::custom::structural;
 
@@ -148,7 +148,9 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
         }
         match found(schema, given) {
             Err(why) => refuse(&format!("is an invalid path: {why}")),
-            Ok(_) if given.starts_with(".metadata") => refuse("must not point to fields in metadata"),
+            Ok(_) if given.split(['.', '[']).nth(1) == Some("metadata") => {
+                refuse("must not point to fields in metadata")
+            }
             Ok(of) if !matches!(text(&of.type_), "string" | "boolean" | "integer") => refuse(
                 "must point to a field of type string, boolean or integer. Enum string fields and strings with formats \
                  are allowed.",
@@ -172,8 +174,11 @@ fn found<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaPr
     let parsed: api::jsonpath::JsonPath = path.parse().map_err(|error: api::jsonpath::BadPath| error.to_string())?;
     let names = parsed.fields().ok_or("only names of fields can be in it")?;
     names.into_iter().try_fold(schema, |schema, name| {
-        let properties = schema.properties.iter().flatten();
-        let found = properties.into_iter().find(|(known, _)| *known == name).map(|(_, property)| property);
+        let found = match (&schema.properties, &schema.additional_properties) {
+            (Some(properties), _) => properties.get(name),
+            (None, Some(JSONSchemaPropsOrBool::Schema(values))) => Some(&**values),
+            (None, _) => None,
+        };
         found.ok_or_else(|| "does not refer to a valid field".to_owned())
     })
 }

@@ -1,0 +1,113 @@
+//! Advice about volumes and claims: drivers that have gone, sizes in parts of bytes, files that hide each other.
+
+use api::Path;
+use k8s_openapi::api::core::v1::{KeyToPath, PersistentVolumeClaimSpec, PodSpec, Volume, VolumeProjection};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::fractional;
+use crate::validation::{items, text};
+
+/// Each file is compared with all before it, so only the first ones are.
+const MAX_FILES: usize = 256;
+
+/// What `$source`, of a pod or a PersistentVolume, says of drivers that have gone.
+macro_rules! gone_drivers {
+    ($source:expr, $path:expr) => {
+        [
+            ($source.photon_persistent_disk.is_some(), "photonPersistentDisk", "v1.11", "v1.16"),
+            ($source.scale_io.is_some(), "scaleIO", "v1.16", "v1.22"),
+            ($source.flocker.is_some(), "flocker", "v1.22", "v1.25"),
+            ($source.storageos.is_some(), "storageOS", "v1.22", "v1.25"),
+            ($source.quobyte.is_some(), "quobyte", "v1.22", "v1.25"),
+            ($source.glusterfs.is_some(), "glusterfs", "v1.25", "v1.26"),
+            ($source.cephfs.is_some(), "cephfs", "v1.28", "v1.31"),
+            ($source.rbd.is_some(), "rbd", "v1.28", "v1.31"),
+        ]
+        .into_iter()
+        .filter(|(is_set, ..)| *is_set)
+        .map(|(_, field, since, until)| format!("{}.{field}: deprecated in {since}, non-functional in {until}+", $path))
+    };
+}
+pub(crate) use gone_drivers;
+
+pub fn claim(spec: &PersistentVolumeClaimSpec, path: &Path) -> Vec<String> {
+    let lists = spec.resources.iter().flat_map(|of| [(&of.requests, "requests"), (&of.limits, "limits")]);
+    let sizes = lists.filter_map(|(list, name)| Some((list.as_ref()?.get("storage")?, name)));
+    sizes.filter_map(|(size, name)| fractional(&size.0, &path.child("resources").child(name).key("storage"))).collect()
+}
+
+/// Of an annotation whose place a field has taken.
+pub fn superseded(of: &ObjectMeta, annotation: &str, since: &str, field: &str) -> Option<String> {
+    of.annotations.as_ref()?.get(annotation)?;
+    Some(format!("metadata.annotations[{annotation}]: deprecated since {since}; use {field:?} attribute instead"))
+}
+
+pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
+    for (path, volume) in items(&spec.volumes, &path.child("volumes")) {
+        if let Some(of) = volume.ephemeral.as_ref().and_then(|e| e.volume_claim_template.as_ref()) {
+            found.extend(claim(&of.spec, &path.child("ephemeral.volumeClaimTemplate.spec")));
+        }
+        if volume.git_repo.is_some() {
+            found.push(format!("{path}.gitRepo: deprecated in v1.11, and disabled by default in v1.33+"));
+        }
+        found.extend(gone_drivers!(volume, path));
+        files(volume, found);
+    }
+}
+
+/// The paths of one source of files, and the source: its sort and, if it has one, its name.
+type Source<'a> = (Vec<&'a str>, &'static str, Option<&'a str>);
+
+fn keys<'a>(items: &'a Option<Vec<KeyToPath>>, sort: &'static str, name: &'a str) -> Source<'a> {
+    (items.iter().flatten().map(|item| item.path.as_str()).collect(), sort, Some(name))
+}
+
+fn projected(source: &VolumeProjection) -> Option<Source<'_>> {
+    let fields = source.downward_api.iter().map(|of| of.items.iter().flatten().map(|item| &*item.path).collect());
+    (source.config_map.iter().map(|of| keys(&of.items, "ConfigMap", &of.name)))
+        .chain(source.secret.iter().map(|of| keys(&of.items, "Secret", &of.name)))
+        .chain(fields.map(|paths| (paths, "DownwardAPI", None)))
+        .chain(source.service_account_token.iter().map(|of| (vec![&*of.path], "ServiceAccountToken", None)))
+        .next()
+}
+
+fn shown((_, sort, name): &Source<'_>) -> String {
+    name.map_or_else(|| format!("({sort})"), |name| format!("({sort} {:?})", api::field::shortened(name)))
+}
+
+fn files(volume: &Volume, found: &mut Vec<String>) {
+    let fields = volume.downward_api.iter().map(|of| of.items.iter().flatten().map(|item| &*item.path).collect());
+    let plain = (volume.config_map.iter().map(|of| keys(&of.items, "ConfigMap", &of.name)))
+        .chain(volume.secret.iter().map(|of| keys(&of.items, "Secret", text(&of.secret_name))))
+        .chain(fields.map(|paths| (paths, "DownwardAPI", None)));
+    for source in plain {
+        for [(later, _), (earlier, _)] in overlaps(std::slice::from_ref(&source)) {
+            found.push(format!(
+                "volume {:?} {}: overlapping paths: {later:?} with {earlier:?}",
+                volume.name,
+                shown(&source)
+            ));
+        }
+    }
+    let sources = || volume.projected.iter().flat_map(|of| of.sources.iter().flatten());
+    for pair in overlaps(&sources().filter_map(projected).collect::<Vec<_>>()) {
+        let [later, earlier] = pair.map(|(path, source)| format!("{path:?} {}", shown(source)));
+        found.push(format!("volume {:?} (Projected): overlapping paths: {later} with {earlier}", volume.name));
+    }
+    if sources().any(|source| *source == Default::default()) {
+        found.push(format!("volume {:?} (Projected) has no sources provided", volume.name));
+    }
+}
+
+/// Files that are at the same place or one in the other, the later of them first.
+fn overlaps<'s, 'a>(sources: &'s [Source<'a>]) -> Vec<[(&'a str, &'s Source<'a>); 2]> {
+    let of_source = |source: &'s Source<'a>| source.0.iter().map(move |path| (path.trim_end_matches('/'), source));
+    let all: Vec<_> = sources.iter().flat_map(of_source).take(MAX_FILES).collect();
+    let is_in = |inner: &str, outer: &str| {
+        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    let pairs = all.iter().enumerate().flat_map(|(at, later)| all[..at].iter().map(|earlier| [*later, *earlier]));
+    let overlapping = pairs.filter(|[(one, _), (other, _)]| is_in(one, other) || is_in(other, one));
+    let short = |(path, source): (&'a str, &'s Source<'a>)| (api::field::shortened(path), source);
+    overlapping.take(super::MAX_TOLD).map(|pair| pair.map(short)).collect()
+}
