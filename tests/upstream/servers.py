@@ -74,6 +74,7 @@ def arguments(description, required=("upstream", "ours")):
     parser.add_argument("--ours", required="ours" in required, type=Path, help="Coxswain's kube-apiserver")
     parser.add_argument("--dir", required=True, type=Path, help="an empty directory for data, certificates and logs")
     parser.add_argument("--port", default=24443, type=int, help="the first of four ports")
+    parser.add_argument("--ranges", default="10.96.0.0/16", help="--service-cluster-ip-range of both")
     return parser
 
 
@@ -125,10 +126,10 @@ def commands(options, upstream_flags):
         "--service-account-signing-key-file=sa.key",
         "--authorization-mode=RBAC",
         "--allow-privileged=true",
-        "--service-cluster-ip-range=10.96.0.0/16",
+        f"--service-cluster-ip-range={options.ranges}",
         "--kubelet-client-certificate=admin.crt",
         "--kubelet-client-key=admin.key",
-        "--advertise-address=10.77.0.1",
+        f"--advertise-address={'fd77::1' if ':' in options.ranges.split(',')[0] else '10.77.0.1'}",
     ]
     upstream = [f"--secure-port={options.port}", "--etcd-prefix=/upstream", *flags]
     upstream += ["--cert-dir=upstream", *upstream_flags]

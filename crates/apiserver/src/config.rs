@@ -79,8 +79,9 @@ pub struct Flags {
     /// Audiences of the API; the issuer when not given
     #[arg(long, value_delimiter = ',')]
     pub api_audiences: Vec<String>,
-    #[arg(long, default_value = "10.96.0.0/12")]
-    pub service_cluster_ip_range: IpNet,
+    /// Where the addresses of services come from: one range, or one of each IP family, the cluster's first family first
+    #[arg(long, default_value = "10.96.0.0/12", value_delimiter = ',')]
+    pub service_cluster_ip_range: Vec<IpNet>,
     /// Ports for NodePort services, both ends included
     #[arg(long, default_value = "30000-32767", value_parser = port_range)]
     pub service_node_port_range: (u16, u16),
@@ -135,7 +136,8 @@ pub struct Config {
     /// (file name, PEM)
     pub public_keys: Vec<(String, Vec<u8>)>,
     pub signing_key: (String, Vec<u8>),
-    pub service_range: IpNet,
+    /// One or two.
+    pub service_ranges: Vec<IpNet>,
     pub node_ports: (u16, u16),
     pub modes: Modes,
     pub admission: Switches,
@@ -167,8 +169,7 @@ impl Flags {
             _ if !self.bind_address.is_unspecified() => self.bind_address,
             _ => bail!("--advertise-address must be given when --bind-address is {}", self.bind_address),
         };
-        let bits = self.service_cluster_ip_range.max_prefix_len() - self.service_cluster_ip_range.prefix_len();
-        ensure!((2..=20).contains(&bits), "--service-cluster-ip-range must hold between 4 and 2^20 addresses");
+        let service_ranges = service_ranges(&self.service_cluster_ip_range, advertise)?;
         ensure!(self.max_requests_inflight > 0, "--max-requests-inflight must be positive");
         ensure!(self.max_mutating_requests_inflight > 0, "--max-mutating-requests-inflight must be positive");
         ensure!(self.request_timeout > Duration::ZERO, "--request-timeout must be positive");
@@ -198,7 +199,7 @@ impl Flags {
             audiences,
             public_keys: self.service_account_key_file.iter().map(named).collect::<anyhow::Result<_>>()?,
             signing_key: named(&self.service_account_signing_key_file)?,
-            service_range: self.service_cluster_ip_range.trunc(),
+            service_ranges,
             node_ports: self.service_node_port_range,
             modes,
             admission: self.admission.checked()?,
@@ -280,6 +281,23 @@ fn duration(text: &str) -> Result<Duration, String> {
     if text.is_empty() { Err(invalid()) } else { Ok(total) }
 }
 
+fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNet>> {
+    const FLAG: &str = "--service-cluster-ip-range";
+    let of_version_4: Vec<bool> = given.iter().map(|range| range.addr().is_ipv4()).collect();
+    ensure!(
+        matches!(of_version_4[..], [_] | [true, false] | [false, true]),
+        "{FLAG} takes one range, or one of each IP family"
+    );
+    let is_large = |range: &IpNet| range.prefix_len() + 2 <= range.max_prefix_len();
+    ensure!(given.iter().all(is_large), "each range of {FLAG} must hold at least 4 addresses");
+    // The `kubernetes` service leads there.
+    ensure!(
+        of_version_4[0] == advertise.is_ipv4(),
+        "{FLAG} must begin with the IP family of --advertise-address {advertise}"
+    );
+    Ok(given.iter().map(IpNet::trunc).collect())
+}
+
 fn port_range(text: &str) -> Result<(u16, u16), String> {
     let invalid = || format!("invalid port range {text:?}: want FROM-TO");
     let (from, to) = text.split_once('-').ok_or_else(invalid)?;
@@ -326,7 +344,13 @@ mod tests {
         };
         check(&["--authorization-mode=AlwaysAllow", "--advertise-address=10.0.0.1"], "AlwaysAllow is not supported");
         check(&[], "--advertise-address must be given");
-        check(&["--advertise-address=10.0.0.1", "--service-cluster-ip-range=10.0.0.0/8"], "between 4 and 2^20");
+        for (ranges, expected) in [
+            ("10.0.0.0/31", "at least 4 addresses"),
+            ("10.0.0.0/16,10.1.0.0/16", "one of each IP family"),
+            ("fd00::/112,10.0.0.0/16", "--advertise-address 10.0.0.1"),
+        ] {
+            check(&["--advertise-address=10.0.0.1", &format!("--service-cluster-ip-range={ranges}")], expected);
+        }
         check(&["--service-node-port-range=5"], "invalid port range");
         check(&["--anonymous-auth=false"], "unexpected argument");
         check(&["--advertise-address=10.0.0.1", "--requestheader-client-ca-file=/dev/null"], "username-headers");

@@ -83,7 +83,7 @@ impl Server {
         let authorizer =
             Authorizer::new(&caches, config.modes).context("the resource table lacks kinds to authorize by")?;
         let registered = Registered::new(&caches).context("the resource table has no kinds of admission")?;
-        let services = Services::new(config.service_range, config.node_ports).map_err(anyhow::Error::msg)?;
+        let services = Services::new(&config.service_ranges, config.node_ports);
         let health = Health::new();
         let metrics = Metrics::register(health.metrics());
         health.metrics().register(|all| all.register_collector(Box::new(Objects(Arc::downgrade(&caches)))));

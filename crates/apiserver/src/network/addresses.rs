@@ -2,11 +2,12 @@
 //! address, so any number of API servers may give them; the ranges are those of the ServiceCIDRs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use api::{ApiError, meta};
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
+use registry::kinds::service::families;
 use serde_json::{Value, json};
 
 use crate::authn::User;
@@ -31,32 +32,45 @@ pub enum Error {
 }
 
 /// Ranges that give addresses: those that are to go, or said not to be ready, give none.
-pub fn ranges(api: &Api) -> Vec<Ipv4Net> {
+fn ranges(api: &Api) -> Vec<IpNet> {
     let all = api.cached("servicecidrs").all().into_iter().map(|entry| entry.value());
-    let of = |range: Value| -> Vec<Ipv4Net> {
+    let of = |range: Value| -> Vec<IpNet> {
         let cidrs = range.pointer("/spec/cidrs").and_then(Value::as_array).cloned().unwrap_or_default();
-        let nets = cidrs.iter().filter_map(|cidr| cidr.as_str()?.parse::<IpNet>().ok());
-        nets.filter_map(|net| if let IpNet::V4(v4) = net { Some(v4) } else { None }).collect()
+        cidrs.iter().filter_map(|cidr| cidr.as_str()?.parse().ok()).collect()
     };
     let unready = |range: &Value| {
         let conditions = range.pointer("/status/conditions").and_then(Value::as_array).into_iter().flatten();
         conditions.into_iter().any(|condition| condition["type"] == "Ready" && condition["status"] != "True")
     };
-    let mut found: Vec<Ipv4Net> =
-        all.filter(|range| !meta::is_deleting(range) && !unready(range)).flat_map(of).collect();
+    let mut found: Vec<IpNet> = all.filter(|range| !meta::is_deleting(range) && !unready(range)).flat_map(of).collect();
     found.sort();
     found.dedup();
     found
 }
 
-/// The first and the last address of a range are given to nobody.
-fn bounds(range: Ipv4Net) -> (u32, u32) {
-    (u32::from(range.network()).saturating_add(1), u32::from(range.broadcast()).saturating_sub(1))
+/// The first and the last address that a range gives, unless it has none: its own is nobody's, nor that of a broadcast.
+pub fn bounds(range: IpNet) -> Option<(IpAddr, IpAddr)> {
+    let first = number(range.network()).checked_add(1)?;
+    let last = number(range.broadcast()).checked_sub(range.addr().is_ipv4().into())?;
+    (first <= last).then(|| (address(range, first), address(range, last)))
 }
 
-fn contains(range: Ipv4Net, address: Ipv4Addr) -> bool {
-    let (first, last) = bounds(range);
-    (first..=last).contains(&u32::from(address))
+fn contains(range: IpNet, address: IpAddr) -> bool {
+    bounds(range).is_some_and(|(first, last)| (first..=last).contains(&address))
+}
+
+fn number(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+fn address(range: IpNet, number: u128) -> IpAddr {
+    match range {
+        IpNet::V4(_) => Ipv4Addr::from_bits(u32::try_from(number).expect("it lies in the range")).into(),
+        IpNet::V6(_) => Ipv6Addr::from_bits(number).into(),
+    }
 }
 
 /// What this server has written itself is seen: a range that was added, an address that was given back.
@@ -68,7 +82,7 @@ async fn catch_up(api: &Api) -> Result<(), Error> {
 }
 
 /// Takes one address for a service.
-pub async fn take(api: &Api, address: Ipv4Addr, service: &Value, dry_run: bool) -> Result<(), Error> {
+pub async fn take(api: &Api, address: IpAddr, service: &Value, dry_run: bool) -> Result<(), Error> {
     catch_up(api).await?;
     if !ranges(api).into_iter().any(|range| contains(range, address)) {
         return Err(Error::OutOfRange);
@@ -80,13 +94,12 @@ pub async fn take(api: &Api, address: Ipv4Addr, service: &Value, dry_run: bool) 
     }
 }
 
-/// Takes any: one that nobody is known to have, from a place that `seed` says.
-pub async fn next(api: &Api, seed: u64, service: &Value, dry_run: bool) -> Result<Ipv4Addr, Error> {
+/// Takes any of a family: one that nobody is known to have, from a place that `seed` says.
+pub async fn next(api: &Api, family: &str, seed: u64, service: &Value, dry_run: bool) -> Result<IpAddr, Error> {
     catch_up(api).await?;
     let cache = api.cached("ipaddresses").clone();
-    for range in ranges(api) {
-        for number in order(bounds(range), seed) {
-            let address = Ipv4Addr::from(number);
+    for range in ranges(api).into_iter().filter(|range| families::of(range.addr()) == family) {
+        for address in order(range, seed) {
             if cache.get(&address.to_string()).is_some() {
                 continue;
             }
@@ -103,19 +116,22 @@ pub async fn next(api: &Api, seed: u64, service: &Value, dry_run: bool) -> Resul
 }
 
 /// What is chosen for a user comes from the upper part of the range, so that addresses which users pick by hand from the
-/// lower part rarely collide: min(max(16, size/16), 256) are kept back, none of a small range.
-fn order((first, last): (u32, u32), seed: u64) -> impl Iterator<Item = u32> {
-    let size = last.saturating_sub(first).saturating_add(1);
-    let kept = if size / 16 < 16 { 0 } else { (size / 16).min(256) };
-    let from = first + kept;
-    let start = from + u32::try_from(seed % u64::from(last.saturating_sub(from) + 1)).unwrap_or(0);
-    (start..=last).chain(from..start).chain(first..from)
+/// lower part rarely collide: min(max(16, size/16), 256) are kept back, none of a small range (KEP-3070).
+fn order(range: IpNet, seed: u64) -> impl Iterator<Item = IpAddr> {
+    let numbers = bounds(range).into_iter().flat_map(move |(first, last)| {
+        let (first, last) = (number(first), number(last));
+        let size = last - first + 1;
+        let from = first + if size <= 16 { 0 } else { (size / 16).clamp(16, 256) };
+        let start = from + u128::from(seed) % (last - from + 1);
+        (start..=last).chain(from..start).chain(first..from)
+    });
+    numbers.map(move |number| address(range, number))
 }
 
-async fn claim(api: &Api, address: Ipv4Addr, service: &Value) -> Result<(), Error> {
+async fn claim(api: &Api, address: IpAddr, service: &Value) -> Result<(), Error> {
     let object = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
-        "metadata": {"name": address.to_string(), "labels": {FAMILY: "IPv4", MANAGED_BY: MANAGER}},
+        "metadata": {"name": address.to_string(), "labels": {FAMILY: families::of(address), MANAGED_BY: MANAGER}},
         "spec": {"parentRef": {"resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)}},
     });
     let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
@@ -131,7 +147,7 @@ fn on_own_account(user: &User) -> Writer<'_> {
 }
 
 /// Gives addresses back; what fails now the next repair does.
-pub async fn release(api: &Api, addresses: &[Ipv4Addr]) {
+pub async fn release(api: &Api, addresses: &[IpAddr]) {
     if addresses.is_empty() {
         return;
     }
@@ -149,14 +165,12 @@ pub async fn release(api: &Api, addresses: &[Ipv4Addr]) {
 /// and for services from before there were such objects.
 pub async fn repair(api: &Api) -> Result<(), ApiError> {
     api.caches.fresh().await?;
-    let mut held: BTreeMap<Ipv4Addr, Value> = BTreeMap::new();
+    let mut held: BTreeMap<IpAddr, Value> = BTreeMap::new();
     for service in api.cached("services/specs").all().into_iter().map(|entry| entry.value()) {
-        if let Some(address) = address_of(&service) {
-            held.insert(address, service);
-        }
+        held.extend(of(&service).into_iter().map(|address| (address, service.clone())));
     }
     let known: Vec<Value> = api.cached("ipaddresses").all().into_iter().map(|entry| entry.value()).collect();
-    let named: BTreeSet<Ipv4Addr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
+    let named: BTreeSet<IpAddr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
     for (address, service) in held.iter().filter(|(address, _)| !named.contains(address)) {
         if let Err(Error::Api(error)) = claim(api, *address, service).await {
             return Err(error);
@@ -169,7 +183,7 @@ pub async fn repair(api: &Api) -> Result<(), ApiError> {
     };
     let ours = |object: &&Value| object.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == MANAGER);
     let unused = known.iter().filter(ours).filter(|object| old(object));
-    let unused: Vec<Ipv4Addr> =
+    let unused: Vec<IpAddr> =
         unused.filter_map(|o| meta::name(o).parse().ok()).filter(|a| !held.contains_key(a)).collect();
     if !unused.is_empty() {
         tracing::warn!(?unused, "no service has these addresses: they are given back");
@@ -178,31 +192,40 @@ pub async fn repair(api: &Api) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The address that a service has, if it is given one.
-pub fn address_of(service: &Value) -> Option<Ipv4Addr> {
-    service.pointer("/spec/clusterIP")?.as_str()?.parse().ok()
+/// The addresses that a service has.
+pub fn of(service: &Value) -> Vec<IpAddr> {
+    let named = service["spec"]["clusterIPs"].as_array().into_iter().flatten();
+    named.filter_map(|address| address.as_str()?.parse().ok()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn given(range: &str, seed: u64) -> impl Iterator<Item = String> {
+        order(range.parse().expect("a range"), seed).map(|address| address.to_string())
+    }
+
     #[test]
     fn addresses_for_users_come_from_the_upper_part() {
-        let range: Ipv4Net = "10.0.0.0/23".parse().expect("a range");
-        let numbers: Vec<u32> = order(bounds(range), 7).collect();
-        let base = u32::from(Ipv4Addr::new(10, 0, 0, 0));
-        // 510 / 16 = 31 are kept back.
-        assert_eq!((numbers[0], numbers.len()), (base + 1 + 31 + 7, 510));
-        assert!(numbers[..479].iter().all(|n| *n > base + 31) && numbers[479..].iter().all(|n| *n <= base + 31));
-        assert_eq!(numbers.iter().collect::<BTreeSet<_>>().len(), 510);
-        let small: Ipv4Net = "10.0.0.0/30".parse().expect("a range");
-        assert_eq!(order(bounds(small), 1).collect::<Vec<_>>(), [base + 2, base + 1]);
-        // Whoever may make ranges may make these, too.
-        for (range, least) in [("255.255.255.255/32", 0), ("0.0.0.0/32", 0), ("10.0.0.0/31", 0), ("0.0.0.0/0", 100)] {
-            let range: Ipv4Net = range.parse().expect("a range");
-            let given = order(bounds(range), u64::MAX).take(100).filter(|n| contains(range, Ipv4Addr::from(*n)));
-            assert_eq!(given.count(), least, "{range}");
+        let all: Vec<String> = given("10.0.0.0/24", 7).collect();
+        assert_eq!((&*all[0], &*all[237], &*all[238], &*all[253]), ("10.0.0.24", "10.0.0.23", "10.0.0.1", "10.0.0.16"));
+        assert_eq!((all.len(), all.iter().collect::<BTreeSet<_>>().len()), (254, 254));
+        assert_eq!(given("10.0.0.0/30", 1).collect::<Vec<_>>(), ["10.0.0.2", "10.0.0.1"]);
+        assert_eq!(given("fd00::/126", 0).collect::<Vec<_>>(), ["fd00::1", "fd00::2", "fd00::3"]);
+        assert_eq!(given("fd00::/64", 0).next().as_deref(), Some("fd00::101"));
+    }
+
+    /// Whoever may make ranges may make these, too.
+    #[test]
+    fn ranges_at_the_ends() {
+        let top = "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/128";
+        for range in ["255.255.255.255/32", "0.0.0.0/32", "10.0.0.0/31", "::/128", top] {
+            assert_eq!(given(range, u64::MAX).next(), None, "{range}");
         }
+        for range in ["0.0.0.0/0", "::/0"] {
+            assert_eq!(given(range, u64::MAX).take(100).count(), 100, "{range}");
+        }
+        assert!(!contains("::/0".parse().expect("a range"), Ipv4Addr::LOCALHOST.into()));
     }
 }

@@ -23,8 +23,8 @@ pub enum Error {
 impl Allocator {
     pub fn new(from: u32, to: u32) -> Self {
         let size = to - from + 1;
-        // min(max(16, size/16), 256), and nothing for small ranges.
-        let reserved = if size / 16 < 16 { 0 } else { (size / 16).min(256) };
+        // KEP-3668: of the usual range, 30000 to 30085.
+        let reserved = if size <= 16 { 0 } else { (size / 32).clamp(16, 128) };
         Self { from, to, reserved_to: from + reserved, taken: BTreeSet::new() }
     }
 
@@ -75,8 +75,8 @@ mod tests {
         let mut numbers = Allocator::new(100, 611);
         let mut given: Vec<u32> = (0..512).map(|seed| numbers.next(seed * 7).expect("room")).collect();
         assert_eq!(numbers.next(0), Err(Error::Full));
-        // 512 / 16 = 32 numbers are kept for those who ask.
-        assert!(given[..480].iter().all(|n| *n >= 132) && given[480..].iter().all(|n| *n < 132));
+        // 512 / 32 = 16 numbers are kept for those who ask.
+        assert!(given[..496].iter().all(|n| *n >= 116) && given[496..].iter().all(|n| *n < 116));
         given.sort_unstable();
         given.dedup();
         assert_eq!(given.len(), 512);

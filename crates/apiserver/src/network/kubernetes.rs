@@ -23,11 +23,12 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         ensure(api, ("", "v1", "namespaces"), object, &|old, _| old.clone()).await?;
     }
+    let cidrs: Vec<String> = api.config.service_ranges.iter().map(ToString::to_string).collect();
     let range = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": addresses::DEFAULT_RANGE},
-        "spec": {"cidrs": [api.config.service_range.to_string()]},
+        "spec": {"cidrs": cidrs},
     });
-    ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &|old, _| old.clone()).await?;
+    ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &with_second_family).await?;
     addresses::repair(api).await?;
     for (name, value, what) in [
         (
@@ -48,6 +49,12 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
         ensure(api, ("scheduling.k8s.io", "v1", "priorityclasses"), class, &|old, _| old.clone()).await?;
     }
     Ok(())
+}
+
+/// A cluster may gain a range of the other family; nothing else of its first ranges can change.
+fn with_second_family(old: &Value, wanted: &Value) -> Value {
+    let grows = old["spec"]["cidrs"] == json!([wanted["spec"]["cidrs"][0]]);
+    with(old, wanted, if grows { &["/spec/cidrs"] } else { &[] })
 }
 
 /// Keeps what is written down of services' addresses as it should be.
@@ -74,12 +81,13 @@ pub async fn keep(api: &Api, stop: CancellationToken) {
 
 pub async fn reconcile(api: &Api) -> Result<(), ApiError> {
     let (address, port) = (api.config.advertise.to_string(), api.config.bind.port());
+    let (first, _) = addresses::bounds(api.config.service_ranges[0]).expect("its size was checked with the flag");
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
     let service = json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},
         "spec": {
-            "type": "ClusterIP", "sessionAffinity": "None", "clusterIP": api.services.kubernetes_ip().to_string(),
+            "type": "ClusterIP", "sessionAffinity": "None", "clusterIP": first.to_string(),
             "ports": [{"name": "https", "protocol": "TCP", "port": 443, "targetPort": port}],
         },
     });

@@ -3,7 +3,6 @@
 
 mod addresses;
 mod allocator;
-mod families;
 pub mod kubernetes;
 mod service;
 

@@ -2,35 +2,39 @@
 //! start; addresses are objects of their own ([`addresses`]). What is taken for a write that then fails is given back.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
 use ipnet::IpNet;
+use k8s_openapi::api::core::v1::ServiceSpec;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use registry::kinds::service::families;
+use serde::Deserialize as _;
+use serde_json::Value;
 
+use super::addresses;
 use super::allocator::{self, Allocator};
-use super::{addresses, families};
 use crate::catalog::Kind;
 use crate::state::Api;
 
 pub struct Services {
-    range: IpNet,
+    /// Of the cluster, the first one first.
+    families: Vec<&'static str>,
     ports: Arc<Mutex<Allocator>>,
 }
 
 /// What a service has.
 #[derive(Debug, Default)]
 struct Held {
-    address: Option<Ipv4Addr>,
+    addresses: Vec<IpAddr>,
     ports: Vec<u32>,
 }
 
 impl Held {
     fn of(service: &Value) -> Held {
-        Held { address: addresses::address_of(service), ports: ports_of(service) }
+        Held { addresses: addresses::of(service), ports: ports_of(service) }
     }
 }
 
@@ -48,9 +52,9 @@ impl Allocated {
     /// The write went through, or it did not.
     pub async fn settle(mut self, api: &Api, done: bool) {
         self.kept = done && !self.dry_run;
-        let unused = if self.kept { self.given_up.address } else { self.taken.address };
+        let unused = std::mem::take(if self.kept { &mut self.given_up.addresses } else { &mut self.taken.addresses });
         drop(self);
-        addresses::release(api, unused.as_slice()).await;
+        addresses::release(api, &unused).await;
     }
 }
 
@@ -63,20 +67,9 @@ impl Drop for Allocated {
 }
 
 impl Services {
-    pub fn new(range: IpNet, ports: (u16, u16)) -> Result<Self, String> {
-        if range.addr().is_ipv6() {
-            return Err("an IPv6 service range is not supported".to_owned());
-        }
-        let ports = Allocator::new(ports.0.into(), ports.1.into());
-        Ok(Self { range, ports: Arc::new(Mutex::new(ports)) })
-    }
-
-    /// The address of the `kubernetes` service: the first of the range.
-    pub fn kubernetes_ip(&self) -> IpAddr {
-        match self.range {
-            IpNet::V4(v4) => IpAddr::V4(Ipv4Addr::from(u32::from(v4.network()) + 1)),
-            IpNet::V6(v6) => IpAddr::V6(v6.network()),
-        }
+    pub fn new(ranges: &[IpNet], ports: (u16, u16)) -> Self {
+        let families = ranges.iter().map(|range| families::of(range.addr())).collect();
+        Self { families, ports: Arc::new(Mutex::new(Allocator::new(ports.0.into(), ports.1.into()))) }
     }
 
     /// Takes the ports that existing services have.
@@ -96,9 +89,9 @@ impl Services {
         if dry_run || !kind.is("", "services") {
             return;
         }
-        let Held { address, ports } = Held::of(service);
+        let Held { addresses, ports } = Held::of(service);
         ports.into_iter().for_each(|port| self.ports.lock().release(port));
-        addresses::release(api, address.as_slice()).await;
+        addresses::release(api, &addresses).await;
     }
 
     /// Completes a service with addresses and ports.
@@ -115,100 +108,98 @@ impl Services {
         if !kind.is("", "services") || !service.get("spec").is_some_and(Value::is_object) {
             return Ok(allocated);
         }
-        let before = old.map(|old| &old["spec"]);
-        let released = before.and_then(|old| families::released(&service["spec"], old));
-        settle(service);
-        if let Some(error) = released.or_else(|| families::unserved(&service["spec"], before)) {
-            let errors = ErrorList::from_iter([error]);
-            return Err(ApiError::invalid("", "Service", meta::name(service), &errors));
+        if let Err(error) = self.take(api, old, service, &mut allocated).await {
+            allocated.settle(api, false).await;
+            return Err(error);
         }
-        let had = old.map(Held::of).unwrap_or_default();
-        let mut errors = ErrorList::new();
-        allocate_ports(&mut self.ports.lock(), service, before, &mut allocated.taken.ports, &mut errors);
-        if errors.is_empty() {
-            allocate_health_check(&mut self.ports.lock(), &mut service["spec"], before, &mut allocated.taken.ports)
-                .map_err(ApiError::internal)?;
-            allocated.taken.address = allocate_address(api, service, &had, dry_run, &mut errors).await?;
-        }
-        if !errors.is_empty() {
-            return Err(ApiError::invalid("", "Service", meta::name(service), &errors));
-        }
-        let has = Held::of(service);
-        allocated.given_up.address = had.address.filter(|address| has.address != Some(*address));
-        allocated.given_up.ports = had.ports.into_iter().filter(|port| !has.ports.contains(port)).collect();
+        let (had, has) = (old.map(Held::of).unwrap_or_default(), Held::of(service));
+        allocated.given_up = Held {
+            addresses: had.addresses.into_iter().filter(|address| !has.addresses.contains(address)).collect(),
+            ports: had.ports.into_iter().filter(|port| !has.ports.contains(port)).collect(),
+        };
         Ok(allocated)
     }
+
+    async fn take(
+        &self,
+        api: &Api,
+        old: Option<&Value>,
+        service: &mut Value,
+        allocated: &mut Allocated,
+    ) -> Result<(), ApiError> {
+        let (before, mut errors) = (old.map(|old| &old["spec"]), ErrorList::new());
+        settle(service, before, &self.families)?;
+        allocate_addresses(api, old, service, allocated).await?;
+        allocate_ports(&mut self.ports.lock(), service, before, &mut allocated.taken.ports, &mut errors);
+        if !errors.is_empty() {
+            return Err(refused(service, &errors));
+        }
+        allocate_health_check(&mut self.ports.lock(), &mut service["spec"], before, &mut allocated.taken.ports)
+            .map_err(ApiError::internal)
+    }
 }
 
-/// What is taken, to be given back if the service is not written.
-async fn allocate_address(
+fn refused(service: &Value, errors: &ErrorList) -> ApiError {
+    ApiError::invalid("", "Service", meta::name(service), errors)
+}
+
+/// One for each family that has none yet.
+async fn allocate_addresses(
     api: &Api,
+    old: Option<&Value>,
     service: &mut Value,
-    had: &Held,
-    dry_run: bool,
-    errors: &mut ErrorList,
-) -> Result<Option<Ipv4Addr>, ApiError> {
-    if service["spec"]["type"] == "ExternalName" || service["spec"]["clusterIP"] == "None" {
-        return Ok(None);
+    allocated: &mut Allocated,
+) -> Result<(), ApiError> {
+    let (spec, dry_run) = (&service["spec"], allocated.dry_run);
+    if spec["type"] == "ExternalName" || spec["clusterIP"] == "None" {
+        return Ok(());
     }
-    let path = Path::new("spec").child("clusterIPs");
-    let given = service["spec"]["clusterIP"].as_str().unwrap_or_default().to_owned();
-    let failed = |why: &str| format!("failed to allocate IP {given}: {why}");
-    let taken = if given.is_empty() {
-        addresses::next(api, rand::random(), service, dry_run).await
-    } else {
-        let Ok(address) = given.parse::<Ipv4Addr>() else { return Ok(None) };
-        // A change of address, and two fields that disagree, are left for validation to refuse.
-        if had.address.is_some() || service["spec"]["clusterIPs"][0] != given {
-            return Ok(None);
-        }
-        addresses::take(api, address, service, dry_run).await.map(|()| address)
-    };
-    match taken {
-        Ok(address) => {
-            service["spec"]["clusterIP"] = address.to_string().into();
-            service["spec"]["clusterIPs"] = json!([address.to_string()]);
-            return Ok(Some(address).filter(|_| !dry_run));
-        }
-        Err(addresses::Error::Full) => {
-            errors.push(Error::internal(&path, "failed to allocate a serviceIP: range is full"));
-        }
-        Err(addresses::Error::Taken) => {
-            errors.push(Error::invalid(&path, vec![given.clone()], &failed("provided IP is already allocated")));
-        }
-        Err(addresses::Error::OutOfRange) => {
-            let why = "the provided network does not match the current range";
-            errors.push(Error::invalid(&path, vec![given.clone()], &failed(why)));
-        }
-        Err(addresses::Error::Api(error)) => return Err(error),
+    let had = old.and_then(|old| old["spec"]["clusterIPs"].as_array()).map_or(&[][..], Vec::as_slice);
+    let mut all = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
+    // A change of address is left for validation to refuse.
+    if !all.starts_with(had) {
+        return Ok(());
     }
-    Ok(None)
+    for (at, family) in spec["ipFamilies"].as_array().into_iter().flatten().enumerate().skip(had.len()) {
+        let given = all.get(at).and_then(|given| given.as_str()?.parse().ok());
+        let taken = match given {
+            Some(address) => addresses::take(api, address, service, dry_run).await.map(|()| address),
+            None => addresses::next(api, family.as_str().unwrap_or_default(), rand::random(), service, dry_run).await,
+        };
+        let address = taken.map_err(|error| unallocated(service, given, error))?;
+        allocated.taken.addresses.extend((!dry_run).then_some(address));
+        all.extend(given.is_none().then(|| address.to_string().into()));
+    }
+    if let Some(first) = all.first() {
+        service["spec"]["clusterIP"] = first.clone();
+        service["spec"]["clusterIPs"] = all.into();
+    }
+    Ok(())
 }
 
-/// Fields that follow from the type. What an update keeps or gives up, the strategy has seen to.
-fn settle(service: &mut Value) {
-    let spec = &mut service["spec"];
-    if spec["type"] == "ExternalName" {
-        if let Some(map) = spec.as_object_mut() {
-            // A policy says nothing here; a misspelt one is left for validation to refuse.
-            map.retain(|field, policy| field != "internalTrafficPolicy" || (policy != "Cluster" && policy != "Local"));
-        }
-        return;
+fn unallocated(service: &Value, given: Option<IpAddr>, error: addresses::Error) -> ApiError {
+    let why = match error {
+        addresses::Error::Api(error) => return error,
+        addresses::Error::Full => return ApiError::internal("failed to allocate a serviceIP: range is full"),
+        addresses::Error::Taken => "provided IP is already allocated",
+        addresses::Error::OutOfRange => "the provided network does not match the current range",
+    };
+    let why = format!("failed to allocate IP {}: {why}", given.map(|given| given.to_string()).unwrap_or_default());
+    let error = Error::invalid(&Path::new("spec.clusterIPs"), service["spec"]["clusterIPs"].clone(), &why);
+    refused(service, &ErrorList::from_iter([error]))
+}
+
+/// Fields that follow from the type and from the cluster's families. What an update keeps or gives up, the strategy has seen to.
+fn settle(service: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), ApiError> {
+    let read = |spec: &Value| ServiceSpec::deserialize(spec).map_err(ApiError::internal);
+    let mut spec = read(&service["spec"])?;
+    families::settle(&mut spec, old.map(read).transpose()?.as_ref(), served).map_err(|all| refused(service, &all))?;
+    if spec.type_.as_deref() == Some("ExternalName") {
+        // A policy says nothing here; a misspelt one is left for validation to refuse.
+        spec.internal_traffic_policy.take_if(|policy| policy == "Cluster" || policy == "Local");
     }
-    match (spec["clusterIP"].as_str().unwrap_or_default().to_owned(), spec["clusterIPs"][0].as_str().map(str::to_owned))
-    {
-        (ip, None) if !ip.is_empty() => spec["clusterIPs"] = json!([ip]),
-        (ip, Some(first)) if ip.is_empty() => spec["clusterIP"] = first.into(),
-        _ => {}
-    }
-    families::settle(spec);
-    if spec["internalTrafficPolicy"].is_null() {
-        spec["internalTrafficPolicy"] = "Cluster".into();
-    }
-    // Nulls were made by looking; they are no fields.
-    if let Some(map) = spec.as_object_mut() {
-        map.retain(|_, v| !v.is_null());
-    }
+    service["spec"] = serde_json::to_value(spec).map_err(ApiError::internal)?;
+    Ok(())
 }
 
 fn wants_ports(spec: &Value) -> bool {

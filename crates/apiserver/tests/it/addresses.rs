@@ -129,3 +129,32 @@ async fn node_ports_stay_while_they_are_in_use() {
     assert_eq!((&inner["status"]["loadBalancer"], inner["spec"]["ports"][0].get("nodePort")), (&json!({}), None));
     assert_eq!(c.patch(&format!("{one}/status"), "merge", &reached).await.0, 422);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_has_an_address_of_each_family_while_it_asks_for_both() {
+    let h = Harness::with_flags(&["--service-cluster-ip-range=10.96.0.0/24,fd00::/112"]).await;
+    let (c, one) = (h.admin(), format!("{SERVICES}/a"));
+    let held = async || {
+        let all = c.get(ADDRESSES).await.1["items"].as_array().cloned().unwrap_or_default();
+        let own = all.into_iter().filter(|address| address["spec"]["parentRef"]["name"] != "kubernetes");
+        own.map(|address| address["metadata"]["name"].clone()).collect::<Value>()
+    };
+    let change = async |policy: &str| c.patch(&one, "merge", &json!({"spec": {"ipFamilyPolicy": policy}})).await.1;
+    assert_eq!(c.post(SERVICES, &service("a", "10.96.0.7".into())).await.0, 201);
+    let both = change("RequireDualStack").await;
+    assert_eq!(both["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]), "{both}");
+    assert!(both["spec"]["clusterIPs"][1].as_str().is_some_and(|second| second.starts_with("fd00::")), "{both}");
+    assert_eq!(held().await, both["spec"]["clusterIPs"]);
+
+    let mut clashing = service("b", "10.96.0.8".into());
+    clashing["spec"]["clusterIPs"] = json!(["10.96.0.8", both["spec"]["clusterIPs"][1]]);
+    clashing["spec"]["ipFamilyPolicy"] = "RequireDualStack".into();
+    assert_eq!(c.post(SERVICES, &clashing).await.0, 422);
+    assert_eq!(held().await, both["spec"]["clusterIPs"], "its first address is given back");
+
+    assert_eq!(change("SingleStack").await["spec"]["clusterIPs"], json!(["10.96.0.7"]));
+    assert_eq!(held().await, json!(["10.96.0.7"]));
+    change("PreferDualStack").await;
+    assert_eq!(c.delete(&one, &json!({})).await.0, 200);
+    assert_eq!(held().await, json!([]));
+}

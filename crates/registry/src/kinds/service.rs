@@ -2,6 +2,7 @@
 //! write; an update that leaves them out keeps them.
 
 mod check;
+pub mod families;
 
 use std::collections::BTreeSet;
 
@@ -17,6 +18,8 @@ use crate::validation::{Error, ErrorList, balancer, items, spec, status, text};
 use crate::warnings;
 
 const CLIENT_IP_SECONDS: i32 = 3 * 60 * 60;
+const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
+const OLD_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 
 pub struct Rules;
 
@@ -86,7 +89,7 @@ impl Strategy for Rules {
         }
         check::validate(new, &mut errs);
         if let (Some(new), Some(old)) = (&new.spec, &old.spec) {
-            check::primary_ip(new, old, &mut errs);
+            check::kept_ips(new, old, &mut errs);
             balancer::kept(new, old, &mut errs);
         }
         errs
@@ -118,7 +121,18 @@ impl Strategy for Rules {
             ),
         ];
         let deprecated = deprecated.iter().filter(|(set, _)| *set).map(|(_, words)| (*words).to_owned());
-        odd.chain(ignored).chain(deprecated).collect()
+        let balancer = warnings::address(text(&s.load_balancer_ip), &spec().child("loadBalancerIP"));
+        let path = spec().child("loadBalancerSourceRanges");
+        let sources =
+            items(&s.load_balancer_source_ranges, &path).filter_map(|(at, range)| warnings::range(range, &at));
+        let hints = object.metadata.annotations.as_ref().and_then(|all| all.get(OLD_HINTS));
+        let hints = hints.map(|_| format!("annotation {OLD_HINTS} is deprecated, please use {TOPOLOGY_MODE} instead"));
+        hints.into_iter().chain(odd).chain(balancer).chain(sources).chain(ignored).chain(deprecated).collect()
+    }
+
+    fn status_warnings(&self, object: &Service) -> Vec<String> {
+        let all = object.status.iter().filter_map(|of| of.load_balancer.as_ref()?.ingress.as_ref()).flatten();
+        warnings::balancer(all.map(|ingress| &ingress.ip))
     }
 
     fn allow_create_on_update(&self) -> bool {
@@ -209,9 +223,6 @@ fn keep_allocated(new: &mut ServiceSpec, old: &ServiceSpec) {
         }
         if ips(new).is_empty() && text(&new.cluster_ip) == text(&old.cluster_ip) {
             new.cluster_ips.clone_from(&old.cluster_ips);
-        }
-        if new.ip_families.as_ref().is_none_or(Vec::is_empty) {
-            new.ip_families.clone_from(&old.ip_families);
         }
         if new.ip_family_policy.is_none() {
             new.ip_family_policy.clone_from(&old.ip_family_policy);

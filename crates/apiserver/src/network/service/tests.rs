@@ -1,28 +1,29 @@
 //! What services are given.
 
+use serde_json::json;
+
 use super::*;
 
 #[test]
 fn what_follows_from_the_type() {
     let check = |spec: Value, expected: Value| {
         let mut service = json!({"spec": spec});
-        settle(&mut service);
+        settle(&mut service, None, &["IPv4"]).expect("it may be");
         assert_eq!(service["spec"], expected);
     };
     let settled = json!({"type": "ClusterIP", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"],
-        "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack", "internalTrafficPolicy": "Cluster"});
-    check(json!({"type": "ClusterIP", "clusterIP": "10.0.0.5"}), settled);
-    let external = json!({"type": "ExternalName", "clusterIP": "10.0.0.5"});
-    check(external.clone(), external);
+        "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack"});
+    check(json!({"type": "ClusterIP", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"]}), settled);
+    check(json!({"type": "ExternalName", "internalTrafficPolicy": "Cluster"}), json!({"type": "ExternalName"}));
 }
 
 #[test]
 fn a_service_holds_each_number_once() {
-    let service = json!({"spec": {"clusterIP": "10.0.0.1", "healthCheckNodePort": 30007, "ports": [
+    let service = json!({"spec": {"clusterIPs": ["10.0.0.1"], "healthCheckNodePort": 30007, "ports": [
         {"nodePort": 30000, "protocol": "TCP"}, {"nodePort": 30000, "protocol": "UDP"}, {"port": 1},
     ]}});
     let held = Held::of(&service);
-    assert_eq!((held.address, held.ports), (Some(Ipv4Addr::new(10, 0, 0, 1)), vec![30000, 30007]));
+    assert_eq!((held.addresses, held.ports), (vec![IpAddr::from([10, 0, 0, 1])], vec![30000, 30007]));
 }
 
 #[test]

@@ -5,13 +5,17 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
-use super::{externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port};
+use super::families::{named, of as family_of};
+use super::{
+    OLD_HINTS, TOPOLOGY_MODE, externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port,
+};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, balancer, each, forbid_set, items, json as shown, names, one_of, port,
     port_or_name, selector, spec, supported, text,
 };
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
+const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 const MAX_AFFINITY_SECONDS: i32 = 24 * 60 * 60;
 
 pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
@@ -35,6 +39,13 @@ pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
         cluster_ips(s, &at, errs);
     }
     balancer::asked(s, errs);
+    if let Some(all) = &object.metadata.annotations {
+        balancer::annotated_ranges(all, s, errs);
+        if let Some(mode) = all.get(TOPOLOGY_MODE).filter(|mode| all.get(OLD_HINTS).is_some_and(|old| old != *mode)) {
+            let detail = format!("must match annotations[{OLD_HINTS}] when both are specified");
+            errs.push(Error::invalid(&Path::new("metadata.annotations").key(TOPOLOGY_MODE), mode.as_str(), &detail));
+        }
+    }
 }
 
 fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
@@ -57,10 +68,10 @@ fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
             forbid_set(&set, "may not be set for ExternalName services", at, errs);
             let name = text(&s.external_name);
             let bare = name.strip_suffix('.').unwrap_or(name);
-            if name.is_empty() {
+            if bare.is_empty() {
                 errs.push(Error::required(&at.child("externalName"), ""));
             } else {
-                each(names::dns_subdomain(bare), name, &at.child("externalName"), errs);
+                each(names::dns_subdomain(bare), bare, &at.child("externalName"), errs);
             }
         }
         _ => {}
@@ -168,68 +179,73 @@ fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&s.traffic_distribution, &distributions, &at.child("trafficDistribution"), errs);
 }
 
-fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
-    let path = at.child("clusterIPs");
-    let (ip, list) = (text(&s.cluster_ip), ips(s));
-    if ip.is_empty() && !list.is_empty() {
-        let detail = "must be empty when `clusterIP` is not specified";
-        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
-        return;
-    }
-    if let Some(first) = list.first()
-        && first != ip
-    {
-        let detail = "first value must match `clusterIP`";
-        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
-    }
-    if list.len() > 2 {
-        let detail = "may only hold up to 2 values";
-        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
-    }
-    if let [first, second] = list
-        && let (Ok(first), Ok(second)) = (first.parse::<IpAddr>(), second.parse::<IpAddr>())
-        && first.is_ipv4() == second.is_ipv4()
-    {
-        let detail = "may specify no more than one IP for each IP family";
-        errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
-    }
-    for (i, value) in list.iter().enumerate() {
-        if value != "None" {
-            each(names::ip(value), value, &path.index(i), errs);
-        } else if list.len() > 1 {
-            let detail = "'None' must be the first and only value";
-            errs.push(Error::invalid(&path, shown(&s.cluster_ips), detail));
-        }
+pub(super) fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+    let (path, list) = (at.child("clusterIPs"), ips(s));
+    let refused = |why: &str| Error::invalid(&path, shown(&s.cluster_ips), why);
+    match (text(&s.cluster_ip), list.first()) {
+        ("", Some(_)) => errs.push(refused("must be empty when `clusterIP` is not specified")),
+        (ip, Some(first)) if ip != first => errs.push(refused("first value must match `clusterIP`")),
+        _ => {}
     }
     families(s, at, errs);
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for (i, value) in list.iter().enumerate() {
+        if i > 0 || value != "None" {
+            let messages = names::ip(value);
+            addresses.extend(value.parse::<IpAddr>().ok().filter(|_| messages.is_empty()));
+            each(messages, value, &path.index(i), errs);
+        } else if list.len() > 1 {
+            errs.push(refused("'None' must be the first and only value"));
+        }
+    }
+    if list.len() > 2 {
+        errs.push(refused("may only hold up to 2 values"));
+    }
+    if addresses.len() == list.len() {
+        if list.len() > 1 && addresses.iter().all(|address| address.is_ipv4() == addresses[0].is_ipv4()) {
+            errs.push(refused("may specify no more than one IP for each IP family"));
+        }
+        of_their_families(s, &addresses, &path, errs);
+    }
+}
+
+fn of_their_families(s: &ServiceSpec, addresses: &[IpAddr], path: &Path, errs: &mut ErrorList) {
+    for (i, (address, family)) in addresses.iter().zip(named(s)).enumerate() {
+        if FAMILIES.contains(&family.as_str()) && family_of(*address) != family {
+            let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
+            errs.push(Error::invalid(&path.index(i), ips(s)[i].as_str(), &why));
+        }
+    }
 }
 
 fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
-    let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
-    absent_or_one_of(&s.ip_family_policy, &policies, &at.child("ipFamilyPolicy"), errs);
     let mut seen = BTreeSet::new();
     for (path, family) in items(&s.ip_families, &at.child("ipFamilies")) {
-        supported(family, &["IPv4", "IPv6"], &path, errs);
+        supported(family, &FAMILIES, &path, errs);
         if !seen.insert(family) {
             errs.push(Error::duplicate(&path, family.as_str()));
         }
     }
+    let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
+    absent_or_one_of(&s.ip_family_policy, &policies, &at.child("ipFamilyPolicy"), errs);
 }
 
-/// The first address is the service's identity; only a change of type may give it up.
-pub(super) fn primary_ip(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
-    let path = spec().child("clusterIPs").index(0);
+/// The first address is the service's identity; only a change of type may give it up. A second one may come and go.
+pub(super) fn kept_ips(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+    const KEPT: &str = "may not change once set";
     if !needs_cluster_ip(new) || !needs_cluster_ip(old) {
         return;
     }
-    let (Some(was), now) = (ips(old).first(), ips(new).first()) else { return };
-    match now {
-        None => errs.push(Error::invalid(&path, shown(&new.cluster_ips), "primary clusterIP can not be unset")),
-        // What is no address, or not the one in `clusterIP`, has been refused as such.
-        Some(now) if now != text(&new.cluster_ip) || (now != "None" && !names::ip(now).is_empty()) => {}
-        Some(now) if now != was => {
-            errs.push(Error::invalid(&path, shown(&new.cluster_ips), "may not change once set"));
-        }
-        Some(_) => {}
+    let refused =
+        |at: usize, why: &str| Error::invalid(&spec().child("clusterIPs").index(at), shown(&new.cluster_ips), why);
+    if ips(new).is_empty() && !ips(old).is_empty() {
+        errs.push(refused(0, "primary clusterIP can not be unset"));
+    }
+    for (at, _) in ips(new).iter().zip(ips(old)).enumerate().filter(|(_, (now, was))| now != was) {
+        errs.push(refused(at, KEPT));
+    }
+    let (now, was) = (named(new), named(old));
+    if !is_headless(new) && !is_headless(old) && now.iter().zip(was).any(|(now, was)| now != was) {
+        errs.push(Error::invalid(&spec().child("ipFamilies").index(0), shown(&new.ip_families), KEPT));
     }
 }

@@ -1,0 +1,185 @@
+//! Which IP families a service has, by what it asks for and what the cluster has ranges of (KEP-563). Addresses are given
+//! afterwards, one for each family.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::ServiceSpec;
+
+use super::{check, ips, is_headless, needs_cluster_ip};
+use crate::validation::{Error, ErrorList, Path, json as shown, spec, text};
+
+const IPV4: &str = "IPv4";
+const IPV6: &str = "IPv6";
+const SINGLE: &str = "SingleStack";
+const PREFER: &str = "PreferDualStack";
+const REQUIRE: &str = "RequireDualStack";
+
+/// As `ipFamilies` calls it.
+pub fn of(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { IPV4 } else { IPV6 }
+}
+
+/// Completes `ipFamilyPolicy` and `ipFamilies`, and takes the second address from a service that gives up its second family.
+/// `served` are the families of the cluster, its first one first.
+pub fn settle(new: &mut ServiceSpec, old: Option<&ServiceSpec>, served: &[&str]) -> Result<(), ErrorList> {
+    // A cluster that gains or loses a family changes no service by that.
+    if !needs_cluster_ip(new) || old.is_some_and(|old| asks_the_same(new, old)) {
+        return Ok(());
+    }
+    let default = if is_free(new) { REQUIRE } else { SINGLE };
+    new.ip_family_policy.get_or_insert_with(|| default.to_owned());
+    unless_faulty(|errs| check::cluster_ips(new, &spec(), errs))?;
+    unless_faulty(|errs| {
+        old.iter().for_each(|old| release(new, old, errs));
+        fit_policy(new, errs);
+        follow_addresses(new, served, errs);
+    })?;
+    if !is_free(new) {
+        unless_faulty(|errs| are_served(new, served, errs))?;
+    }
+    let wants_both = !is_single(new) && (served.len() > 1 || is_free(new));
+    let families = new.ip_families.get_or_insert_default();
+    if families.is_empty() {
+        families.extend(served.first().map(|first| (*first).to_owned()));
+    }
+    if wants_both && let [only] = &families[..] {
+        families.push(if only == IPV4 { IPV6 } else { IPV4 }.to_owned());
+    }
+    Ok(())
+}
+
+fn unless_faulty(check: impl FnOnce(&mut ErrorList)) -> Result<(), ErrorList> {
+    let mut errs = ErrorList::new();
+    check(&mut errs);
+    if errs.is_empty() { Ok(()) } else { Err(errs) }
+}
+
+pub(super) fn named(s: &ServiceSpec) -> &[String] {
+    s.ip_families.as_deref().unwrap_or_default()
+}
+
+fn is_single(s: &ServiceSpec) -> bool {
+    text(&s.ip_family_policy) == SINGLE
+}
+
+/// It has no address, and its endpoints are its author's affair: of whatever family.
+fn is_free(s: &ServiceSpec) -> bool {
+    is_headless(s) && s.selector.as_ref().is_none_or(|selector| selector.is_empty())
+}
+
+fn asks_the_same(new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    !named(old).is_empty()
+        && (&new.cluster_ip, ips(new), named(new)) == (&old.cluster_ip, ips(old), named(old))
+        && new.ip_family_policy == old.ip_family_policy
+        && (is_free(new) == is_free(old) || text(&new.ip_family_policy) == PREFER)
+}
+
+fn refuse_policy(s: &ServiceSpec, why: &str, errs: &mut ErrorList) {
+    errs.push(Error::invalid(&Path::new("spec.ipFamilyPolicy"), text(&s.ip_family_policy), why));
+}
+
+/// The second family goes with the policy that asked for it, and only so.
+fn release(new: &mut ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+    if is_single(new) {
+        for (now, was) in [(&mut new.cluster_ips, ips(old)), (&mut new.ip_families, named(old))] {
+            now.iter_mut().filter(|now| **now == was).for_each(|now| now.truncate(1));
+        }
+        return;
+    }
+    for (now, was, what) in [(ips(new), ips(old), "cluster IP"), (named(new), named(old), "IP family")] {
+        if (1..was.len()).contains(&now.len()) {
+            refuse_policy(new, &format!("must be '{SINGLE}' to release the secondary {what}"), errs);
+        }
+    }
+}
+
+fn fit_policy(s: &ServiceSpec, errs: &mut ErrorList) {
+    for (list, what) in [(ips(s), "cluster IPs"), (named(s), "IP families")] {
+        if is_single(s) && list.len() > 1 {
+            refuse_policy(s, &format!("must be '{REQUIRE}' or '{PREFER}' when multiple {what} are specified"), errs);
+        }
+    }
+}
+
+/// An address says its family.
+fn follow_addresses(s: &mut ServiceSpec, served: &[&str], errs: &mut ErrorList) {
+    let families: Vec<&str> = ips(s).iter().map_while(|ip| ip.parse().ok()).map(of).collect();
+    for (at, family) in families.into_iter().enumerate().skip(named(s).len()) {
+        if served.contains(&family) {
+            s.ip_families.get_or_insert_default().push(family.to_owned());
+        } else {
+            let why = format!("{family} is not configured on this cluster");
+            errs.push(Error::invalid(&Path::new("spec.clusterIPs").index(at), shown(&s.cluster_ips), &why));
+        }
+    }
+}
+
+fn are_served(s: &ServiceSpec, served: &[&str], errs: &mut ErrorList) {
+    if text(&s.ip_family_policy) == REQUIRE && served.len() < 2 {
+        refuse_policy(s, "this cluster is not configured for dual-stack services", errs);
+    }
+    for (at, family) in named(s).iter().enumerate().filter(|(_, family)| !served.contains(&family.as_str())) {
+        let path = Path::new("spec.ipFamilies").index(at);
+        errs.push(Error::invalid(&path, family.as_str(), "not configured on this cluster"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// From `policy families addresses`, with `-` for what is left out: `Prefer 6,4 fd00::1`.
+    fn spec(short: &str) -> ServiceSpec {
+        let words: Vec<Option<&str>> = short.split(' ').map(|word| (word != "-").then_some(word)).collect();
+        let policy = |word| [SINGLE, PREFER, REQUIRE].into_iter().find(|policy| policy.starts_with(word));
+        let cluster_ips: Option<Vec<String>> = words[2].map(|list| list.split(',').map(str::to_owned).collect());
+        ServiceSpec {
+            ip_family_policy: words[0].and_then(policy).map(str::to_owned),
+            ip_families: words[1].map(|list| list.split(',').map(|digit| format!("IPv{digit}")).collect()),
+            cluster_ip: cluster_ips.as_ref().map(|list| list[0].clone()),
+            cluster_ips,
+            ..ServiceSpec::default()
+        }
+    }
+
+    #[track_caller]
+    fn check(served: &[&str], old: Option<&str>, new: &str, expected: Result<&str, &str>) {
+        let mut new = spec(new);
+        match (settle(&mut new, old.map(spec).as_ref(), served), expected) {
+            (Ok(()), Ok(expected)) => assert_eq!(new, spec(expected)),
+            (Err(errs), Err(words)) => assert!(errs.to_string().contains(words), "{errs}"),
+            (found, _) => panic!("{found:?}"),
+        }
+    }
+
+    #[test]
+    fn a_new_service_has_what_it_asks_for_and_the_cluster_has() {
+        let (four, both) = (&[IPV4][..], &[IPV6, IPV4][..]);
+        check(four, None, "- - -", Ok("Single 4 -"));
+        check(both, None, "- - -", Ok("Single 6 -"));
+        check(four, None, "Prefer - -", Ok("Prefer 4 -"));
+        check(both, None, "Prefer - 10.0.0.1", Ok("Prefer 4,6 10.0.0.1"));
+        check(four, None, "- - None", Ok("Require 4,6 None"));
+        check(four, None, "Require - -", Err("not configured for dual-stack"));
+        check(four, None, "- 6 -", Err("spec.ipFamilies[0]"));
+        check(four, None, "- - fd00::1", Err("IPv6 is not configured"));
+        check(both, None, "- 4,6 -", Err("when multiple IP families"));
+        check(both, None, "- 4 fd00::1", Err("expected an IPv4 value"));
+    }
+
+    #[test]
+    fn the_second_family_comes_and_goes_with_the_policy() {
+        let (both, dual) = (&[IPV4, IPV6][..], Some("Require 4,6 10.0.0.1,fd00::1"));
+        check(both, Some("Single 4 10.0.0.1"), "Require 4 10.0.0.1", Ok("Require 4,6 10.0.0.1"));
+        check(both, dual, "Single 4,6 10.0.0.1,fd00::1", Ok("Single 4 10.0.0.1"));
+        check(both, dual, "Require 4,6 10.0.0.1", Err("to release the secondary cluster IP"));
+        check(both, dual, "Require - 10.0.0.1,fd00::1", Ok("Require 4,6 10.0.0.1,fd00::1"));
+    }
+
+    #[test]
+    fn a_changed_cluster_leaves_its_services_alone() {
+        for (served, same) in [(&[IPV4, IPV6][..], "Prefer 4 10.0.0.1"), (&[IPV4], "Require 4,6 10.0.0.1,fd00::1")] {
+            check(served, Some(same), same, Ok(same));
+        }
+    }
+}
