@@ -137,7 +137,9 @@ impl<'a> Bench<'a> {
     async fn row(&mut self, name: &'static str, unit: &'static str, count: usize, mut clients: Clients) -> Result<()> {
         self.progress.doing(format!("{name}, {count} clients, {} pods", self.memory.objects));
         let usage = || Ok((self.server.usage()?, Usage::of(std::process::id())?));
-        let measured = if is_slow(&mut clients, self.plan.window).await? {
+        // Writes wait for the same syncs, so many take no longer than one.
+        let writes = self.plan.kinds.iter().any(|kind| kind.name == name && kind.writes);
+        let measured = if !writes && is_slow(&mut clients, self.plan.window).await? {
             load::once(&mut clients, usage).await
         } else {
             load::run(&mut clients, self.plan.window, usage).await

@@ -84,6 +84,7 @@ pub const KINDS: &[Kind] = &[
     write("patch", Asking::Each(patch)),
     write("update", Asking::Update),
     write("create", Asking::Each(create)),
+    write("create-empty", Asking::Each(create_empty)),
 ];
 
 /// The rows of these names, or all.
@@ -106,6 +107,12 @@ fn create(_: &Pods, turn: Turn) -> Ask {
     // No other row has this many clients or creates pods of these names.
     let name = format!("new-{}-{}-{:x}", turn.client, turn.count, rand::random::<u32>());
     Ask::json(Method::POST, pods::namespace(turn.client) + "/pods", pods::manifest(&name, turn.count).to_string())
+}
+
+/// What a write costs whatever its object is: the way there, through the store and back.
+fn create_empty(_: &Pods, turn: Turn) -> Ask {
+    let body = format!(r#"{{"metadata":{{"name":"new-{:x}"}}}}"#, rand::random::<u64>());
+    Ask::json(Method::POST, pods::namespace(turn.client) + "/configmaps", body)
 }
 
 pub async fn clients(kind: &Kind, pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
