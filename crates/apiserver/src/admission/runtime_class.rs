@@ -67,11 +67,24 @@ fn node_selector(of_class: &Value, spec: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether one toleration tolerates all that another does, for as long.
+fn covers(one: &Value, other: &Value) -> bool {
+    let text = |of: &'_ Value, field: &str| of[field].as_str().unwrap_or_default().to_owned();
+    let same = |field: &str| text(one, field) == text(other, field);
+    let is_any = one["operator"] == "Exists";
+    let seconds = |of: &Value| of["tolerationSeconds"].as_i64().unwrap_or(i64::MAX);
+    (same("key") || is_any && text(one, "key").is_empty())
+        && (same("effect") || text(one, "effect").is_empty())
+        && (is_any || same("value") && other["operator"] != "Exists")
+        && seconds(one) >= seconds(other)
+}
+
 fn tolerations(of_class: &Value, spec: &mut Value) {
     let Some(of_class) = of_class.as_array().filter(|list| !list.is_empty()) else { return };
     let mut merged = spec["tolerations"].as_array().cloned().unwrap_or_default();
     for toleration in of_class {
-        if !merged.contains(toleration) {
+        if !merged.iter().any(|own| covers(own, toleration)) {
+            merged.retain(|own| !covers(toleration, own));
             merged.push(toleration.clone());
         }
     }
@@ -118,5 +131,13 @@ mod tests {
         let why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead";
         check(&json!({}), &json!({"overhead": {"cpu": "1"}}), Err(why));
         check(&json!({}), &json!({}), Ok(&json!({})));
+    }
+
+    #[test]
+    fn of_two_tolerations_the_wider_stays() {
+        let [narrow, wide] =
+            [json!({"key": "a", "value": "b"}), json!({"operator": "Exists"})].map(|one| json!({"tolerations": [one]}));
+        check(&json!({"scheduling": narrow}), &wide, Ok(&wide));
+        check(&json!({"scheduling": wide}), &narrow, Ok(&wide));
     }
 }

@@ -50,13 +50,15 @@ pub async fn owned_object(api: &Api, kind: &Kind, writer: &Writer<'_>, object: V
 async fn named_object(api: &Api, kind: &Kind, writer: &Writer<'_>, mut object: Value) -> Result<Bytes, ApiError> {
     if kind.kept_as().is_closing() {
         let why = "create not allowed while custom resource definition is terminating";
-        return Err(ApiError::new(405, "MethodNotAllowed", why));
+        return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(&object), why));
     }
-    if !meta::resource_version(&object).is_empty() {
+    let has_version = meta::resource_version(&object).parse::<u64>().is_ok_and(|version| version > 0);
+    if has_version && !writer.dry_run {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
     // Webhooks and policies know a new object by the lack of these.
     unstamp(&mut object);
+    meta::metadata_mut(&mut object).remove("resourceVersion");
     admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
     api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
     let gr = kind.row.group_resource();

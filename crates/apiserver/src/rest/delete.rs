@@ -133,7 +133,7 @@ async fn attempt(
 
 pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
     // Here upstream names the kind.
-    let (gr, name) = (GroupResource { group: "", resource: &kind.row.kind }, meta::name(object));
+    let (gr, name) = (GroupResource { group: &kind.row.group, resource: &kind.row.kind }, meta::name(object));
     if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(object)) {
         let why = format!(
             "the UID in the precondition ({uid}) does not match the UID in record ({}). The object might have been \

@@ -101,7 +101,7 @@ pub struct Deletion {
 impl Deletion {
     /// A body wins over the query, as upstream reads only one of them.
     pub fn parse(body: &[u8], query: &Query) -> Result<Self, ApiError> {
-        let options = if body.iter().all(u8::is_ascii_whitespace) {
+        let options = if matches!(body.trim_ascii(), b"" | b"null") {
             from_query(query)?
         } else {
             let mut value: Value = serde_json::from_slice(body)

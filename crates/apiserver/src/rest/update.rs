@@ -237,6 +237,10 @@ async fn attempt(
     // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
     let operation = Operation::Update;
     admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await?;
+    // A webhook may have made the write depend on another version.
+    if names_version(&new) {
+        check_preconditions(kind, &new, old)?;
+    }
     if let Some(part) = change.part {
         let mutated = std::mem::take(&mut new);
         new = (part.fold)(&old.value, &mutated);
@@ -284,7 +288,8 @@ async fn check_and_finish(
     if target.rules != Rules::Trusted {
         let warnings = write::validate(kind, new, Some(&old.value), ctx)?;
         // Who only labels an object is not told again what is amiss in its spec.
-        let same_spec = kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
+        let same_spec =
+            !ctx.status && kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
         warnings.into_iter().filter(|_| !same_spec).for_each(|warning| writer.warn(warning));
     }
     admission::validate(api, kind, writer, Operation::Update, target.subresource, Some(&old.value), new).await?;

@@ -12,6 +12,7 @@ use registry::Context;
 use serde_json::Value;
 
 use crate::authn::User;
+use crate::busy;
 use crate::cache::Entry;
 use crate::catalog::Kind;
 use crate::extensions;
@@ -260,6 +261,9 @@ pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &
     }
 }
 
+/// Groups whose kinds have expressions and patterns in them: a small object can take seconds to compile.
+const WITH_EXPRESSIONS: [&str; 3] = [extensions::GROUP, "admissionregistration.k8s.io", "resource.k8s.io"];
+
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
     let (row, own, path) = (&kind.row, metadata(kind, new)?, Path::new("metadata"));
@@ -268,7 +272,9 @@ pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) ->
         None => api::objectmeta::validate_create(&own, row.scope, row.name_rule, &path),
     };
     errors.extend(known_finalizers(kind, &own));
-    let (faults, warnings) = kind.strategy.check(new, old, ctx).map_err(|e| super::decode::misfit(row, &e))?;
+    let check = || kind.strategy.check(new, old, ctx);
+    let checked = if WITH_EXPRESSIONS.contains(&&*row.group) { busy::apart(check) } else { check() };
+    let (faults, warnings) = checked.map_err(|e| super::decode::misfit(row, &e))?;
     errors.extend(faults);
     refuse(kind, new, &errors).map(|()| warnings)
 }
@@ -323,6 +329,9 @@ pub fn settle_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Res
 
 /// Everything that a generation counts: all but metadata and a status that is written apart.
 pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
+    if kind.is("scheduling.k8s.io", "priorityclasses") {
+        return false;
+    }
     let counts_status = kind.custom.is_some() && !kind.row.has(Sub::Status);
     let counts = |name: &str| match name {
         "metadata" | "kind" | "apiVersion" => false,

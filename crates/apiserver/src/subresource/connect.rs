@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use api::ApiError;
+use api::field::{Error, Path};
 use api::table::Sub;
+use api::{ApiError, ErrorList};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -121,23 +122,24 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
 }
 
 fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
-    let refuse = |why: &str| Err(ApiError::new(422, "Invalid", format!("PodLogOptions {pod:?} is invalid: {why}")));
-    if query.get("stream").is_some() {
-        return refuse("stream: Forbidden: may not be specified");
-    }
-    if let Some(lines) = query.integer("tailLines")?.filter(|n| *n < 0) {
-        return refuse(&format!("tailLines: Invalid value: {lines}: must be greater than or equal to 0"));
-    }
-    if let Some(bytes) = query.integer("limitBytes")?.filter(|n| *n < 1) {
-        return refuse(&format!("limitBytes: Invalid value: {bytes}: must be greater than 0"));
-    }
+    let mut errors = ErrorList::new();
+    let mut at_least = |least: i64, name: &str, why: &str| {
+        let low = query.integer(name)?.filter(|number| *number < least);
+        low.into_iter().for_each(|number| errors.push(Error::invalid(&Path::new(name), number, why)));
+        Ok::<_, ApiError>(())
+    };
+    at_least(0, "tailLines", "must be greater than or equal to 0")?;
+    at_least(1, "limitBytes", "must be greater than 0")?;
     if query.filled("sinceSeconds").is_some() && query.filled("sinceTime").is_some() {
-        return refuse("<nil>: Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified");
+        let why = "at most one of `sinceTime` or `sinceSeconds` may be specified";
+        errors.push(Error::forbidden(&Path::new("[]"), why));
+    } else {
+        at_least(1, "sinceSeconds", "must be greater than 0")?;
     }
-    if let Some(seconds) = query.integer("sinceSeconds")?.filter(|n| *n < 1) {
-        return refuse(&format!("sinceSeconds: Invalid value: {seconds}: must be greater than 0"));
+    if query.get("stream").is_some() {
+        errors.push(Error::forbidden(&Path::new("stream"), "may not be specified"));
     }
-    Ok(())
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "PodLogOptions", pod, &errors)) }
 }
 
 pub async fn exec(call: &Call<'_>, sub: Sub) -> Result<Reply, ApiError> {

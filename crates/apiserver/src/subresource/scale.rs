@@ -22,7 +22,14 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         api.caches.fresh().await?;
         let found = write::current(api, kind, &info.namespace, &info.name).await?;
         let found = found.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
-        return reply(call, &versions::served(api, kind, found.value).await?);
+        let object = versions::served(api, kind, found.value).await?;
+        // No number is not zero: an autoscaler would take that for being switched off.
+        let paths = kind.row.custom.as_ref().and_then(|custom| custom.scale.as_ref());
+        if let Some(lacking) = paths.filter(|paths| paths.spec.first(&object).is_none()) {
+            let field = lacking.spec.fields().unwrap_or_default().join(".");
+            return Err(ApiError::internal(format!("the spec replicas field \".{field}\" does not exist")));
+        }
+        return reply(call, &object);
     }
     let row = scale_row(call)?;
     let target = |conditional: bool, owns: Owns| Target {

@@ -159,7 +159,7 @@ async fn a_definition_goes_after_its_objects() {
     let (code, deleted) = c.delete(&path, &json!({})).await;
     assert_eq!((code, deleted["metadata"]["deletionTimestamp"].is_string()), (200, true), "{deleted}");
     until(&c, &format!("{TABS}/free"), 404).await;
-    assert_eq!(c.post(TABS, &tab("late", json!({"cron": "*"}))).await.0, 405);
+    assert_eq!(c.post(TABS, &tab("late", json!({"cron": "*"}))).await.0, 403);
     let (code, left) = c.get(&path).await;
     assert!(code == 200 && conditions(&left).contains(&("Terminating", "True")), "{left}");
     let (code, _) = c.patch(&format!("{TABS}/held"), "merge", &json!({"metadata": {"finalizers": null}})).await;
@@ -314,5 +314,16 @@ async fn what_is_applied_in_place_of_all_fields_is_validated() {
         let (path, config) = (format!("{TABS}/a?fieldManager=m"), tab("a", spec).to_string().into_bytes());
         let (code, answer) = c.send(http::Method::PATCH, &path, "application/apply-patch+yaml", config).await;
         assert_eq!(code, expected, "{answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_scale_reads_fits_a_scale() {
+    let (_h, c) = defined().await;
+    assert_eq!(c.post(TABS, &tab("a", json!({"cron": "*"}))).await.0, 201);
+    for (replicas, expected) in [(-1_i64, "non-negative integer"), (1 << 31, "less than or equal to 2147483647")] {
+        let (_, refused) =
+            c.patch(&format!("{TABS}/a/status"), "merge", &json!({"status": {"replicas": replicas}})).await;
+        assert!(refused["message"].as_str().is_some_and(|said| said.contains(expected)), "{refused}");
     }
 }

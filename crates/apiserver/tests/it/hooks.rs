@@ -65,6 +65,7 @@ async fn answer(path: &str, request: &Value) -> Value {
             {"op": "remove", "path": "/metadata/namespace"},
         ])),
         "/image" => patch(&json!([{"op": "add", "path": "/spec/ephemeralContainers/0/image", "value": "tools"}])),
+        "/stale" => patch(&json!([{"op": "add", "path": "/metadata/resourceVersion", "value": "1"}])),
         "/nothing" => patch(&Value::Null),
         "/convert" => conversions::converted(request),
         "/replicas" => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
@@ -416,4 +417,13 @@ async fn a_subresource_is_validated_after_webhooks_have_completed_it() {
     let debug = json!({"spec": {"ephemeralContainers": [{"name": "d"}]}});
     let (code, pod) = c.patch(&format!("{PODS}/p/ephemeralcontainers"), "merge", &debug).await;
     assert_eq!((code, &pod["spec"]["ephemeralContainers"][0]["image"]), (200, &json!("tools")), "{pod}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_that_a_webhook_names_is_a_precondition() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let (c, maps) = (h.admin(), "/api/v1/namespaces/default/configmaps");
+    assert_eq!(c.post(maps, &json!({"metadata": {"name": "a", "resourceVersion": "0"}})).await.0, 201);
+    register(&c, MUTATING, "stale", &[hooks.hook("stale", "/stale", json!(["configmaps"]))]).await;
+    assert_eq!(c.patch(&format!("{maps}/a"), "merge", &json!({"data": {"a": "b"}})).await.0, 409);
 }

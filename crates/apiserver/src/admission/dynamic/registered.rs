@@ -7,8 +7,8 @@ use arc_swap::ArcSwap;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhook, MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
-use parking_lot::Mutex;
 use registry::validation::admission::webhook::as_mutating;
+use tokio::sync::Mutex;
 
 use super::hook::Hook;
 use super::policy::{self, Bound, Known, Mutation, Validation};
@@ -59,10 +59,10 @@ impl Registered {
         if prepared.revisions == self.revisions() {
             return Ok(prepared);
         }
-        let _one = self.preparing.lock();
+        let _one = self.preparing.lock().await;
         let revisions = self.revisions();
         if self.prepared.load().revisions != revisions {
-            let prepared = self.prepare(revisions, &self.prepared.load_full());
+            let prepared = crate::busy::apart(|| self.prepare(revisions, &self.prepared.load_full()));
             self.prepared.store(Arc::new(prepared));
         }
         Ok(self.prepared.load_full())

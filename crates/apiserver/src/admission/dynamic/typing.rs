@@ -19,7 +19,7 @@ pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
     if !kind.is(GROUP, "validatingadmissionpolicies") || checked == Some(generation) {
         return;
     }
-    let warnings = warnings(catalog, &policy["spec"]);
+    let warnings = crate::busy::apart(|| warnings(catalog, &policy["spec"]));
     let checking = if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
     if !policy["status"].is_object() {
         policy["status"] = json!({});
