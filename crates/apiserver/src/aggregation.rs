@@ -4,7 +4,7 @@
 pub mod authentication;
 mod availability;
 mod discovery;
-mod identity;
+pub mod identity;
 mod local;
 mod priorities;
 mod proxy;

@@ -6,6 +6,7 @@
 mod authorizer;
 pub(crate) mod budget;
 mod calls;
+pub mod device;
 pub mod duration;
 mod evaluate;
 mod formats;

@@ -180,7 +180,8 @@ fn aggregated_group(table: &Table, group: &str) -> Value {
 fn aggregated_resource(row: &Resource) -> Value {
     let mut entry = Map::new();
     entry.insert("resource".into(), (*row.plural).into());
-    entry.insert("responseKind".into(), response_kind("", "", &row.kind));
+    let (own_group, own_version) = if row.custom.is_some() { (&*row.group, &*row.version) } else { ("", "") };
+    entry.insert("responseKind".into(), response_kind(own_group, own_version, &row.kind));
     let scope = if row.scope == Scope::Namespaced { "Namespaced" } else { "Cluster" };
     entry.insert("scope".into(), scope.into());
     entry.insert("singularResource".into(), (*row.singular).into());
@@ -190,7 +191,7 @@ fn aggregated_resource(row: &Resource) -> Value {
         let subresource = |&sub: &Sub| {
             let (group, version, kind) = sub.kind(row);
             let own = (&group, &version) == (&row.group, &row.version);
-            let (group, version) = if own { ("", "") } else { (&*group, &*version) };
+            let (group, version) = if own { (own_group, own_version) } else { (&*group, &*version) };
             json!({
                 "subresource": sub.name(),
                 "responseKind": response_kind(group, version, &kind),

@@ -29,14 +29,19 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'}');
 
+/// Takes away what the client has said there; whom it is passed on to might believe it.
+pub fn forget(headers: &mut HeaderMap) {
+    let said: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(PREFIX)).cloned().collect();
+    said.iter().for_each(|name| drop(headers.remove(name)));
+}
+
 /// Puts the user in the place of whatever the client has said there.
 pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
     // What `Connection` names ends with the next hop, and the client has no say in whether these do.
     if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     }
-    let said: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(PREFIX)).cloned().collect();
-    said.iter().for_each(|name| drop(headers.remove(name)));
+    forget(headers);
     let mut add = |name: &str, text: &str| {
         let name = HeaderName::try_from(format!("{PREFIX}{name}")).map_err(ApiError::internal)?;
         headers.append(name, HeaderValue::from_bytes(text.as_bytes()).map_err(ApiError::internal)?);

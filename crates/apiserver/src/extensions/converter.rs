@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use api::table::Resource;
-use api::{ApiError, meta};
+use api::{ApiError, meta, objectmeta};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde::Deserialize;
 use serde_json::Value;
@@ -155,14 +155,23 @@ fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, Strin
     let mut metadata = before["metadata"].clone();
     for field in ["labels", "annotations"] {
         metadata[field] = match after["metadata"].get(field).filter(|given| !given.is_null()) {
-            Some(Value::Object(pairs)) if pairs.values().all(Value::is_string) => Value::Object(pairs.clone()),
-            Some(_) => return Err(format!("metadata.{field} must map strings to strings")),
+            Some(same) if *same == metadata[field] => continue,
+            Some(given) => check(field, given).map(|()| given.clone())?,
             None => Value::Null,
         };
     }
     metadata.as_object_mut().into_iter().for_each(|members| members.retain(|_, member| !member.is_null()));
     after["metadata"] = metadata;
     Ok(after)
+}
+
+/// Of labels or annotations that the webhook has changed; nobody validates them after it.
+fn check(field: &str, given: &Value) -> Result<(), String> {
+    let pairs =
+        serde::Deserialize::deserialize(given).map_err(|_| format!("metadata.{field} must map strings to strings"))?;
+    let validate = if field == "labels" { objectmeta::validate_labels } else { objectmeta::validate_annotations };
+    let errors = validate(&pairs, &api::Path::new("metadata").child(field));
+    if errors.is_empty() { Ok(()) } else { Err(errors.to_string()) }
 }
 
 #[cfg(test)]
@@ -213,5 +222,14 @@ mod tests {
     fn large_objects_go_apart() {
         let objects = [600 << 10, 300 << 10, 300 << 10, 2 << 20, 1].map(|size| Value::from("x".repeat(size)));
         assert_eq!([0, 2, 3, 4].map(|at| together(&objects[at..]).len()), [2, 1, 1, 1]);
+    }
+
+    #[test]
+    fn labels_that_a_webhook_gives_are_valid() {
+        let object = |key: &str| json!({"apiVersion": "a/v1", "kind": "A", "metadata": {"labels": {key: "b"}}});
+        assert!(settle(&object("a"), object("b"), "a/v1").is_ok());
+        assert!(
+            settle(&object("a"), object("a b"), "a/v1").is_err_and(|why| why.starts_with("metadata.labels: Invalid"))
+        );
     }
 }

@@ -140,6 +140,7 @@ impl Chain {
         if let Some(remote) = api.aggregated.find(&request.info) {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
         }
+        aggregation::identity::forget(&mut request.headers);
         if !request.info.is_resource {
             request.accept.gzip = accept.as_ref().is_ok_and(|a| a.gzip);
             let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));

@@ -8,7 +8,11 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, Sleep};
+
+/// HTTP/2 takes whatever it is handed, and then asks for more. In pieces, a large event is taken as fast as it is read.
+const PIECE: usize = 64 << 10;
 
 tokio::task_local! {
     static STATE: Cell<State>;
@@ -37,6 +41,12 @@ impl Drop for Handed {
     fn drop(&mut self) {
         tell(State::Reading);
     }
+}
+
+/// Leaves the first piece of a frame, and returns the rest. The last piece may wait for ever, so it keeps no others alive.
+pub fn cut(frame: &mut Bytes) -> Option<Bytes> {
+    let rest = (frame.len() > PIECE).then(|| frame.split_off(PIECE))?;
+    Some(if rest.len() > PIECE { rest } else { Bytes::copy_from_slice(&rest) })
 }
 
 fn tell(state: State) {
@@ -93,5 +103,14 @@ mod tests {
         })
         .await;
         assert_eq!(begun.elapsed(), seconds(3 * 29 + 10));
+    }
+
+    #[test]
+    fn the_last_piece_is_a_copy() {
+        let whole = Bytes::from(vec![7; 2 * PIECE + 1]);
+        let mut second = cut(&mut whole.clone()).expect("more");
+        let mut last = cut(&mut second).expect("more");
+        assert_eq!([&second, &last].map(|piece| whole.as_ptr_range().contains(&piece.as_ptr())), [true, false]);
+        assert_eq!((second.len(), last.len(), cut(&mut last)), (PIECE, 1, None));
     }
 }

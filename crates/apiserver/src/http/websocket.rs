@@ -61,7 +61,7 @@ impl Framing {
     }
 }
 
-fn is_asked_for(headers: &HeaderMap) -> bool {
+pub fn is_asked_for(headers: &HeaderMap) -> bool {
     let has = |name: header::HeaderName, wanted: &str| {
         let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case(wanted))

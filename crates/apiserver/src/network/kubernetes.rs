@@ -24,6 +24,7 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
         ensure(api, ("", "v1", "namespaces"), object, &|old, _| old.clone()).await?;
     }
     let cidrs: Vec<String> = api.config.service_ranges.iter().map(ToString::to_string).collect();
+    check_ranges(api, &cidrs)?;
     let range = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": addresses::DEFAULT_RANGE},
         "spec": {"cidrs": cidrs},
@@ -47,6 +48,27 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
             "description": what, "preemptionPolicy": "PreemptLowerPriority",
         });
         ensure(api, ("scheduling.k8s.io", "v1", "priorityclasses"), class, &|old, _| old.clone()).await?;
+    }
+    Ok(())
+}
+
+/// Services keep their addresses, so other flags than the cluster was founded with change nothing.
+fn check_ranges(api: &Api, asked: &[String]) -> Result<(), ApiError> {
+    let Some(stored) = api.cached("servicecidrs").get(addresses::DEFAULT_RANGE) else { return Ok(()) };
+    let stored: Vec<String> = serde_json::from_value(stored.value()["spec"]["cidrs"].take()).unwrap_or_default();
+    if stored.first().is_some_and(|first| first.contains(':') != asked[0].contains(':')) {
+        let why = format!(
+            "the cluster's first IP family cannot change: give --service-cluster-ip-range={}",
+            stored.join(",")
+        );
+        return Err(ApiError::internal(why));
+    }
+    if !asked.starts_with(&stored) {
+        tracing::warn!(
+            ?stored,
+            ?asked,
+            "--service-cluster-ip-range is not that of the ServiceCIDR `kubernetes`, which holds"
+        );
     }
     Ok(())
 }

@@ -55,6 +55,11 @@ pub async fn stream(
     backend.send(to, forwarded).await
 }
 
+/// Asks on the server's own account: nothing of the client's goes along.
+pub async fn get(backend: &Backend, to: &Destination, path_and_query: &str) -> Result<Response<Incoming>, ApiError> {
+    backend.send(to, prepared(to, Method::GET, path_and_query, empty())?).await
+}
+
 fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) -> Result<Request<Body>, ApiError> {
     let host = format!("{}:{}", to.host, to.port);
     let request = Request::builder().method(method).uri(path_and_query).header(header::HOST, host).body(body);
@@ -144,7 +149,11 @@ pub async fn refusal(response: Response<Incoming>) -> ApiError {
         StatusCode::NOT_FOUND => {
             ApiError::new(404, "NotFound", format!("the server could not find the requested resource ({text})"))
         }
-        StatusCode::FORBIDDEN => ApiError::new(403, "Forbidden", format!("unable to upgrade connection: {text}")),
+        StatusCode::FORBIDDEN => ApiError::new(403, "Forbidden", text),
+        StatusCode::UNAUTHORIZED => ApiError::new(401, "Unauthorized", text),
+        StatusCode::TOO_MANY_REQUESTS => ApiError::new(429, "TooManyRequests", text),
+        StatusCode::SERVICE_UNAVAILABLE => ApiError::service_unavailable(text),
+        other if other.is_redirection() => ApiError::internal("redirects forbidden"),
         other => ApiError::new(other.as_u16(), "InternalError", text),
     }
 }

@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::http::reply::{Body, BoxError};
 
-pub use forward::{page, refusal, reply, stream, tunnel};
+pub use forward::{get, page, refusal, reply, stream, tunnel};
 pub use links::Place;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

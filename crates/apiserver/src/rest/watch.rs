@@ -17,7 +17,8 @@ use crate::cache::{Entry, Event, Selection, Start, Watcher};
 use crate::http::loan::Loan;
 use crate::http::query::Query;
 use crate::http::reply::{BoxError, Reply};
-use crate::http::stall::Handed;
+use crate::http::stall::{self, Handed};
+use crate::http::websocket;
 use crate::object::EventType;
 use crate::state::Api;
 
@@ -116,7 +117,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
             let initial = (!initial.is_empty()).then(|| Loan::until(due, initial.into_iter()));
             let session = Session::new(api, watcher, selection, encoder, &options, initial, revision);
-            Ok(Reply::stream(content_type, session.stream()))
+            Ok(Reply::stream(content_type, session.stream(websocket::is_asked_for(&request.headers))))
         }
         Err(lost) => {
             let frame = encoder.lost(&lost);
@@ -187,10 +188,14 @@ impl Session {
         }
     }
 
-    fn stream(self) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
-        futures::stream::unfold((self, None), |(mut session, last): (Self, Option<Handed>)| async move {
+    /// `whole`: each frame is a message, and cannot come in pieces.
+    fn stream(self, whole: bool) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
+        futures::stream::unfold((self, None), move |(mut session, last): (Self, Option<Handed>)| async move {
             drop(last);
-            let frame = session.frame().await?;
+            let mut frame = session.frame().await?;
+            if !whole && let Some(rest) = stall::cut(&mut frame) {
+                session.ready.push_front(rest);
+            }
             let handed = Handed::within(session.api.config.request_timeout);
             Some((Ok(frame), (session, Some(handed))))
         })

@@ -20,12 +20,8 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let row = &api.kind("", "v1", "bindings").row;
     let mut binding = decode::object(request, Form::builtin(row), options.field_validation).await?;
-    let name = meta::name(&binding);
-    if !name.is_empty() && name != request.info.name {
-        return Err(ApiError::bad_request(format!(
-            "the name of the object ({name}) does not match the name on the URL ({})",
-            request.info.name
-        )));
+    if meta::name(&binding) != request.info.name {
+        return Err(ApiError::bad_request("name in URL does not match name in Binding object"));
     }
     admission::binding(api, &mut binding).await?;
     bind(call, call.kind, &request.info.name, &binding, options).await

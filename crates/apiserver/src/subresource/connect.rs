@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::field::{Error, Path};
 use api::table::Sub;
-use api::{ApiError, ErrorList};
+use api::{ApiError, ErrorList, meta};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -22,8 +22,8 @@ use crate::state::Api;
 
 const KUBELET_PORT: u16 = 10250;
 /// Query parameters of a log that the kubelet knows under the same name.
-const LOG_OPTIONS: &[&str] =
-    &["follow", "previous", "sinceSeconds", "sinceTime", "timestamps", "tailLines", "limitBytes", "stream"];
+const LOG_OPTIONS: [&str; 4] = ["sinceSeconds", "sinceTime", "tailLines", "limitBytes"];
+const LOG_SWITCHES: [&str; 3] = ["follow", "previous", "timestamps"];
 
 async fn pod(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { api, kind, request } = call;
@@ -110,9 +110,11 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
         );
     };
     let to = kubelet(api, node)?;
-    let pairs: Vec<(&str, &str)> = LOG_OPTIONS.iter().filter_map(|o| Some((*o, query.filled(o)?))).collect();
+    let switches = LOG_SWITCHES.into_iter().filter(|name| query.truthy(name)).map(|name| (name, "true"));
+    let pairs: Vec<_> =
+        switches.chain(LOG_OPTIONS.into_iter().filter_map(|name| Some((name, query.filled(name)?)))).collect();
     let path = with_query(format!("/containerLogs/{}/{}/{container}", info.namespace, info.name), &pairs);
-    let response = proxy::stream(&api.backend, &to, Method::GET, &path, request, None).await?;
+    let response = proxy::get(&api.backend, &to, &path).await?;
     if !response.status().is_success() {
         return Err(proxy::refusal(response).await);
     }
@@ -122,6 +124,9 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
 }
 
 fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
+    if let Some(time) = query.filled("sinceTime").filter(|time| meta::time(time).is_none()) {
+        return Err(ApiError::bad_request(format!("parsing time {time:?}: it is not of RFC 3339")));
+    }
     let mut errors = ErrorList::new();
     let mut at_least = |least: i64, name: &str, why: &str| {
         let low = query.integer(name)?.filter(|number| *number < least);
@@ -195,6 +200,9 @@ fn assigned(pod: &Value) -> Result<&str, ApiError> {
 
 /// Lets webhooks look at what a stream is asked to do. What is false, empty or nothing is left out, as Go leaves it out.
 async fn admit(call: &Call<'_>, sub: Sub, asked: Map<String, Value>) -> Result<(), ApiError> {
+    if call.request.query.get("dryRun").is_some() {
+        return Err(ApiError::bad_request("dryRun is not supported"));
+    }
     let (group, version, kind) = sub.kind(&call.kind.row);
     let api_version = if group.is_empty() { version.to_string() } else { format!("{group}/{version}") };
     let mut options = json!({"kind": kind, "apiVersion": api_version});

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::admission::{self, Operation, dynamic};
 use crate::cache::Entry;
 use crate::form::Form;
+use crate::http::query::Query;
 use crate::http::reply::Reply;
 use crate::rest::options::{Deletion, WriteOptions};
 use crate::rest::update::{self, Owns, Rules, Target};
@@ -28,14 +29,13 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let (group, version, name) = api::table::Sub::Eviction.kind(&kind.row);
     let row = api::table::Resource { group, version, kind: name, ..(*kind.row).clone() };
     let eviction = decode::object(request, Form::builtin(&row), options.field_validation).await?;
-    let given = meta::name(&eviction);
-    if !given.is_empty() && given != info.name {
+    if meta::name(&eviction) != info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
     let eviction = dynamic::ask(call, Operation::Create, eviction, options.dry_run).await?;
     let given = &eviction["deleteOptions"];
-    let bytes = if given.is_null() { Vec::new() } else { serde_json::to_vec(given).map_err(ApiError::internal)? };
-    let mut deletion = Deletion::parse(&bytes, &request.query)?;
+    // The query is that of a creation, and says nothing of how to delete.
+    let mut deletion = Deletion::parse(given.to_string().as_bytes(), &Query::parse(""))?;
     deletion.dry_run |= options.dry_run;
     let writer = Writer::of(request, deletion.dry_run);
     let pod = write::live(api, kind, &info.namespace, &info.name).await?;

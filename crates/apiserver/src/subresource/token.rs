@@ -16,6 +16,7 @@ use crate::rest::options::WriteOptions;
 use crate::rest::write::Writer;
 use crate::rest::{Call, decode};
 
+const GROUP: &str = "authentication.k8s.io";
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
 const DEFAULT_SECONDS: i64 = 3600;
@@ -29,8 +30,9 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut token = decode::object(request, Form::builtin(&row), options.field_validation).await?;
     let given = meta::name(&token);
     if !given.is_empty() && given != info.name {
-        let why = format!("name in TokenRequest {given:?} does not match the service account {:?}", info.name);
-        return Err(ApiError::bad_request(why));
+        let why = "must match the service account name if specified";
+        let errors = ErrorList::from_iter([Error::invalid(&Path::new("metadata.name"), given, why)]);
+        return Err(ApiError::invalid(GROUP, "TokenRequest", &info.name, &errors));
     }
     if token["spec"]["expirationSeconds"].is_null() {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
@@ -45,6 +47,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         .cached("serviceaccounts")
         .get(&kind.key(&info.namespace, &info.name))
         .ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+    check_uid(&token, &account.uid)?;
     let mut audiences = strings(&token["spec"]["audiences"]);
     if audiences.is_empty() {
         audiences = api.tokens.audiences().to_vec();
@@ -62,6 +65,20 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     Ok(Reply::json(StatusCode::CREATED, &token))
 }
 
+/// Who names the account's uid gets no token of another one that has taken its name.
+fn check_uid(token: &Value, uid: &str) -> Result<(), ApiError> {
+    let given = meta::uid(token);
+    if given.is_empty() || given == uid {
+        return Ok(());
+    }
+    let why = format!("the UID in the token request ({given}) does not match the UID of the service account ({uid})");
+    Err(ApiError::conflict(
+        api::status::GroupResource { group: GROUP, resource: "TokenRequest" },
+        meta::name(token),
+        &why,
+    ))
+}
+
 fn validate(seconds: i64) -> Result<(), ApiError> {
     let path = Path::new("spec").child("expirationSeconds");
     let why = match seconds {
@@ -70,7 +87,7 @@ fn validate(seconds: i64) -> Result<(), ApiError> {
         _ => return Ok(()),
     };
     let errors = ErrorList::from_iter([Error::invalid(&path, seconds, why)]);
-    Err(ApiError::invalid("authentication.k8s.io", "TokenRequest", "", &errors))
+    Err(ApiError::invalid(GROUP, "TokenRequest", "", &errors))
 }
 
 /// What the token dies with.

@@ -13,8 +13,8 @@ async fn make(c: &Client, path: &str, object: &Value) -> Value {
     made
 }
 
-fn binding(labels: &Value) -> Value {
-    json!({"metadata": {"labels": labels}, "target": {"kind": "Node", "name": "n"}})
+fn binding(pod: &str, labels: &Value) -> Value {
+    json!({"metadata": {"name": pod, "labels": labels}, "target": {"kind": "Node", "name": "n"}})
 }
 
 /// The labels of a pod that is made on a node, and of one that is bound to it.
@@ -27,8 +27,8 @@ async fn labels_on_a_node(flags: &[&str]) -> [Value; 2] {
     bound["metadata"]["labels"] = json!({ZONE: "own"});
     let mut made = make(&c, PODS, &made).await;
     make(&c, PODS, &bound).await;
-    assert_eq!(c.post(&format!("{PODS}/bound/binding"), &binding(&json!({"no key": ""}))).await.0, 422);
-    make(&c, &format!("{PODS}/bound/binding"), &binding(&json!({"a": "b"}))).await;
+    assert_eq!(c.post(&format!("{PODS}/bound/binding"), &binding("bound", &json!({"no key": ""}))).await.0, 422);
+    make(&c, &format!("{PODS}/bound/binding"), &binding("bound", &json!({"a": "b"}))).await;
     [made["metadata"]["labels"].take(), c.get(&format!("{PODS}/bound")).await.1["metadata"]["labels"].take()]
 }
 
@@ -46,7 +46,7 @@ async fn a_bound_pod_is_nominated_nowhere() {
     make(&c, PODS, &pod("p")).await;
     let (status, nomination) = (format!("{PODS}/p/status"), json!({"status": {"nominatedNodeName": "m"}}));
     assert_eq!(c.patch(&status, "merge", &nomination).await.0, 200);
-    make(&c, &format!("{PODS}/p/binding"), &binding(&json!({}))).await;
+    make(&c, &format!("{PODS}/p/binding"), &binding("p", &json!({}))).await;
     assert_eq!(c.get(&status).await.1["status"].get("nominatedNodeName"), None);
     assert_eq!(c.patch(&status, "merge", &nomination).await.0, 422);
 }

@@ -229,3 +229,22 @@ async fn names_follow_the_rule_of_their_kind() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subresource_does_only_what_its_body_says() {
+    let h = Harness::start().await;
+    let (c, one) = (h.admin(), format!("{PODS}/a"));
+    assert_eq!(c.post(PODS, &pod("a")).await.0, 201);
+    let (nameless, binding) = (json!({"target": {"name": "n"}}), format!("{one}/binding"));
+    assert_eq!(c.post(&binding, &nameless).await.0, 400);
+    assert_eq!(c.post(&binding, &json!({"metadata": {"name": "a"}, "target": {"name": "n"}})).await.0, 201);
+    assert_eq!(c.post(&format!("{one}/eviction"), &json!({})).await.0, 400);
+    assert_eq!(
+        c.post(&format!("{one}/eviction?gracePeriodSeconds=0"), &json!({"metadata": {"name": "a"}})).await.0,
+        201
+    );
+    assert_eq!(c.get(&one).await.1["metadata"]["deletionGracePeriodSeconds"], 30);
+    assert_eq!(c.post(&format!("{one}/proxy/x?dryRun=All"), &json!({})).await.1["message"], "dryRun is not supported");
+    let token = "/api/v1/namespaces/default/serviceaccounts/default/token";
+    assert_eq!(c.post(token, &json!({"metadata": {"uid": "another"}, "spec": {}})).await.0, 409);
+}

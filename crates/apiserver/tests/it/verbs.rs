@@ -397,7 +397,8 @@ async fn subresources_check_before_they_write() {
     }
     let version = &c.get(path).await.1["metadata"]["resourceVersion"];
     for (preconditions, code) in [(json!({"uid": "other"}), 409), (json!({"resourceVersion": version}), 201)] {
-        let eviction = json!({"deleteOptions": {"preconditions": preconditions, "gracePeriodSeconds": i64::MAX}});
+        let options = json!({"preconditions": preconditions, "gracePeriodSeconds": i64::MAX});
+        let eviction = json!({"metadata": {"name": "p"}, "deleteOptions": options});
         assert_eq!(c.post(&format!("{path}/eviction"), &eviction).await.0, code);
     }
     let namespace = json!({"metadata": {"name": "default"}, "spec": {"finalizers": ["bad one!"]}});

@@ -62,8 +62,8 @@ fn is_repository(name: &str) -> bool {
     let is_part =
         |part: &str| part.starts_with(is_letter) && part.ends_with(is_letter) && part.split(is_letter).all(is_joint);
     let path = name.split_once('/').filter(|(first, _)| is_host(first)).map_or(name, |(_, path)| path);
-    // With the default namespace before it, a path has 255 bytes at most.
-    path.len() + "library/".len() <= 255 && path.split('/').all(is_part)
+    // With the default namespace before one that has none, a path has 255 bytes at most.
+    path.len() + if name.contains('/') { 0 } else { "library/".len() } <= 255 && path.split('/').all(is_part)
 }
 
 fn port(p: &mut ContainerPort) {

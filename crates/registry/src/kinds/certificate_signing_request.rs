@@ -71,6 +71,16 @@ impl Strategy for Rules {
         for condition in new.status.iter_mut().flat_map(|status| status.conditions.iter_mut().flatten()) {
             note_times(condition, known, ctx);
         }
+        if let Some(now) = new.status.as_mut().and_then(|status| status.conditions.as_mut()).filter(|_| !ctx.approval) {
+            // A signer cannot reword a decision. To add or drop one is left for validation to refuse.
+            for decision in ["Approved", "Denied"] {
+                let was = known.iter().filter(|condition| condition.type_ == decision);
+                now.iter_mut()
+                    .filter(|condition| condition.type_ == decision)
+                    .zip(was)
+                    .for_each(|(now, was)| now.clone_from(was));
+            }
+        }
     }
 
     fn validate_create(&self, object: &CertificateSigningRequest, _ctx: &Context) -> ErrorList {

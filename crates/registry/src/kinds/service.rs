@@ -256,8 +256,8 @@ fn drop_unneeded(new: &mut ServiceSpec, old: &ServiceSpec) {
             new.cluster_ip = None;
             new.cluster_ips = None;
         }
-        new.ip_families = None;
-        new.ip_family_policy = None;
+        new.ip_families.take_if(|families| Some(&*families) == old.ip_families.as_ref());
+        new.ip_family_policy.take_if(|policy| Some(&*policy) == old.ip_family_policy.as_ref());
     }
     let on_nodes = |s: &ServiceSpec| matches!(text(&s.type_), "NodePort" | "LoadBalancer");
     if on_nodes(old) && !on_nodes(new) && node_ports(new).is_subset(&node_ports(old)) {

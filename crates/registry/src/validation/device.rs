@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::resource::v1::{
     DeviceClassSpec, DeviceSelector, DeviceTaint, DeviceToleration, OpaqueDeviceConfiguration,
 };
-use schema::cel::{Misfit, Models, Scope, Wanted};
+use schema::cel::{self, Misfit};
 use serde_json::Value;
 
 use super::{Error, ErrorList, Path, items, maybe_one_of, one_of, resources, text};
@@ -91,15 +91,16 @@ pub(crate) fn selectors(list: &Option<Vec<DeviceSelector>>, stored: bool, path: 
 
 fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     if text.len() > MAX_EXPRESSION {
-        errs.push(Error::too_long(path, MAX_EXPRESSION));
-    } else if let Err(misfit) = Models::default().admit(text, Scope { device: true, ..Scope::default() }, Wanted::Bool)
-    {
-        let why = match misfit {
-            Misfit::Answer { found, .. } => format!("must evaluate to bool or the unknown type, not {found}"),
-            Misfit::Compile(error) => error.to_string(),
-        };
-        errs.push(Error::invalid(path, text, &why));
+        return errs.push(Error::too_long(path, MAX_EXPRESSION));
     }
+    errs.push(match cel::device::admit(text) {
+        Ok(true) => return,
+        Ok(false) => Error::forbidden(path, "too complex, exceeds cost limit"),
+        Err(Misfit::Answer { found, .. }) => {
+            Error::invalid(path, text, &format!("must evaluate to bool or the unknown type, not {found}"))
+        }
+        Err(Misfit::Compile(error)) => Error::invalid(path, text, &error.to_string()),
+    });
 }
 
 /// What a driver is told; only the driver knows what it means.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec, SeccompProfile};
+use serde_json::{Map, Value};
 
 use super::selector::Labels;
 use super::{Error, ErrorList, Path, scheduling, security, text, volume_mount};
@@ -35,9 +36,17 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
     }
 }
 
-/// What an annotation holds as JSON, from the time before there was a field for it.
+/// The list that an annotation holds as JSON, from the time before there was a field for it.
 pub fn embedded<T: serde::de::DeserializeOwned>(key: &str, json: &str, path: &Path, errs: &mut ErrorList) -> Option<T> {
-    let read = serde_json::from_str(if json.is_empty() { "null" } else { json });
+    // Go finds a field in whatever case it is written, and people wrote `Key` and `Effect`.
+    let folded = |item: Map<String, Value>| -> Value {
+        let fold = |name: &str| {
+            name.char_indices().map(|(at, c)| if at == 0 { c.to_ascii_lowercase() } else { c }).collect::<String>()
+        };
+        item.into_iter().map(|(name, value)| (fold(&name), value)).collect()
+    };
+    let items = serde_json::from_str::<Option<Vec<_>>>(if json.is_empty() { "null" } else { json });
+    let read = items.and_then(|items| serde_json::from_value(items.into_iter().flatten().map(folded).collect()));
     read.unwrap_or_else(|error| {
         errs.push(Error::invalid(
             path,

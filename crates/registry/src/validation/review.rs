@@ -49,6 +49,19 @@ fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
         let path = path.child("requirements").index(i);
         if field == "fieldSelector" {
             required(&r.key, &path.child("key"), errs);
+            match (r.operator.as_str(), r.values.as_ref().is_some_and(|values| !values.is_empty())) {
+                ("In" | "NotIn", false) => {
+                    errs.push(Error::required(
+                        &path.child("values"),
+                        "must be specified when `operator` is 'In' or 'NotIn'",
+                    ));
+                }
+                ("Exists" | "DoesNotExist", true) => {
+                    let why = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
+                    errs.push(Error::forbidden(&path.child("values"), why));
+                }
+                _ => {}
+            }
             continue;
         }
         // A newer client may know more operators.

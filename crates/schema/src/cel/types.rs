@@ -16,6 +16,8 @@ pub(super) const INT: Type<'static> = Type::Plain("int");
 pub(super) const STRING: Type<'static> = Type::Plain("string");
 const DURATION: &str = "duration";
 const TIMESTAMP: &str = "timestamp";
+/// No definition can have a field of this type; a device has.
+pub(super) const QUANTITY: &str = "kubernetes.Quantity";
 pub(super) const LIST: &str = "list";
 pub(super) const MAP: &str = "map";
 pub(super) const OPTIONAL: &str = "optional";
@@ -117,6 +119,7 @@ impl<'n> Type<'n> {
             ("integer", _) => INT,
             ("number", _) => Self::Plain("double"),
             ("boolean", _) => BOOL,
+            (QUANTITY, _) => Self::Plain(QUANTITY),
             _ => Self::Unknown,
         }
     }

@@ -21,6 +21,7 @@ use super::place::Place;
 use super::{checks, formats, prune};
 use crate::re2::Pattern;
 use costs::Costs;
+pub(crate) use expression::cost;
 use rules::Within;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];

@@ -16,6 +16,7 @@ const METADATA_WORDS: &str = "Standard object's metadata. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
 const PRESERVES: &str = "x-kubernetes-preserve-unknown-fields";
 const EMBEDDED: &str = "x-kubernetes-embedded-resource";
+const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 const JUNCTIONS: &[&str] = &["allOf", "anyOf", "oneOf", "not"];
 
 /// `com.example.stable.v1.CronTab`
@@ -41,6 +42,12 @@ pub(super) fn definitions(dialect: Dialect, row: &Resource) -> [(String, Value);
         "x-kubernetes-group-version-kind": [gvk(&row.group, &row.version, &row.list_kind())],
     });
     add_type(&mut list["properties"]);
+    let selectable = row.custom.iter().flat_map(|custom| &custom.selectable).map(|path| json!({"fieldPath": path}));
+    let selectable: Vec<Value> = selectable.collect();
+    if !selectable.is_empty() {
+        body.insert(SELECTABLE.to_owned(), selectable.clone().into());
+        list[SELECTABLE] = selectable.into();
+    }
     [(own, body.into()), (name(row, &row.list_kind()), list)]
 }
 
@@ -83,6 +90,9 @@ fn place(dialect: Dialect, schema: &Map<String, Value>) -> Map<String, Value> {
             body.remove("items");
             body.remove("properties");
         }
+    } else if is(schema, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
+        // For generators that know nothing of the extension.
+        body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
     }
     for (name, value) in &mut body {
         match (name.as_str(), value) {

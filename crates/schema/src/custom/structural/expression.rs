@@ -39,6 +39,11 @@ pub(super) fn look(expression: &IdedExpr, schema: &JSONSchemaProps, root: bool) 
     Found { cost, error: walk.error }
 }
 
+/// The cost alone, of an expression that has another name for what the schema describes.
+pub(crate) fn cost(expression: &IdedExpr, name: &str, schema: &JSONSchemaProps) -> u64 {
+    Walk { names: [(name.to_owned(), Type::Of(schema))].into(), root: false, error: None }.visit(expression).1
+}
+
 struct Walk<'a> {
     names: BTreeMap<String, Type<'a>>,
     root: bool,
