@@ -5,6 +5,8 @@ pub mod policy;
 pub mod rules;
 pub mod webhook;
 
+use std::collections::BTreeSet;
+
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
 use schema::cel::{Models, Scope, Wanted};
@@ -42,7 +44,8 @@ pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path:
     if given.len() > MAX_CONDITIONS {
         errs.push(Error::too_many(path, given.len(), MAX_CONDITIONS));
     }
-    for (at, (path, condition)) in items(list, path).enumerate() {
+    let mut seen = BTreeSet::new();
+    for (path, condition) in items(list, path) {
         expression(&condition.expression, &scope.into(), Wanted::Bool, "", &path.child("expression"), errs);
         let (name, path) = (&condition.name, path.child("name"));
         if name.is_empty() {
@@ -50,7 +53,7 @@ pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path:
             continue;
         }
         each(names::qualified_name(name), name, &path, errs);
-        if given[..at].iter().any(|other| other.name == *name) {
+        if !seen.insert(name) {
             errs.push(Error::duplicate(&path, name.as_str()));
         }
     }

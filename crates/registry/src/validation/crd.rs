@@ -13,7 +13,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionVersion,
 };
 
-use super::{Error, ErrorList, Path, one_of, shown, text};
+use super::{Error, ErrorList, Path, one_of, repeated, shown, text};
 use api::names as rules;
 
 const SCOPES: &[&str] = &["Cluster", "Namespaced"];
@@ -72,8 +72,7 @@ fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mu
     }
     all_parts(versions, spec, errs);
     let bare: Vec<_> = versions.iter().map(without_parts).collect();
-    let unique = versions.iter().enumerate().all(|(at, v)| versions[..at].iter().all(|other| other.name != v.name));
-    if !unique {
+    if repeated(versions.iter().map(|version| &version.name)).next().is_some() {
         errs.push(shown::invalid(&path, &bare, "must contain unique version names"));
     }
     if versions.iter().filter(|version| version.storage).count() != 1 {
@@ -142,8 +141,9 @@ pub fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) 
         let why = format!("must have the storage version {}", storage.name);
         errs.push(Error::invalid(&path, stored.to_vec(), &why));
     }
+    let defined: BTreeSet<&String> = object.spec.versions.iter().map(|version| &version.name).collect();
     for (at, gone) in stored.iter().enumerate() {
-        if !object.spec.versions.iter().any(|version| version.name == *gone) {
+        if !defined.contains(gone) {
             let why = format!(
                 "missing from spec.versions; {gone} was previously a storage version, and must remain in spec.versions \
                  until a storage migration ensures no data remains persisted in {gone} and removes {gone} from \

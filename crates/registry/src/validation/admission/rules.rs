@@ -1,10 +1,12 @@
 //! Which operations on which resources.
 
+use std::collections::BTreeSet;
+
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{NamedRuleWithOperations, RuleWithOperations};
 
 use crate::defaults::fill;
-use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each};
+use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, repeated};
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
@@ -25,9 +27,9 @@ pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
     let (at, names) = list("resourceNames", &rule.resource_names);
     for (n, name) in names.iter().enumerate() {
         each(names::path_segment(name, false), name, &at.index(n), errs);
-        if names[..n].contains(name) {
-            errs.push(Error::duplicate(&at.index(n), name.as_str()));
-        }
+    }
+    for (n, name) in repeated(&names) {
+        errs.push(Error::duplicate(&at.index(n), name.as_str()));
     }
     let (at, operations) = list("operations", &rule.operations);
     alone(&operations, "operations", &at, errs);
@@ -69,14 +71,16 @@ fn resources_of(given: &[String], path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(path, ""));
     }
     filled(given, path, errs);
+    let mut before: BTreeSet<&str> = BTreeSet::new();
     for (n, one) in given.iter().enumerate() {
         let Some((resource, sub)) = one.split_once('/') else { continue };
         for wider in [format!("{resource}/*"), format!("*/{sub}")] {
-            if given[..n].contains(&wider) {
+            if before.contains(wider.as_str()) {
                 let why = format!("if '{wider}' is present, must not specify {one}");
                 errs.push(Error::invalid(&path.index(n), one.as_str(), &why));
             }
         }
+        before.insert(one.as_str());
     }
     let has = |wanted: &str| given.iter().any(|one| one == wanted);
     if given.len() > 1 && has("*/*") {

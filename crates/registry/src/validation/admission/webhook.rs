@@ -1,6 +1,8 @@
 //! One webhook of a configuration. A validating webhook is a mutating one that is never called again, and is defaulted
 //! and checked as such.
 
+use std::collections::BTreeSet;
+
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhook, ServiceReference, ValidatingWebhook, WebhookClientConfig,
@@ -67,10 +69,11 @@ pub fn default(hook: &mut MutatingWebhook) {
 
 pub fn all(hooks: &[MutatingWebhook], errs: &mut ErrorList) {
     let path = Path::new("webhooks");
+    let mut seen = BTreeSet::new();
     for (n, hook) in hooks.iter().enumerate() {
         let path = path.index(n);
         one(hook, &path, errs);
-        if !hook.name.is_empty() && hooks[..n].iter().any(|other| other.name == hook.name) {
+        if !hook.name.is_empty() && !seen.insert(&hook.name) {
             errs.push(Error::duplicate(&path.child("name"), hook.name.as_str()));
         }
     }
@@ -117,8 +120,9 @@ fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
         return errs.push(Error::required(path, &format!("must specify one of {}", REVIEWS.join(", "))));
     }
+    let mut seen = BTreeSet::new();
     for (n, version) in versions.iter().enumerate() {
-        if versions[..n].contains(version) {
+        if !seen.insert(version) {
             errs.push(Error::invalid(&path.index(n), version.as_str(), "duplicate version"));
             continue;
         }

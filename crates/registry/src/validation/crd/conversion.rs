@@ -1,5 +1,7 @@
 //! How objects are made of one version from another.
 
+use std::collections::BTreeSet;
+
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::ServiceReference;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -45,8 +47,9 @@ fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
         return errs.push(Error::required(path, ""));
     }
+    let mut seen = BTreeSet::new();
     for (at, version) in versions.iter().enumerate() {
-        if versions[..at].contains(version) {
+        if !seen.insert(version) {
             errs.push(Error::invalid(&path.index(at), version.as_str(), "duplicate version"));
         }
         for complaint in names::dns_1035_label(version) {

@@ -1,5 +1,7 @@
 //! What each version of a kind has of its own.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceColumnDefinition, CustomResourceDefinitionVersion, CustomResourceSubresources,
     CustomResourceValidation, JSONSchemaProps, JSONSchemaPropsOrBool,
@@ -139,6 +141,7 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
         let why = "may only be set when `version.schema.openAPIV3Schema` is not included";
         return errs.push(Error::invalid(path, "", why));
     };
+    let mut seen = BTreeSet::new();
     for (at, field) in fields.iter().enumerate() {
         let (given, path) = (field.json_path.as_str(), path.index(at).child("jsonPath"));
         let mut refuse = |why: &str| errs.push(Error::invalid(&path, given, why));
@@ -157,7 +160,7 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
             ),
             Ok(_) => {}
         }
-        if fields[..at].iter().any(|other| other.json_path == given) {
+        if !seen.insert(given) {
             errs.push(Error::duplicate(&path, given));
         }
     }
