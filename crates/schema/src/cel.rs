@@ -6,6 +6,7 @@
 mod authorizer;
 pub(crate) mod budget;
 mod calls;
+mod conversions;
 pub mod device;
 pub mod duration;
 mod evaluate;

@@ -11,7 +11,7 @@ use super::macros::LISTED;
 use super::operators::bytes;
 use super::standard::{self, KEYS};
 use super::values::{fault, optional, present};
-use super::{printing, quantity};
+use super::{conversions, printing, quantity};
 use crate::re2::Pattern;
 
 /// Those of the functions here that the library has never heard of.
@@ -64,6 +64,7 @@ fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget)
     operands.iter().try_for_each(|operand| budget.weigh(operand))?;
     surcharge(name, operands, budget.spent() - before, budget)?;
     let own = quantity::call(name, operands).or_else(|| sum(name, operands));
+    let own = own.or_else(|| conversions::call(name, operands));
     let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
     budget.weigh(&result).map(|()| result)
 }

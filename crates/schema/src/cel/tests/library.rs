@@ -28,3 +28,18 @@ fn quantities_durations_and_formats() {
     );
     check("1 % 0 == 0", Err("modulus by zero"));
 }
+
+#[test]
+fn conversions_to_numbers_versions_and_ranges() {
+    check("int(duration('1s')) == 1000000000 && int(-1.5) == -1 && uint(1.5) == 1u", Ok(true));
+    check("int(0.0 / 0.0) == 0", Err("integer overflow"));
+    check("uint(0.0 / 0.0) == 0u", Err("unsigned integer overflow"));
+    check("isCIDR('010.0.0.0/8') || isCIDR('10.0.0.0/08')", Ok(false));
+    check("isCIDR('0.0.0.0/0') && cidr('fd00::/8').containsCIDR('fd00::/64')", Ok(true));
+    check("semver('1.0.0+a') == semver('1.0.0+b') && semver('1.0.0+a').compareTo(semver('1.0.0')) == 0", Ok(true));
+    check("semver('v01.2', true) == semver('1.2.0') && isSemver('01.2.3+b', true)", Ok(true));
+    check(
+        "isSemver('1.0.0+') || isSemver('v1.0.0') || isSemver('1.2.3.4', true) || isSemver('1.0-a', true)",
+        Ok(false),
+    );
+}

@@ -1,0 +1,64 @@
+//! Conversions to numbers, versions and ranges of addresses, where the library takes more than upstream does, or less.
+
+use std::net::IpAddr;
+
+use kube_cel::cel::{ResolveResult, Value};
+
+use super::standard::evaluators_own;
+use super::values::fault;
+
+/// `None`: the library's answer is right.
+pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
+    Some(match (name, operands) {
+        ("int", [Value::Duration(length)]) => {
+            length.num_nanoseconds().map(Value::Int).ok_or_else(|| fault("integer overflow"))
+        }
+        ("int", [Value::Float(number)]) if exceeds(*number, 63) => Err(fault("integer overflow")),
+        ("uint", [Value::Float(number)]) if exceeds(*number, 64) => Err(fault("unsigned integer overflow")),
+        ("isCIDR", [Value::String(text)]) if !is_plain_cidr(text) => Ok(Value::Bool(false)),
+        ("cidr", [Value::String(text)]) | ("containsCIDR", [_, Value::String(text)]) if !is_plain_cidr(text) => {
+            Err(fault("network address parse error during conversion from string"))
+        }
+        ("semver", _) => version(operands)?,
+        ("isSemver", _) => Ok(Value::Bool(version(operands)?.is_ok())),
+        _ => return None,
+    })
+}
+
+fn exceeds(number: f64, bits: i32) -> bool {
+    number.is_nan() || number.abs() >= 2_f64.powi(bits)
+}
+
+/// No number in it begins with a zero, which some programs would read as octal.
+fn is_plain_cidr(text: &str) -> bool {
+    let Some((address, bits)) = text.split_once('/') else { return false };
+    address.parse::<IpAddr>().is_ok() && bits.parse::<u8>().is_ok_and(|number| number.to_string() == bits)
+}
+
+fn version(operands: &[Value]) -> Option<ResolveResult> {
+    match operands {
+        [Value::String(text)] | [Value::String(text), Value::Bool(false)] => Some(without_build(text)),
+        [Value::String(text), Value::Bool(true)] => Some(without_build(&normalized(text))),
+        _ => None,
+    }
+}
+
+/// What follows a `+` must be well-formed, but does not count when versions are compared.
+fn without_build(text: &str) -> ResolveResult {
+    let whole = evaluators_own("semver", text.into())?;
+    text.split_once('+').map_or(Ok(whole), |(bare, _)| evaluators_own("semver", bare.into()))
+}
+
+/// `v01.2` is `1.2.0`.
+fn normalized(text: &str) -> String {
+    let mut parts: Vec<&str> = text.strip_prefix('v').unwrap_or(text).splitn(3, '.').map(unpadded).collect();
+    parts.resize(3, "0");
+    parts.join(".")
+}
+
+fn unpadded(mut part: &str) -> &str {
+    while matches!(part.as_bytes(), [b'0', b'0'..=b'9', ..]) {
+        part = &part[1..];
+    }
+    part
+}
