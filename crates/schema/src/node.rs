@@ -103,6 +103,8 @@ pub struct Merge {
     pub map_atomic: Option<bool>,
     pub strategy: Strategy,
     pub merge_key: Option<Arc<str>>,
+    /// Of the items of a list or the values of a map, which are no fields.
+    pub elements: Option<Box<Merge>>,
 }
 
 /// What applying does to a list; one that says nothing is atomic.

@@ -248,6 +248,9 @@ pub fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
     if let Some(after) = page.next_after {
         let token = Continue::after(&after, page.revision);
         metadata.insert("continue".to_owned(), token.encode().into());
+    } else if kind.custom.is_some() && matches!(request.accept.shape, Shape::Object) {
+        // Clients without types page through custom resources by reading this until it is empty.
+        metadata.insert("continue".to_owned(), "".into());
     }
     if let Some(remaining) = page.remaining {
         metadata.insert("remainingItemCount".to_owned(), remaining.into());

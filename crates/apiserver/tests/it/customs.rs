@@ -116,6 +116,7 @@ async fn a_defined_kind_is_served_like_any_other() {
     let (_, listed) = c.get(&format!("{TABS}?fieldSelector=spec.cron%3D*")).await;
     assert_eq!((&listed["kind"], listed["items"].as_array().map(Vec::len)), (&json!("CronTabList"), Some(1)));
     assert_eq!(listed["items"][0]["kind"], "CronTab", "unlike items of built-in kinds");
+    assert_eq!(listed["metadata"]["continue"], "", "unlike lists of built-in kinds");
     let (_, none) = c.get(&format!("{TABS}?fieldSelector=spec.cron%3Dx")).await;
     assert_eq!(none["items"], json!([]));
     let (_, other) = c.get("/apis/stable.example.com/v1beta1/namespaces/default/crontabs/a").await;

@@ -432,3 +432,29 @@ fn an_empty_object_stays_for_its_owner() {
     }
     assert_eq!(world.object["spec"], json!({"os": {}}));
 }
+
+#[test]
+fn what_is_owned_of_a_custom_resource() {
+    let check = |schema: Value, value: Value, owned: Value| {
+        let node = crate::custom::model::below(&serde_json::from_value(schema).expect("a schema"));
+        let walk = Walk::over(&value, &node);
+        assert!(walk.misfits.is_empty(), "{:?}", walk.misfits);
+        assert_eq!(walk.set, set(&owned), "{value}");
+    };
+    let text = || json!({"type": "string"});
+    let holding = |a: Value| json!({"type": "object", "properties": {"a": a}});
+    let map = |values: Value| json!({"type": "object", "additionalProperties": values});
+    let whole = json!({"type": "object", "x-kubernetes-map-type": "atomic", "properties": {"k": text(), "v": text()}});
+    let keyed =
+        json!({"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"], "items": whole});
+    check(holding(keyed), json!({"a": [{"k": "1", "v": "2"}]}), json!({"f:a": {r#"k:{"k":"1"}"#: {}}}));
+    check(holding(map(whole)), json!({"a": {"b": {"v": "2"}}}), json!({"f:a": {"f:b": {}}}));
+    let sets = map(json!({"type": "array", "x-kubernetes-list-type": "set", "items": text()}));
+    check(holding(sets), json!({"a": {"b": ["c"]}}), json!({"f:a": {"f:b": {".": {}, r#"v:"c""#: {}}}}));
+    let free =
+        json!({"type": "object", "x-kubernetes-map-type": "atomic", "x-kubernetes-preserve-unknown-fields": true});
+    check(holding(free), json!({"a": {"b": 1}}), json!({"f:a": {}}));
+    let mut open = holding(holding(text()));
+    open["x-kubernetes-preserve-unknown-fields"] = true.into();
+    check(open, json!({"a": {"unknown": 1}}), json!({"f:a": {"f:unknown": {}}}));
+}

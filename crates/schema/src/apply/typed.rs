@@ -56,11 +56,11 @@ impl<'a> Type<'a> {
         let whole = self.merge.and_then(|m| m.map_atomic);
         let is_raw = || self.node.and_then(Node::definition).is_some_and(|of| of.short_name() == "RawExtension");
         match self.node.map(|node| &node.resolve().shape) {
-            Some(Shape::Any) if is_raw() => Form::Leaf,
+            Some(Shape::Any) if is_raw() || whole == Some(true) => Form::Leaf,
             Some(Shape::Scalar(_)) => Form::Leaf,
             Some(Shape::List(items)) => self.list(items),
             Some(Shape::Map(_) | Shape::Object(_)) if whole == Some(true) => Form::Leaf,
-            Some(Shape::Map(values)) => Form::Map(Type::of(values)),
+            Some(Shape::Map(values)) => Form::Map(self.element(values)),
             Some(Shape::Object(object)) if object.atomic && whole.is_none() => Form::Leaf,
             Some(Shape::Object(object)) => Form::Fields(object),
             Some(Shape::Any | Shape::Ref(_)) | None if is_map() => Form::Map(Type::ANY),
@@ -68,9 +68,13 @@ impl<'a> Type<'a> {
         }
     }
 
+    fn element(self, node: &'a Node) -> Self {
+        Self { node: Some(node), merge: self.merge.and_then(|merge| merge.elements.as_deref()) }
+    }
+
     fn list(self, items: &'a Node) -> Form<'a> {
         match self.merge {
-            Some(Merge { list: Some(ListType::Map), list_keys, .. }) => Form::Keyed(list_keys, Type::of(items)),
+            Some(Merge { list: Some(ListType::Map), list_keys, .. }) => Form::Keyed(list_keys, self.element(items)),
             Some(Merge { list: Some(ListType::Set), .. }) => Form::Set,
             _ => Form::Leaf,
         }

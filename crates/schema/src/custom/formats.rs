@@ -36,6 +36,7 @@ fn verdict(format: &str, text: &str) -> Option<bool> {
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
         "cidr" => is_cidr(text),
         "byte" => !text.is_empty() && bytes(text).is_some(),
+        "mac" => is_mac(text),
         "hostname" => is_hostname(text),
         "k8sshortname" => api::names::dns_1123_label(text).is_empty(),
         "k8slongname" => api::names::dns_1123_subdomain(text).is_empty(),
@@ -59,6 +60,14 @@ pub(super) fn bytes(text: &str) -> Option<Vec<u8>> {
 /// Its numbers may begin with zeros.
 fn is_ipv4(text: &str) -> bool {
     text.split('.').count() == 4 && text.split('.').all(|part| !part.starts_with('+') && part.parse::<u8>().is_ok())
+}
+
+/// Of Ethernet, EUI-64 or InfiniBand.
+fn is_mac(text: &str) -> bool {
+    [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(between, digits): (char, usize)| {
+        let is_group = |group: &str| group.len() == digits && group.bytes().all(|sign| sign.is_ascii_hexdigit());
+        text.split(between).all(is_group) && matches!(text.split(between).count() * digits / 2, 6 | 8 | 20)
+    })
 }
 
 fn is_date_time(text: &str) -> bool {
@@ -85,16 +94,15 @@ fn pattern(text: &str) -> Regex {
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
     let written = [
         ("email", r"^[^\s@<>]+@[^\s@<>]+$|^[^<>]*<[^\s@<>]+@[^\s@<>]+>$"),
-        ("mac", r"^([0-9A-Fa-f]{2}[:-]){5}[0-9A-Fa-f]{2}$|^([0-9A-Fa-f]{4}\.){2}[0-9A-Fa-f]{4}$"),
         ("uuid", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
         ("uuid3", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?3[0-9a-f]{3}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
         ("uuid4", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?4[0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}$"),
         ("uuid5", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?5[0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}$"),
         ("bsonobjectid", r"^[0-9A-Fa-f]{24}$"),
         ("hexcolor", r"^#?([0-9a-fA-F]{3}|[0-9a-fA-F]{6})$"),
-        ("isbn", r"^([0-9]{9}[0-9X]|[0-9]{13})$"),
-        ("isbn10", r"^[0-9]{9}[0-9X]$"),
-        ("isbn13", r"^[0-9]{13}$"),
+        ("isbn", r"^[ -]*(([0-9][ -]*){9}[0-9X][ -]*|([0-9][ -]*){13})$"),
+        ("isbn10", r"^[ -]*([0-9][ -]*){9}[0-9X][ -]*$"),
+        ("isbn13", r"^[ -]*([0-9][ -]*){13}$"),
         ("ssn", r"^\d{3}[- ]?\d{2}[- ]?\d{4}$"),
         ("creditcard", r"^\d[\d -]{11,21}\d$"),
         ("rgbcolor", r"^rgb\(\s*\d{1,3}\s*,\s*\d{1,3}\s*,\s*\d{1,3}\s*\)$"),
@@ -124,6 +132,8 @@ mod tests {
         check("duration", &["1d", "100millis", "PT1H"], &[""]);
         check("uri", &["http://a/b c", "/a"], &["a b:c", "a.b"]);
         check("hostname", &["ü.de", "a1"], &["a.b1", "a_b", "a.bc."]);
+        check("mac", &["00:00:5e:00:53:01", "02-00-5e-10-00-00-00-01", "0000.5e00.5301"], &["00:00-5e:00:53:01", ""]);
+        check("isbn", &["978-0321751041", "0 321 75104 3"], &["978-032175104"]);
         check("int-or-string", &["anything"], &[]);
     }
 }

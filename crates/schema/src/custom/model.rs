@@ -50,32 +50,37 @@ fn object(mut fields: Vec<Field>, open: bool, is_resource: bool) -> Node {
 
 pub(super) fn node(root: &JSONSchemaProps) -> Node {
     let open = root.x_kubernetes_preserve_unknown_fields == Some(true);
-    object(fields(root), open, true)
+    object(fields(root, open), open, true)
 }
 
-fn fields(schema: &JSONSchemaProps) -> Vec<Field> {
+fn fields(schema: &JSONSchemaProps, open: bool) -> Vec<Field> {
     let fields = schema.properties.iter().flatten();
     let described = |(name, schema): (&String, &JSONSchemaProps)| Field {
         merge: merge(schema).map(Box::new),
         default: schema.default.as_ref().map(|value| Box::new(value.0.clone())),
-        ..field(name, below(schema))
+        ..field(name, within(schema, open))
     };
     fields.map(described).collect()
 }
 
 pub(crate) fn below(schema: &JSONSchemaProps) -> Node {
-    let open = schema.x_kubernetes_preserve_unknown_fields == Some(true);
+    within(schema, false)
+}
+
+/// `open`: something around it preserves unknown fields. An apply may then have them at any depth, to be pruned later.
+fn within(schema: &JSONSchemaProps, open: bool) -> Node {
+    let open = open || schema.x_kubernetes_preserve_unknown_fields == Some(true);
     let embedded = schema.x_kubernetes_embedded_resource == Some(true);
     if schema.x_kubernetes_int_or_string == Some(true) {
         return plain(Shape::Scalar(Scalar::IntOrString));
     }
     match schema.type_.as_deref() {
         Some("array") => match &schema.items {
-            Some(JSONSchemaPropsOrArray::Schema(items)) => plain(Shape::List(Box::new(below(items)))),
+            Some(JSONSchemaPropsOrArray::Schema(items)) => plain(Shape::List(Box::new(within(items, open)))),
             _ => plain(Shape::List(Box::new(Node::any()))),
         },
         Some("object") => match &schema.additional_properties {
-            Some(JSONSchemaPropsOrBool::Schema(values)) => plain(Shape::Map(Box::new(below(values)))),
+            Some(JSONSchemaPropsOrBool::Schema(values)) => plain(Shape::Map(Box::new(within(values, open)))),
             Some(JSONSchemaPropsOrBool::Bool(true)) => plain(Shape::Map(Box::new(Node::any()))),
             _ if schema.properties.is_none() && !embedded => {
                 if open {
@@ -84,7 +89,7 @@ pub(crate) fn below(schema: &JSONSchemaProps) -> Node {
                     object(Vec::new(), false, false)
                 }
             }
-            _ => object(fields(schema), open, embedded),
+            _ => object(fields(schema, open), open, embedded),
         },
         Some("string") => plain(Shape::Scalar(Scalar::String)),
         Some("integer") => plain(Shape::Scalar(Scalar::Int64)),
@@ -103,10 +108,19 @@ fn merge(schema: &JSONSchemaProps) -> Option<Merge> {
     };
     let map_atomic = schema.x_kubernetes_map_type.as_deref() == Some("atomic");
     let list_keys = schema.x_kubernetes_list_map_keys.iter().flatten().map(|key| Arc::from(key.as_str())).collect();
-    (list.is_some() || map_atomic).then(|| Merge {
+    let elements = element(schema).and_then(merge).map(Box::new);
+    (list.is_some() || map_atomic || elements.is_some()).then(|| Merge {
         list,
         list_keys,
         map_atomic: map_atomic.then_some(true),
+        elements,
         ..Merge::default()
     })
+}
+
+fn element(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
+    match (&schema.items, &schema.additional_properties) {
+        (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => Some(&**of),
+        _ => None,
+    }
 }

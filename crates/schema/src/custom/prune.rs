@@ -19,16 +19,17 @@ pub(super) struct Taken {
 
 pub(super) fn prune(object: &mut Value, root: &Place) -> Taken {
     let mut taken = Taken::default();
-    walk(object, Some(root), "", &mut taken);
+    walk(object, Some(root), false, "", &mut taken);
     taken
 }
 
-/// Without a place nothing is known.
-fn walk(value: &mut Value, place: Option<&Place>, path: &str, taken: &mut Taken) {
+/// Without a place nothing is known. `spared`: it is an item of a list that preserves unknown fields.
+fn walk(value: &mut Value, place: Option<&Place>, spared: bool, path: &str, taken: &mut Taken) {
+    let preserves = spared || place.is_some_and(|place| place.preserves);
     match value {
         Value::Object(members) => members.retain(|name, member| {
             let path = checks::join(path, name);
-            let kept = keep(name, member, place, &path, taken);
+            let kept = keep(name, member, place, preserves, &path, taken);
             if !kept && taken.unknown.len() < MAX_TOLD {
                 taken.unknown.push(format!("unknown field {path:?}"));
             }
@@ -37,18 +38,18 @@ fn walk(value: &mut Value, place: Option<&Place>, path: &str, taken: &mut Taken)
         Value::Array(items) => {
             // Items of a list that nobody described are as free as the list itself.
             let of = place.and_then(|place| place.items.as_deref());
-            if of.is_none() && place.is_some_and(|place| place.preserves) {
+            if of.is_none() && preserves {
                 return;
             }
             for (at, item) in items.iter_mut().enumerate() {
-                walk(item, of, &format!("{path}[{at}]"), taken);
+                walk(item, of, preserves, &format!("{path}[{at}]"), taken);
             }
         }
         _ => {}
     }
 }
 
-fn keep(name: &str, member: &mut Value, place: Option<&Place>, path: &str, taken: &mut Taken) -> bool {
+fn keep(name: &str, member: &mut Value, place: Option<&Place>, preserves: bool, path: &str, taken: &mut Taken) -> bool {
     let Some(place) = place else { return false };
     if place.is_meta(name) {
         // That of the whole object has been read already.
@@ -61,12 +62,12 @@ fn keep(name: &str, member: &mut Value, place: Option<&Place>, path: &str, taken
         return true;
     }
     if let Some(of) = place.member(name) {
-        walk(member, Some(of), path, taken);
+        walk(member, Some(of), false, path, taken);
         return true;
     }
-    if matches!(place.others, Others::Any) && !place.preserves {
-        walk(member, None, path, taken);
+    if matches!(place.others, Others::Any) && !preserves {
+        walk(member, None, false, path, taken);
         return true;
     }
-    place.preserves
+    preserves
 }

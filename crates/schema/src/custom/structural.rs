@@ -18,7 +18,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use serde_json::Value;
 
 use super::place::Place;
-use super::{checks, formats, prune};
+use super::{checks, embedded, formats, prune};
 use crate::re2::Pattern;
 use costs::Costs;
 pub(crate) use expression::cost;
@@ -153,7 +153,8 @@ impl Walk<'_> {
         let narrow = schema.properties.iter().flatten().all(|(name, _)| names(name));
         let bare =
             JSONSchemaProps { type_: schema.type_.clone(), properties: schema.properties.clone(), ..<_>::default() };
-        let said = JSONSchemaProps { description: None, ..schema.clone() };
+        let description = schema.description.clone().filter(|text| !text.is_empty());
+        let said = JSONSchemaProps { description, ..schema.clone() };
         if level == Level::Root && !(narrow && said == bare) {
             let why =
                 "must not specify anything other than name and generateName, but metadata is implicitly specified";
@@ -276,8 +277,14 @@ fn check_default(default: &Value, place: &Place, path: &Path) -> ErrorList {
         return ErrorList::from_iter([Error::invalid(path, default.clone(), "must not have unknown fields")]);
     }
     let mut errors = checks::check(default, None, place, "");
-    if errors.is_empty() {
-        errors = super::rules::check(default, None, place).errors;
+    if place.embedded {
+        errors.extend(embedded::check(default, &Path::default()));
+    }
+    // An object is created with it, and may be updated without a change to it.
+    for old in [None, Some(default)] {
+        if errors.is_empty() {
+            errors = super::rules::check(default, old, place).errors;
+        }
     }
     let placed = |mut error: Error| {
         error.path = if error.path.as_str().is_empty() { path.clone() } else { path.child(error.path.as_str()) };

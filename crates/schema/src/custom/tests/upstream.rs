@@ -60,6 +60,9 @@ fn definitions() {
         (with(map(of("string")), "oneOf", json!([{"properties": {"a": {}}, "required": ["a"]}])), ""),
         (json!({"x-kubernetes-preserve-unknown-fields": true, "anyOf": [of("integer"), of("string")]}), ""),
         (with(required, "default", json!({})), "default.a: Required value"),
+        (with(resource(), "default", json!({"apiVersion": "v1"})), "default.kind: Required value"),
+        (with(ruled(of("integer"), "self > oldSelf"), "default", 1), "failed rule"),
+        (with(ruled(of("integer"), "self == oldSelf"), "default", 1), ""),
     ] {
         let found = structural::validate(&schema(fields(json!({"spec": spec}))), &Path::new("s"));
         says(&found.iter().map(ToString::to_string).collect::<String>(), expected);
@@ -176,4 +179,17 @@ fn costs_of_messages_and_of_a_whole_schema() {
     check(vec![linear; 13], "total for entire OpenAPIv3 schema exceeds budget");
     let message = json!({"rule": "true", "messageExpression": "self.all(x, x in self) ? 'a' : 'b'"});
     check(vec![message], "estimated messageExpression cost exceeds budget");
+}
+
+#[test]
+fn metadata_has_its_description_already() {
+    let root = fields(json!({"metadata": with(of("object"), "description", "a")}));
+    says(&structural::validate(&schema(root), &Path::new("s")).to_string(), "metadata is implicitly specified");
+}
+
+#[test]
+fn a_list_preserves_the_unknown_fields_of_its_items() {
+    let lists = with(list(list(fields(json!({"known": of("object")})))), "x-kubernetes-preserve-unknown-fields", true);
+    let stored = json!({"a": [[{"x": 1, "known": {"x": 1}}]]});
+    assert_eq!(custom(fields(json!({"a": lists}))).refreshed(&stored), json!({"a": [[{"x": 1, "known": {}}]]}));
 }
