@@ -27,6 +27,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
@@ -249,6 +250,7 @@ informers! {
     },
     leases: Lease = Feed { api: |client| Api::namespaced(client.clone(), NODE_LEASES), ..Feed::new() },
     claims: PersistentVolumeClaim = Feed::new(),
+    device_claims: ResourceClaim = Feed::new(),
     volumes: PersistentVolume = Feed::new(),
     storage_classes: StorageClass = Feed::new(),
     attributes_classes: VolumeAttributesClass = Feed::new(),

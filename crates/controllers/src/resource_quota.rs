@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service};
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use registry::amounts::Amounts;
-pub use registry::quota::{Subject, concerns};
+pub use registry::quota::{DEVICE_CLAIMS, Subject, concerns};
 use registry::quota::{Tracked, tracked};
 
 use crate::plan::{Op, Plan};
@@ -22,6 +23,7 @@ pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     pub services: &'a [Arc<Service>],
     pub claims: &'a [Arc<PersistentVolumeClaim>],
+    pub device_claims: &'a [Arc<ResourceClaim>],
     /// How many objects there are of another resource; `None` while nobody knows.
     pub count: &'a dyn Fn(&str) -> Option<usize>,
 }
@@ -75,6 +77,9 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
     if limits(Tracked::Claims) {
         observed.claims.iter().for_each(|claim| add(Subject::Claim(Cow::Borrowed(claim))));
     }
+    if limits(Tracked::DeviceClaims) {
+        observed.device_claims.iter().for_each(|claim| add(Subject::DeviceClaim(Cow::Borrowed(claim))));
+    }
     used
 }
 
@@ -99,7 +104,7 @@ mod tests {
         object(json!({"metadata": {"name": "q"}, "spec": spec, "status": {"hard": hard, "used": used}}))
     }
 
-    /// Two pods, one of them done, a service and three secrets; how many Widgets there are is not known.
+    /// Two pods, one of them done, a service, a claim for two GPUs and three secrets; how many Widgets there are is not known.
     fn planned(quota: &ResourceQuota) -> Plan {
         let pod = |phase: &str, priority: &str| {
             let container = json!({"name": "c", "resources": {"requests": {"cpu": "500m"}}});
@@ -107,10 +112,13 @@ mod tests {
             Arc::new(object(json!({"spec": spec, "status": {"phase": phase}})))
         };
         let service = Arc::new(object(json!({"spec": {"type": "NodePort", "ports": [{"port": 1}]}})));
+        let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu", "count": 2}});
+        let gpus = Arc::new(object(json!({"spec": {"devices": {"requests": [request]}}})));
         let observed = Observed {
             pods: &[pod("Running", "high"), pod("Succeeded", "low")],
             services: &[service],
             claims: &[],
+            device_claims: &[gpus],
             count: &|resource| (resource == "secrets").then_some(3),
         };
         plan(quota, &observed, PERIOD, Timestamp::UNIX_EPOCH)
@@ -130,6 +138,8 @@ mod tests {
             json!({"pods": "4"}),
             json!({"pods": "1", "count/pods": "2", "requests.cpu": "500m", "services.nodeports": "1", "secrets": "3"}),
         );
+        let gpus = "gpu.deviceclass.resource.k8s.io/devices";
+        check(json!({"hard": {gpus: "4"}}), json!({}), json!({gpus: "2"}));
         let low = json!([{"scopeName": "PriorityClass", "operator": "In", "values": ["low"]}]);
         let scoped = json!({"hard": {"pods": "5", "count/pods": "5"}, "scopeSelector": {"matchExpressions": low}});
         check(scoped, json!({}), json!({"pods": "0", "count/pods": "1"}));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::meta::Meta as _;
-use controllers::resource_quota::{self, Observed, Subject};
+use controllers::resource_quota::{self, DEVICE_CLAIMS, Observed, Subject};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ResourceQuota;
@@ -36,6 +36,9 @@ pub fn build(setup: &mut Setup) -> Built {
     on_less(&mut setup.informers.pods, "pods", quotas, &work, |pod| Subject::Pod(Cow::Borrowed(pod)));
     on_less(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
     on_less(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| Subject::Claim(Cow::Borrowed(c)));
+    on_less(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
+        Subject::DeviceClaim(Cow::Borrowed(c))
+    });
     let (all, waker) = (quotas.clone(), work.clone());
     setup.counted.on_fewer(move |resource, namespace| {
         let quotas = if namespace.is_empty() { all.list() } else { all.list_in(namespace) };
@@ -87,6 +90,7 @@ impl Controller for Shell {
             pods: &self.caches.pods.list_in(namespace),
             services: &self.caches.services.list_in(namespace),
             claims: &self.caches.claims.list_in(namespace),
+            device_claims: &self.caches.device_claims.list_in(namespace),
             count: &|resource| self.counted.count(resource, namespace),
         };
         resource_quota::plan(&quota, &observed, self.sync_period, now)

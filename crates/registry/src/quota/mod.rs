@@ -4,6 +4,7 @@
 //! measure objects here, and nowhere else.
 
 mod claim;
+mod devices;
 mod pod;
 mod service;
 
@@ -13,12 +14,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, Pod, ResourceQuota, ScopedResourceSelectorRequirement as Requirement, Service,
 };
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde_json::{Error, Value};
 
 use crate::amounts::Amounts;
 use crate::decode::from_value;
 use crate::validation::text;
 
+/// How quotas name the claims for devices.
+pub const DEVICE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
 /// Counted by their plain names before there was `count/`.
 const OLD_NAMES: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 
@@ -28,6 +32,7 @@ pub enum Tracked<'a> {
     Pods,
     Services,
     Claims,
+    DeviceClaims,
     /// All others, which are only counted: `secrets`, `deployments.apps`.
     Objects(&'a str),
 }
@@ -39,6 +44,7 @@ impl<'a> Tracked<'a> {
             "pods" => Self::Pods,
             "services" => Self::Services,
             "persistentvolumeclaims" => Self::Claims,
+            DEVICE_CLAIMS => Self::DeviceClaims,
             objects => Self::Objects(objects),
         }
     }
@@ -50,6 +56,7 @@ pub fn tracked(name: &str) -> Option<Tracked<'_>> {
         Some(resource) => Some(Tracked::of(resource)),
         None if OLD_NAMES.contains(&name) => Some(Tracked::Objects(name)),
         None if claim::is_measured(name) => Some(Tracked::Claims),
+        None if devices::is_measured(name) => Some(Tracked::DeviceClaims),
         None if service::is_measured(name) => Some(Tracked::Services),
         None if pod::is_measured(name) => Some(Tracked::Pods),
         None => None,
@@ -74,6 +81,7 @@ pub enum Subject<'a> {
     Pod(Cow<'a, Pod>),
     Service(Cow<'a, Service>),
     Claim(Cow<'a, PersistentVolumeClaim>),
+    DeviceClaim(Cow<'a, ResourceClaim>),
     Object(Cow<'a, str>),
 }
 
@@ -84,6 +92,7 @@ impl Subject<'static> {
             "pods" => Self::Pod(Cow::Owned(from_value(object)?)),
             "services" => Self::Service(Cow::Owned(from_value(object)?)),
             "persistentvolumeclaims" => Self::Claim(Cow::Owned(from_value(object)?)),
+            DEVICE_CLAIMS => Self::DeviceClaim(Cow::Owned(from_value(object)?)),
             other => Self::Object(Cow::Owned(other.to_owned())),
         })
     }
@@ -95,6 +104,7 @@ impl Subject<'_> {
             Self::Pod(_) => Tracked::Pods,
             Self::Service(_) => Tracked::Services,
             Self::Claim(_) => Tracked::Claims,
+            Self::DeviceClaim(_) => Tracked::DeviceClaims,
             Self::Object(resource) => Tracked::Objects(resource),
         };
         tracked(name) == Some(own)
@@ -106,6 +116,7 @@ impl Subject<'_> {
             Self::Pod(pod) => pod::usage(pod, now),
             Self::Service(service) => service::usage(service),
             Self::Claim(claim) => claim::usage(claim),
+            Self::DeviceClaim(claim) => devices::usage(claim),
             Self::Object(resource) => {
                 let mut amounts = Amounts::default();
                 amounts.set_count(format!("count/{resource}"), 1);
@@ -119,7 +130,7 @@ impl Subject<'_> {
         match self {
             Self::Pod(pod) => pod::is_in_scope(pod, scope),
             Self::Claim(claim) => claim::is_in_scope(claim, scope),
-            Self::Service(_) | Self::Object(_) => false,
+            Self::Service(_) | Self::DeviceClaim(_) | Self::Object(_) => false,
         }
     }
 

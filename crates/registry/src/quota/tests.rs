@@ -23,6 +23,9 @@ fn names_and_whom_they_count() {
     for name in ["requests.storage", "gold.storageclass.storage.k8s.io/requests.storage", "persistentvolumeclaims"] {
         check(name, Some(Tracked::Claims));
     }
+    for name in ["gpu.deviceclass.resource.k8s.io/devices", "count/resourceclaims.resource.k8s.io"] {
+        check(name, Some(Tracked::DeviceClaims));
+    }
     check("secrets", Some(Tracked::Objects("secrets")));
     check("count/secrets", Some(Tracked::Objects("secrets")));
     check("count/deployments.apps", Some(Tracked::Objects("deployments.apps")));
@@ -62,6 +65,19 @@ fn usage_of_objects() {
                     gold.storageclass.storage.k8s.io/requests.storage=1Gi,persistentvolumeclaims=1,requests.storage=1Gi";
     check("persistentvolumeclaims", claim, expected);
     check("deployments.apps", json!({}), "count/deployments.apps=1,deployments.apps=1");
+}
+
+#[test]
+fn a_claim_costs_the_most_devices_that_it_may_get() {
+    let check = |requests: Value, expected: i64| {
+        let claim = read(DEVICE_CLAIMS, &json!({"spec": {"devices": {"requests": requests}}}));
+        let expected = format!("count/{DEVICE_CLAIMS}=1,gpu.deviceclass.resource.k8s.io/devices={expected}");
+        assert_eq!(claim.usage(NOW).to_string(), expected);
+    };
+    let some = |count: i64| json!({"deviceClassName": "gpu", "allocationMode": "ExactCount", "count": count});
+    check(json!([{"exactly": some(3)}]), 3);
+    check(json!([{"exactly": {"deviceClassName": "gpu", "allocationMode": "All"}}]), 32);
+    check(json!([{"firstAvailable": [some(3), some(4)]}, {"exactly": some(1)}]), 5);
 }
 
 #[test]
