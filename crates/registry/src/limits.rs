@@ -152,7 +152,9 @@ fn ratio(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<
     let Some(limit) = asked.limits.get(name).filter(positive) else {
         return Some(format!("{at_most}, but no limit is specified or limit is 0"));
     };
-    let given = limit.as_f64() / request.as_f64();
+    // Whole numbers divide as they should; 1.05 by 0.35 would come to a little more than 3.
+    let milli = |amount: Quantity| (amount.as_f64() * 1000.0).round();
+    let given = milli(limit) / milli(request);
     (given > bound.as_f64()).then(|| format!("{at_most}, but provided ratio is {given:.6}"))
 }
 
@@ -236,6 +238,7 @@ mod tests {
             check(ratio.clone(), json!({}), &format!("{at_most}, but no request is specified or request is 0"));
             check(ratio.clone(), cpu("1", "3"), &format!("{at_most}, but provided ratio is 3.000000"));
             check(ratio, cpu("1", "2"), "");
+            check(json!({"type": kind, "maxLimitRequestRatio": {"cpu": "3"}}), cpu("350m", "1050m"), "");
         }
         check(
             json!({"type": "Container", "min": {"cpu": "100m", "memory": "1Mi"}}),

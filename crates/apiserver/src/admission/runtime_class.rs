@@ -1,6 +1,8 @@
 //! RuntimeClass: a pod's runtime class exists, and gives the pod its overhead, node selector and tolerations.
 
 use api::{ApiError, meta};
+use registry::amounts::{Amounts, ResourceList};
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 use super::{Attributes, Operation};
@@ -41,12 +43,17 @@ fn overhead(of_class: &Value, spec: &mut Value) -> Result<(), String> {
         (Some(_), true) => {
             return Err("pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead".to_owned());
         }
-        (Some(given), false) if given == of_class => {}
+        (Some(given), false) if amounts(given) == amounts(of_class) => {}
         (Some(_), false) => {
             return Err("pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead".to_owned());
         }
     }
     Ok(())
+}
+
+/// `1Ki` and `1024` are the same.
+fn amounts(list: &Value) -> Amounts {
+    Amounts::of(ResourceList::deserialize(list).ok().as_ref())
 }
 
 fn node_selector(of_class: &Value, spec: &mut Value) -> Result<(), String> {
@@ -124,6 +131,12 @@ mod tests {
             &json!({"overhead": {"cpu": "1"}}),
             Err("pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"),
         );
+    }
+
+    #[test]
+    fn an_overhead_may_be_written_otherwise() {
+        let spec = json!({"overhead": {"memory": "1024"}});
+        check(&json!({"overhead": {"podFixed": {"memory": "1Ki"}}}), &spec, Ok(&spec));
     }
 
     #[test]
