@@ -1,5 +1,6 @@
 //! POST to a collection.
 
+use api::status::GroupResource;
 use api::{ApiError, meta, names};
 use bytes::Bytes;
 use http::StatusCode;
@@ -64,7 +65,7 @@ async fn named_object(api: &Api, kind: &Kind, writer: &Writer<'_>, mut object: V
     let gr = kind.row.group_resource();
     for _ in 0..MAX_NAMES {
         let Some(attempt) = with_generated_name(&object) else {
-            return once(api, kind, writer, object).await?.map_err(|name| ApiError::already_exists(gr, &name));
+            return once(api, kind, writer, object).await?;
         };
         if let Ok(created) = once(api, kind, writer, attempt).await? {
             return Ok(created);
@@ -81,13 +82,13 @@ fn with_generated_name(object: &Value) -> Option<Value> {
     Some(named)
 }
 
-/// One attempt; the inner error is the name that is taken.
+/// One attempt; the inner error says that the name is taken.
 async fn once(
     api: &Api,
     kind: &Kind,
     writer: &Writer<'_>,
     mut object: Value,
-) -> Result<Result<Bytes, String>, ApiError> {
+) -> Result<Result<Bytes, ApiError>, ApiError> {
     stamp(&mut object, writer, kind);
     let ctx = write::context(&object, writer, Rules::Main, "");
     kind.strategy.prepare_create(&mut object, &ctx).map_err(|e| decode::misfit(&kind.row, &e))?;
@@ -106,20 +107,32 @@ async fn check_and_write(
     writer: &Writer<'_>,
     object: &Value,
     ctx: &Context,
-) -> Result<Result<Bytes, String>, ApiError> {
+) -> Result<Result<Bytes, ApiError>, ApiError> {
     write::validate(kind, object, None, ctx)?.into_iter().for_each(|warning| writer.warn(warning));
     admission::validate(api, kind, writer, Operation::Create, "", None, object).await?;
-    if writer.dry_run && write::live(api, kind, meta::namespace(object), meta::name(object)).await?.is_some() {
-        return Ok(Err(meta::name(object).to_owned()));
+    let (gr, name) = (kind.row.group_resource(), meta::name(object));
+    if writer.dry_run
+        && let Some(holder) = write::live(api, kind, meta::namespace(object), name).await?
+    {
+        return Ok(Err(taken(gr, name, Some(&holder.value))));
     }
     let charge = admission::charge(api, kind, writer, Operation::Create, "", None, object).await?;
     match write::swap(api, kind, object, 0, writer.dry_run).await? {
         Swapped::Done(bytes) => Ok(Ok(bytes)),
-        Swapped::Clash(_) => {
+        Swapped::Clash(holder) => {
             charge.give_back(api).await;
-            Ok(Err(meta::name(object).to_owned()))
+            Ok(Err(taken(gr, name, holder.as_ref().map(|holder| &holder.value))))
         }
     }
+}
+
+/// Installers tell by these words that it is worth trying again.
+fn taken(gr: GroupResource<'_>, name: &str, holder: Option<&Value>) -> ApiError {
+    let mut status = ApiError::already_exists(gr, name).into_status();
+    if holder.is_some_and(meta::is_deleting) {
+        status.message = status.message.map(|message| format!("object is being deleted: {message}"));
+    }
+    status.into()
 }
 
 /// Takes away the metadata that only the server decides.
@@ -139,5 +152,24 @@ fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
     metadata.insert("creationTimestamp".to_owned(), meta::format_time(writer.now).into());
     if kind.strategy.has_generation() {
         metadata.insert("generation".to_owned(), 1.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_name_may_be_taken_by_what_is_going() {
+        let check = |metadata: Value, expected: &str| {
+            let gr = GroupResource { group: "", resource: "pods" };
+            let error = taken(gr, "a", Some(&json!({"metadata": metadata})));
+            assert_eq!((error.reason(), error.to_string().as_str()), ("AlreadyExists", expected));
+        };
+        check(json!({}), r#"pods "a" already exists"#);
+        let going = json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
+        check(going, r#"object is being deleted: pods "a" already exists"#);
     }
 }

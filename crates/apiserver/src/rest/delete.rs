@@ -175,7 +175,7 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
     let before = old.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
     let since = meta::deletion_timestamp(old);
     // What is on its way goes on as it was told, unless it is told to hurry.
-    let waits = before.map_or(kind.is("", "namespaces"), |before| before > 0 && seconds >= before);
+    let waits = before.map_or(is_being_emptied(kind, old), |before| before > 0 && seconds >= before);
     if since.is_some() && waits {
         return object;
     }
@@ -186,6 +186,8 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
             return object;
         }
         let when = since - SignedDuration::from_secs(before - seconds);
+        // Who is already late gets one more second; only zero ends it without its kubelet.
+        let seconds = if when < writer.now { seconds.min(1) } else { seconds };
         set_deletion(&mut object, when.max(writer.now), seconds);
         return object;
     }
@@ -243,8 +245,10 @@ fn set_propagation(object: &mut Value, propagation: Propagation) {
         Propagation::Foreground => Some(FOREGROUND),
         Propagation::Orphan => Some(ORPHAN),
     };
-    let kept = meta::finalizers(object).into_iter().filter(|f| *f != ORPHAN && *f != FOREGROUND);
-    let finalizers: Vec<Value> = kept.chain(wanted).map(Value::from).collect();
+    let held = meta::finalizers(object);
+    let missing = wanted.filter(|wanted| !held.contains(wanted));
+    let kept = held.into_iter().filter(|f| Some(*f) == wanted || (*f != ORPHAN && *f != FOREGROUND));
+    let finalizers: Vec<Value> = kept.chain(missing).map(Value::from).collect();
     let metadata = meta::metadata_mut(object);
     if finalizers.is_empty() {
         metadata.remove("finalizers");
@@ -256,9 +260,13 @@ fn set_propagation(object: &mut Value, propagation: Propagation) {
 /// Whether nothing keeps a marked object.
 fn is_done(kind: &Kind, object: &Value) -> bool {
     let grace = object.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
+    grace == 0 && meta::finalizers(object).is_empty() && !is_being_emptied(kind, object)
+}
+
+/// A namespace has finalizers in its spec too. Once they are gone, it is deleted like anything else.
+fn is_being_emptied(kind: &Kind, object: &Value) -> bool {
     let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
-    let namespace_kept = kind.is("", "namespaces") && spec.is_some_and(|f| !f.is_empty());
-    grace == 0 && meta::finalizers(object).is_empty() && !namespace_kept
+    kind.is("", "namespaces") && spec.is_some_and(|f| !f.is_empty())
 }
 
 #[cfg(test)]
@@ -282,6 +290,31 @@ mod tests {
         let metadata = &marked["metadata"];
         let got = (is_done(&kind, &marked), metadata["deletionTimestamp"].clone(), metadata["finalizers"].clone());
         assert_eq!(got, expected);
+    }
+
+    #[test]
+    fn marks_again() {
+        let since = "2025-12-31T00:00:00Z";
+        let asking = |propagation| Deletion { propagation, ..Deletion::default() };
+        let going = |finalizers: Value, spec: Value| json!({"metadata": {"deletionTimestamp": since, "finalizers": finalizers}, "spec": spec});
+        let held = going(json!([ORPHAN, "x/y"]), json!({}));
+        check("services", held, asking(Propagation::Orphan), (false, json!(since), json!([ORPHAN, "x/y"])));
+        let full = going(json!([FOREGROUND]), json!({"finalizers": ["kubernetes"]}));
+        check("namespaces", full, asking(Propagation::Background), (false, json!(since), json!([FOREGROUND])));
+        let empty = going(json!([FOREGROUND]), json!({}));
+        check("namespaces", empty, asking(Propagation::Background), (true, json!(since), Value::Null));
+    }
+
+    #[test]
+    fn a_shorter_grace_period_may_be_over() {
+        let (pods, user) = (kind("pods"), User::loopback());
+        let now = "2026-01-01T00:00:10Z".parse().expect("a time");
+        let writer = Writer { user: &user, now, dry_run: false, request: None };
+        let pod = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:30Z", "deletionGracePeriodSeconds": 30}});
+        for (asked, left) in [(20, 20), (5, 1), (0, 0)] {
+            let marked = mark(&pods, &pod, &writer, Propagation::Default, Some(asked));
+            assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"].as_i64(), Some(left));
+        }
     }
 
     #[test]

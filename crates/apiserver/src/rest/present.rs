@@ -84,11 +84,11 @@ pub fn partial(object: &Value, api_version: &str) -> Value {
 
 pub fn row(row: &Resource, object: &Value, now: Timestamp, include: Include, api_version: &str) -> Value {
     let mut out = json!({"cells": row.line(object).at(now)});
-    match include {
-        Include::None => {}
-        Include::Metadata => out["object"] = partial(object, api_version),
-        Include::Object => out["object"] = object.clone(),
-    }
+    out["object"] = match include {
+        Include::None => Value::Null,
+        Include::Metadata => partial(object, api_version),
+        Include::Object => object.clone(),
+    };
     out
 }
 
@@ -115,4 +115,19 @@ fn columns(columns: &[Column]) -> Vec<Value> {
         })
     };
     columns.iter().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Catalog;
+
+    #[test]
+    fn a_row_without_its_object_says_null() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("", "v1", "configmaps").expect("built in");
+        let object = json!({"metadata": {"name": "a"}});
+        let got = row(&kind.row, &object, Timestamp::UNIX_EPOCH, Include::None, "meta.k8s.io/v1");
+        assert_eq!(got.get("object"), Some(&Value::Null));
+    }
 }

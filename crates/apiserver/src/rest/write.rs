@@ -298,7 +298,9 @@ pub fn refuse(kind: &Kind, object: &Value, errors: &ErrorList) -> Result<(), Api
     if errors.is_empty() {
         return Ok(());
     }
-    Err(ApiError::invalid(&kind.row.group, &kind.row.kind, meta::name(object), errors))
+    // Events of both groups are the same objects, and upstream calls them by the older name.
+    let group: &str = if kind.is("events.k8s.io", "events") { "" } else { &kind.row.group };
+    Err(ApiError::invalid(group, &kind.row.kind, meta::name(object), errors))
 }
 
 fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
@@ -347,4 +349,22 @@ pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
         || labelled
         || counted(new).count() != counted(old).count()
         || counted(new).any(|(name, value)| old.get(name) != Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use api::field::Error;
+    use serde_json::json;
+
+    use super::*;
+    use crate::catalog::Catalog;
+
+    #[test]
+    fn an_invalid_event_has_no_group() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("events.k8s.io", "v1", "events").expect("built in");
+        let errors = ErrorList::from_iter([Error::required(&Path::new("eventTime"), "")]);
+        let error = refuse(kind, &json!({"metadata": {"name": "a"}}), &errors).expect_err("refused");
+        assert_eq!(error.to_string(), r#"Event "a" is invalid: eventTime: Required value"#);
+    }
 }

@@ -78,7 +78,7 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion) -> Resu
         subresource: "status",
         rules: Rules::Trusted,
         conditional: false,
-        owns: Owns::Changes,
+        owns: Owns::Settled,
     };
     let now = meta::format_time(request.now);
     let mark = |old: &Value| delete::check_preconditions(kind, old, deletion).map(|()| marked(old, &now));
