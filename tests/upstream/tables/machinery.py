@@ -53,6 +53,9 @@ thrice = {"requests": {"cpu": "350m"}, "limits": {"cpu": "1050m"}}
 ask("just that ratio", "POST", f"{NAMESPACE}/pods?dryRun=All", pod("p", thrice))
 
 ask("in the foreground", "DELETE", NAMESPACE, {"propagationPolicy": "Foreground"})
+ask("no eviction from there", "POST", f"{NAMESPACE}/pods/late/eviction", named("late"))
+ask("no binding there", "POST", f"{NAMESPACE}/pods/late/binding", named("late") | {"target": {"name": "n"}})
+ask("an empty policy", "DELETE", f"{NAMESPACE}/pods/late", {"propagationPolicy": ""})
 ask("emptied", "PUT", f"{NAMESPACE}/finalize", named("machinery", finalizers=["foregroundDeletion"]))
 ask("in the background after all", "DELETE", NAMESPACE, {"propagationPolicy": "Background"})
 ask("gone", "GET", NAMESPACE)

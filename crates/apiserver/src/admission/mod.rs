@@ -31,10 +31,11 @@ mod topology_labels;
 
 use api::{ApiError, meta};
 use k8s_openapi::api::core::v1::Node;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::authz::escalation;
 use crate::catalog::Kind;
+use crate::rest::Call;
 use crate::rest::options::Deletion;
 use crate::rest::write::Writer;
 use crate::state::Api;
@@ -236,7 +237,19 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     policy_parameters::check(attributes, object)
 }
 
-/// Where a token may be asked for, and what for by a kubelet.
+/// What is posted to a subresource counts as new content of its namespace. `kubectl drain` knows this refusal, and waits.
+pub async fn posted(call: &Call<'_>, writer: &Writer<'_>) -> Result<(), ApiError> {
+    let (Call { api, kind, .. }, info) = (call, &call.request.info);
+    let (operation, subresource) = (Operation::Create, &info.subresource);
+    let attributes = Attributes { api, kind, writer, operation, subresource, old: None, options: None };
+    if !attributes.is_on(Plugin::NamespaceLifecycle) {
+        return Ok(());
+    }
+    let target = json!({"metadata": {"namespace": info.namespace, "name": info.name}});
+    namespace_lifecycle::admit(&attributes, &target).await
+}
+
+/// What a kubelet may ask a token for.
 pub async fn token(
     api: &Api,
     kind: &Kind,
@@ -247,9 +260,6 @@ pub async fn token(
 ) -> Result<(), ApiError> {
     let (operation, subresource) = (Operation::Create, "token");
     let attributes = Attributes { api, kind, writer, operation, subresource, old: None, options: None };
-    if attributes.is_on(Plugin::NamespaceLifecycle) {
-        namespace_lifecycle::admit(&attributes, token).await?;
-    }
     if !attributes.is_on(Plugin::NodeRestriction) {
         return Ok(());
     }

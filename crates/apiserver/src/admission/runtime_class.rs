@@ -43,7 +43,7 @@ fn overhead(of_class: &Value, spec: &mut Value) -> Result<(), String> {
         (Some(_), true) => {
             return Err("pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead".to_owned());
         }
-        (Some(given), false) if amounts(given) == amounts(of_class) => {}
+        (Some(given), false) if amounts(given) == amounts(of_class) => spec["overhead"] = of_class.clone(),
         (Some(_), false) => {
             return Err("pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead".to_owned());
         }
@@ -136,7 +136,11 @@ mod tests {
     #[test]
     fn an_overhead_may_be_written_otherwise() {
         let spec = json!({"overhead": {"memory": "1024"}});
-        check(&json!({"overhead": {"podFixed": {"memory": "1Ki"}}}), &spec, Ok(&spec));
+        check(
+            &json!({"overhead": {"podFixed": {"memory": "1Ki"}}}),
+            &spec,
+            Ok(&json!({"overhead": {"memory": "1Ki"}})),
+        );
     }
 
     #[test]

@@ -42,7 +42,8 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let deleted = one(api, kind.kept_as(), &writer, &info.namespace, &info.name, &options).await?;
     let code =
         if !deleted.gone && options.orphan_dependents == Some(false) { StatusCode::ACCEPTED } else { StatusCode::OK };
-    if deleted.gone && !kind.row.returns_deleted() {
+    // A namespace is shown too, although its OpenAPI says a Status.
+    if deleted.gone && !kind.row.returns_deleted() && !kind.is("", "namespaces") {
         return Ok(Reply::json(code, &success(kind, &info.name, &deleted.uid)));
     }
     present::object(call, code, versions::bytes(api, kind, &deleted.bytes).await?)

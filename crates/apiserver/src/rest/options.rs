@@ -151,9 +151,9 @@ impl Deletion {
             errors.push(Error::invalid(&path, options.propagation_policy.clone(), why));
         }
         let propagation = match (options.propagation_policy.as_deref(), options.orphan_dependents) {
-            (None | Some(""), None) => Propagation::Default,
-            (None | Some(""), Some(true)) | (Some("Orphan"), _) => Propagation::Orphan,
-            (None | Some(""), Some(false)) | (Some("Background"), _) => Propagation::Background,
+            (None, None) => Propagation::Default,
+            (None, Some(true)) | (Some("Orphan"), _) => Propagation::Orphan,
+            (None, Some(false)) | (Some("Background"), _) => Propagation::Background,
             (Some("Foreground"), _) => Propagation::Foreground,
             (Some(other), _) => {
                 errors.push(Error::not_supported(&path, other, &["Foreground", "Background", "Orphan", "nil"]));
@@ -223,6 +223,7 @@ mod tests {
         assert_eq!(parse("", "propagationPolicy=Orphan").expect("valid").propagation, Propagation::Orphan);
         assert_eq!(parse("{}", "").expect("valid").propagation, Propagation::Default);
         assert_eq!(parse(r#"{"propagationPolicy":"Maybe"}"#, "").expect_err("refused").code(), 422);
+        assert_eq!(parse(r#"{"propagationPolicy":""}"#, "").expect_err("refused").code(), 422);
         assert_eq!(parse(r#"{"kind":"Pod"}"#, "").expect_err("refused").code(), 400);
     }
 }

@@ -42,10 +42,11 @@ async fn bind(
     options: WriteOptions,
 ) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = call;
+    let writer = Writer::of(request, options.dry_run);
+    admission::posted(call, &writer).await?;
     let binding = &dynamic::ask(call, Operation::Create, binding.clone(), options.dry_run).await?;
     check_target(binding)?;
     check_labels(binding)?;
-    let writer = Writer::of(request, options.dry_run);
     let now = meta::format_time(request.now);
     let target = Target {
         kind: pods,

@@ -32,6 +32,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if meta::name(&eviction) != info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
+    admission::posted(call, &Writer::of(request, options.dry_run)).await?;
     let eviction = dynamic::ask(call, Operation::Create, eviction, options.dry_run).await?;
     let given = &eviction["deleteOptions"];
     // The query is that of a creation, and says nothing of how to delete.

@@ -38,9 +38,11 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
     meta::set_text(&mut token, "name", &info.name);
+    let writer = Writer::of(request, options.dry_run);
+    admission::posted(call, &writer).await?;
     let mut token = dynamic::ask_for_changes(call, Operation::Create, token, options.dry_run).await?;
     api.caches.fresh().await?;
-    admission::token(api, kind, &Writer::of(request, options.dry_run), &info.namespace, &info.name, &token).await?;
+    admission::token(api, kind, &writer, &info.namespace, &info.name, &token).await?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
     validate(seconds)?;
     let account = api

@@ -51,6 +51,26 @@ async fn a_bound_pod_is_nominated_nowhere() {
     assert_eq!(c.patch(&status, "merge", &nomination).await.0, 422);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pods_of_a_namespace_that_goes_are_neither_bound_nor_evicted() {
+    let h = Harness::start().await;
+    let (c, going) = (h.admin(), "/api/v1/namespaces/going");
+    make(&c, "/api/v1/namespaces", &json!({"metadata": {"name": "going"}})).await;
+    make(&c, &format!("{going}/serviceaccounts"), &json!({"metadata": {"name": "default"}})).await;
+    make(&c, &format!("{going}/pods"), &pod("p")).await;
+    assert_eq!(c.delete(going, &json!({})).await.0, 200);
+    let (binding, eviction) = (binding("p", &json!({})), json!({"metadata": {"name": "p"}}));
+    for (path, body) in [
+        ("pods/p/binding", &binding),
+        ("bindings", &binding),
+        ("pods/p/eviction", &eviction),
+        ("serviceaccounts/default/token", &json!({"spec": {}})),
+    ] {
+        let (code, status) = c.post(&format!("{going}/{path}"), body).await;
+        assert_eq!((code, &status["details"]["causes"][0]["reason"]), (403, &json!("NamespaceTerminating")), "{path}");
+    }
+}
+
 /// The pod `p` on the node `n`, which has two processors.
 async fn sized_pod(c: &Client) {
     let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi"}});
