@@ -102,7 +102,11 @@ impl Fields {
         let [minutes, hours, days, months, weekdays] = fields[..] else {
             return Err(ScheduleError::Fields { found: fields.len(), text: text.to_owned() });
         };
-        let any = |field: &str| field.split(',').any(|part| part == "*" || part == "?" || part == "*/1");
+        let any = |field: &str| {
+            field
+                .split(',')
+                .any(|part| part.starts_with(['*', '?']) && part.split_once('/').is_none_or(|(_, step)| step == "1"))
+        };
         Ok(Self {
             minutes: parse_field(minutes, 0, 59, &[])?,
             hours: parse_field(hours, 0, 23, &[])?,
@@ -161,7 +165,7 @@ fn parse_field(text: &str, min: u32, max: u32, names: &[&str]) -> Result<u64, Sc
             None => (part, None),
         };
         let (low, high) = match range.split_once('-') {
-            _ if range == "*" || range == "?" => (min, max),
+            _ if matches!(range.split('-').next(), Some("*" | "?")) => (min, max),
             Some((low, high)) => (parse_value(low, min, names)?, parse_value(high, min, names)?),
             None => {
                 let low = parse_value(range, min, names)?;
@@ -219,6 +223,7 @@ mod tests {
         check("@hourly", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T01:00:00Z"));
         check("@weekly", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-04T00:00:00Z"));
         check("@every 1.5h", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T01:30:00Z"));
+        check("*-5 * * * *", "UTC", "2026-01-01T00:10:00Z", Some("2026-01-01T00:11:00Z"));
         check(", * * * *", "UTC", "2026-01-01T00:00:00Z", None);
         check("30, * * * *", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T00:30:00Z"));
         check("@every 1h30m", "UTC", "2026-01-01T00:00:00Z", Some("2026-01-01T01:30:00Z"));

@@ -237,6 +237,8 @@ async fn attempt(
     // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
     let operation = Operation::Update;
     admission::mutate(api, kind, writer, operation, target.subresource, Some(&old.value), &mut new).await?;
+    // A webhook that adds an owner adds it at every update.
+    api::objectmeta::drop_repeated_owners(&mut new).into_iter().for_each(|warning| writer.warn(warning));
     // A webhook may have made the write depend on another version.
     if names_version(&new) {
         check_preconditions(kind, &new, old)?;

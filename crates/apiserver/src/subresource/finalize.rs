@@ -24,7 +24,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 fn finalized(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
     meta::copy(&mut out["spec"], &new["spec"], "finalizers");
-    for field in ["annotations", "finalizers", "labels"] {
+    for field in ["annotations", "finalizers", "labels", "ownerReferences"] {
         meta::copy(&mut out["metadata"], &new["metadata"], field);
     }
     if update::names_version(new) {

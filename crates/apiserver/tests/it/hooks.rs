@@ -66,6 +66,10 @@ async fn answer(path: &str, request: &Value) -> Value {
         ])),
         "/image" => patch(&json!([{"op": "add", "path": "/spec/ephemeralContainers/0/image", "value": "tools"}])),
         "/stale" => patch(&json!([{"op": "add", "path": "/metadata/resourceVersion", "value": "1"}])),
+        "/owner" => {
+            let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u", "controller": true});
+            patch(&json!([{"op": "add", "path": "/metadata/ownerReferences", "value": [owner, owner]}]))
+        }
         "/nothing" => patch(&Value::Null),
         "/convert" => conversions::converted(request),
         "/replicas" => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
@@ -426,4 +430,14 @@ async fn a_version_that_a_webhook_names_is_a_precondition() {
     assert_eq!(c.post(maps, &json!({"metadata": {"name": "a", "resourceVersion": "0"}})).await.0, 201);
     register(&c, MUTATING, "stale", &[hooks.hook("stale", "/stale", json!(["configmaps"]))]).await;
     assert_eq!(c.patch(&format!("{maps}/a"), "merge", &json!({"data": {"a": "b"}})).await.0, 409);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owner_that_a_webhook_repeats_is_kept_once() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    c.post(MAPS, &config_map("a", json!({}))).await;
+    register(&c, MUTATING, "owner", &[hooks.hook("owner", "/owner", json!(["configmaps"]))]).await;
+    let (code, changed) = c.patch(&format!("{MAPS}/a"), "merge", &json!({"data": {"a": "b"}})).await;
+    assert_eq!((code, changed["metadata"]["ownerReferences"].as_array().map(Vec::len)), (200, Some(1)), "{changed}");
 }

@@ -403,4 +403,7 @@ async fn subresources_check_before_they_write() {
     }
     let namespace = json!({"metadata": {"name": "default"}, "spec": {"finalizers": ["bad one!"]}});
     assert_eq!(c.put("/api/v1/namespaces/default/finalize", &namespace).await.0, 422);
+    let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u"}]);
+    let namespace = json!({"metadata": {"name": "default", "ownerReferences": owners}});
+    assert_eq!(c.put("/api/v1/namespaces/default/finalize", &namespace).await.1["metadata"]["ownerReferences"], owners);
 }

@@ -63,7 +63,7 @@ fn range(expression: &str, bounds: &Bounds) -> Result<(), String> {
     let steps: Vec<&str> = expression.split('/').collect();
     let ends: Vec<&str> = steps[0].split('-').collect();
     let (start, mut end) = match ends.as_slice() {
-        ["*" | "?"] => (bounds.min, bounds.max),
+        ["*" | "?", ..] => (bounds.min, bounds.max),
         [one] => {
             let one = number_or_name(one, bounds)?;
             (one, one)
@@ -125,6 +125,7 @@ mod tests {
         check("0 0 1 JAN-mar mon,WED", "");
         check("0,30, * * * *", "");
         check("@hourly", "");
+        check("*-5 * * * *", "");
         check("@every 1h30m", "");
         check("nope", "expected exactly 5 fields, found 1: [nope]");
         check("60 * * * *", "end of range (60) above maximum (59): 60");
