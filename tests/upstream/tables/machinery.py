@@ -26,6 +26,7 @@ for query in ["", "?dryRun=All"]:
 ask("an invalid event", "POST", "/apis/events.k8s.io/v1/namespaces/machinery/events", named("e"))
 
 ask("a pod", "POST", f"{NAMESPACE}/pods", pod("late"))
+ask("one stream of its log", "GET", f"{NAMESPACE}/pods/late/log?stream=Stdout")
 ask("its deletion", "DELETE", f"{NAMESPACE}/pods/late")
 runtime = named("machinery") | {"handler": "h", "overhead": {"podFixed": {"memory": "1Ki"}}}
 ask("a runtime", "POST", "/apis/node.k8s.io/v1/runtimeclasses", runtime)

@@ -401,9 +401,24 @@ async fn subresources_check_before_they_write() {
         let eviction = json!({"metadata": {"name": "p"}, "deleteOptions": options});
         assert_eq!(c.post(&format!("{path}/eviction"), &eviction).await.0, code);
     }
+    let evicted = c.get(path).await.1;
+    assert!(evicted["status"]["conditions"].to_string().contains("DisruptionTarget"), "{evicted}");
+    assert!(!evicted["metadata"]["managedFields"].to_string().contains("DisruptionTarget"), "{evicted}");
     let namespace = json!({"metadata": {"name": "default"}, "spec": {"finalizers": ["bad one!"]}});
     assert_eq!(c.put("/api/v1/namespaces/default/finalize", &namespace).await.0, 422);
     let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u"}]);
     let namespace = json!({"metadata": {"name": "default", "ownerReferences": owners}});
     assert_eq!(c.put("/api/v1/namespaces/default/finalize", &namespace).await.1["metadata"]["ownerReferences"], owners);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_namespace_is_deleted_anew_and_shown() {
+    let h = Harness::start().await;
+    let (c, path) = (h.admin(), "/api/v1/namespaces/going");
+    c.post("/api/v1/namespaces", &json!({"metadata": {"name": "going"}})).await;
+    c.delete(path, &json!({"propagationPolicy": "Foreground"})).await;
+    let emptied = json!({"metadata": {"name": "going", "finalizers": ["foregroundDeletion"]}});
+    assert_eq!(c.put(&format!("{path}/finalize"), &emptied).await.0, 200);
+    assert_eq!(c.delete(path, &json!({"propagationPolicy": "Background"})).await.1["kind"], "Namespace");
+    assert_eq!(c.get(path).await.0, 404);
 }
