@@ -44,7 +44,12 @@ class Comparison:
         headers = [(name, *(sorted(of.get_all(name, [])) for of in (sent, our_sent))) for name in HEADERS]
         found += [f"{name}: {theirs}, ours {ours}" for name, theirs, ours in headers if theirs != ours]
         try:
-            found += differences(common(json.loads(text)), common(json.loads(our_text)), "")
+            theirs, ours = common(json.loads(text)), common(json.loads(our_text))
+            if (status < 400) != (our_status < 400):
+                # An object and a refusal have nothing to compare.
+                found += [f"refusal: {(ours if status < 400 else theirs).get('message')}"]
+            else:
+                found += differences(theirs, ours, "")
         except ValueError:
             found += [f"body: {text[:300]!r}, ours {our_text[:300]!r}"] if text != our_text else []
         self.asked += 1

@@ -246,7 +246,7 @@ fn limits(level: &PriorityLevelConfiguration, total: usize, all: i64) -> Option<
     let limited = level.spec.as_ref().filter(|spec| spec.type_ == "Limited")?.limited.clone().unwrap_or_default();
     let count = |number: i64| usize::try_from(number).unwrap_or(0);
     let seats = count((i64::try_from(total).unwrap_or(i64::MAX) * i64::from(shares(level)) + all - 1) / all);
-    let part = |percent: i32| seats * count(percent.into()) / 100;
+    let part = |percent: i32| (seats * count(percent.into()) + 50) / 100;
     let queuing = limited.limit_response.filter(|response| response.type_ == "Queue").map(|response| {
         let queuing = response.queuing.unwrap_or_default();
         let number = |value: Option<i32>| count(value.unwrap_or(1).into()).max(1);
@@ -256,7 +256,8 @@ fn limits(level: &PriorityLevelConfiguration, total: usize, all: i64) -> Option<
             length: number(queuing.queue_length_limit),
         }
     });
-    let borrows = limited.borrowing_limit_percent.map(part);
+    // A level without shares is how a client is held down.
+    let borrows = limited.borrowing_limit_percent.map(part).or((seats == 0).then_some(0));
     Some(Limits { seats, lends: part(limited.lendable_percent.unwrap_or(0)), borrows, queuing })
 }
 
@@ -307,5 +308,15 @@ mod tests {
         assert!(waits.await.1.expect("a seat").is_some());
         assert_eq!(flow.seats.lock().counts("global-default"), (0, 0));
         assert!(flow.waiting.lock().is_empty());
+    }
+
+    #[test]
+    fn a_level_without_shares_borrows_nothing() {
+        let borrows = |shares: i32| {
+            let spec =
+                serde_json::json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares}}});
+            limits(&serde_json::from_value(spec).expect("a level"), 600, 100).expect("it is limited").borrows
+        };
+        assert_eq!((borrows(0), borrows(1)), (Some(0), None));
     }
 }

@@ -20,6 +20,7 @@ pub mod http;
 pub mod metrics;
 pub mod network;
 pub mod object;
+mod presence;
 pub mod proxy;
 pub mod rest;
 pub mod server;

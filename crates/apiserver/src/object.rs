@@ -172,6 +172,11 @@ pub fn reframe(kind: EventType, body: &[u8]) -> Bytes {
     Bytes::from([kind.head(), body, FRAME_TAIL].concat())
 }
 
+/// The object in a frame, without a copy.
+pub fn unframe(kind: EventType, frame: &Bytes) -> Bytes {
+    frame.slice(kind.head().len()..frame.len() - FRAME_TAIL.len())
+}
+
 /// The same served object under another resourceVersion.
 pub fn at_revision(served: &[u8], revision: u64) -> Bytes {
     let Some(at) = splice_point(served) else { return Bytes::copy_from_slice(served) };

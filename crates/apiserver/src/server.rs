@@ -217,6 +217,7 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
         aggregation::keep(api.clone(), stop.clone()),
         aggregation::authentication::keep(&api, stop.clone()),
         kubernetes::keep(&api, stop.clone()),
+        crate::presence::keep(&api, stop.clone()),
         kubernetes::keep_addresses(&api, stop.clone()),
         reconcile::keep_aggregated(api.clone(), stop)
     );

@@ -44,6 +44,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     let pending = input.memory.unresized.as_ref();
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
     conditions.extend(conditions::resizes(pod, pending, resizes, input.now));
+    let init = init.into_iter().map(|now| once_through(pod, now, &old)).collect::<Vec<_>>();
     PodStatus {
         conditions: Some(conditions),
         phase: Some(phase.name().into()),
@@ -64,6 +65,16 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         ephemeral_container_statuses: Some(ephemeral).filter(|list| !list.is_empty()),
         ..PodStatus::default()
     }
+}
+
+/// Init containers run again in a new sandbox. Unless the pod restarts everything, the API server does not let one that
+/// was through be anything else, and would refuse the whole report.
+fn once_through(pod: &Pod, now: ContainerStatus, old: &PodStatus) -> ContainerStatus {
+    let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
+    let is_sidecar = pod::init_containers(pod).iter().any(|spec| spec.name == now.name && pod::is_sidecar(spec));
+    let before = old.init_container_statuses.iter().flatten().find(|before| before.name == now.name);
+    let through = before.filter(|before| code(before).is_some_and(|code| !pod::restart_policy(pod).restarts(code)));
+    through.filter(|_| code(&now).is_none() && !is_sidecar).cloned().unwrap_or(now)
 }
 
 /// A pod that ended stays ended, and one the kubelet ends has failed.

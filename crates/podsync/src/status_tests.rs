@@ -149,3 +149,15 @@ fn one_address_of_each_family_is_reported() {
     assert_eq!(one_per_family(&ips), ["10.0.0.1", "fd00::1"]);
     assert!(one_per_family(&[]).is_empty());
 }
+
+#[test]
+fn an_init_container_that_runs_again_is_reported_so_only_where_the_api_takes_it() {
+    let reported = |policy: &str| {
+        let mut spec = one(policy);
+        spec["initContainers"] = json!([{"name": "i", "image": "i"}]);
+        let old = case(spec.clone(), vec![exited("i", 0, 0, 50)]).status();
+        let again = case(spec.clone(), vec![running("i", 1)]).status().init_container_statuses.expect("one").remove(0);
+        once_through(&pod_of(spec), again, &old).restart_count
+    };
+    assert_eq!((reported("Always"), reported("OnFailure")), (1, 0));
+}

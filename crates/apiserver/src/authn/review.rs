@@ -5,6 +5,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::User;
+use super::service_account::Error;
 use crate::admission::{Operation, dynamic};
 use crate::http::reply::Reply;
 use crate::rest::options::WriteOptions;
@@ -23,6 +24,7 @@ pub async fn token(call: &Call<'_>) -> Result<Reply, ApiError> {
             user.groups.push(super::AUTHENTICATED.to_owned());
             json!({"authenticated": true, "user": user_info(&user), "audiences": found.audiences})
         }
+        Err(Error::Foreign) => json!({"user": {}, "error": "invalid bearer token"}),
         Err(error) => json!({"user": {}, "error": format!("[invalid bearer token, {error}]")}),
     };
     created(call, review)

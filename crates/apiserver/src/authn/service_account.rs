@@ -323,7 +323,7 @@ impl Tokens {
     }
 
     fn verify<C: DeserializeOwned>(&self, token: &str, issuer: &str, required: &[&str]) -> Result<C, Error> {
-        let header = jsonwebtoken::decode_header(token).map_err(Error::Token)?;
+        let header = jsonwebtoken::decode_header(token).map_err(|_| Error::Foreign)?;
         let mut last = Error::Foreign;
         for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
             if header.kid.as_ref().is_some_and(|kid| *kid != key.kid) {

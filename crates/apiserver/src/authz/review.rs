@@ -10,7 +10,6 @@ use crate::authn::User;
 use crate::authn::review::{created, review, strings};
 use crate::http::reply::Reply;
 use crate::rest::Call;
-use crate::rest::write;
 
 /// Whose access is asked about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +26,10 @@ pub async fn subject(call: &Call<'_>, whose: Whose) -> Result<Reply, ApiError> {
     let mut review = review(call).await?;
     let mut errors = validate(&review, whose, &call.request.info.namespace);
     registry::validation::review::access_review(&review, &mut errors);
-    write::refuse(call.kind, &review, &errors)?;
+    if !errors.is_empty() {
+        // Upstream names no kind here.
+        return Err(ApiError::invalid(&call.kind.row.group, "", "", &errors));
+    }
     let spec = &review["spec"];
     let user = match whose {
         Whose::Own => call.request.user.clone(),
@@ -70,9 +72,13 @@ fn validate(review: &Value, whose: Whose, namespace: &str) -> ErrorList {
         errors.push(Error::invalid(&path.child("user"), spec["user"].as_str().unwrap_or_default(), why));
     }
     let within = spec["resourceAttributes"]["namespace"].as_str().unwrap_or_default();
-    if whose == Whose::Local && within != namespace {
+    if whose == Whose::Local && !spec["resourceAttributes"].is_null() && within != namespace {
         let why = "must match metadata.namespace";
         errors.push(Error::invalid(&resource.child("namespace"), within, why));
+    }
+    if let Some(other) = spec.get("nonResourceAttributes").filter(|_| whose == Whose::Local) {
+        let why = "disallowed on this kind of request";
+        errors.push(Error::invalid(&path.child("nonResourceAttributes"), other.clone(), why));
     }
     errors
 }

@@ -214,7 +214,7 @@ impl Event {
     pub fn deleted(previous: Arc<Entry>, revision: u64) -> Self {
         let body = object::at_revision(&previous.body, revision);
         let frame = object::reframe(EventType::Deleted, &body);
-        let entry = Arc::new(Entry { revision, ..previous.with_body(body) });
+        let entry = Arc::new(Entry { revision, ..previous.with_body(object::unframe(EventType::Deleted, &frame)) });
         Self::new(EventType::Deleted, entry, Some(previous), revision, frame)
     }
 

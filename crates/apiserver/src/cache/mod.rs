@@ -143,6 +143,12 @@ impl Cache {
         }
     }
 
+    /// Forgets the large events that are kept beyond the ring's bound.
+    pub fn tighten(&self) {
+        let state = &mut *self.state.write();
+        state.ring.tighten(state.objects.len());
+    }
+
     /// Replaces everything, as read from the store at `revision`.
     pub(crate) fn install(&self, entries: Vec<Arc<Entry>>, revision: u64) {
         let mut state = self.state.write();

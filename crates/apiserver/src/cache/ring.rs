@@ -34,10 +34,19 @@ impl Ring {
 
     /// `objects`: how many the resource has.
     pub fn push(&mut self, event: Arc<Event>, objects: usize) {
-        let [max_events, max_bytes] = [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS).max(1));
         self.bytes += event.weight();
         self.events.push_back(event);
-        while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > MIN_EVENTS) {
+        self.trim(objects, MIN_EVENTS);
+    }
+
+    /// Holds the bound of bytes whatever that leaves, for when memory is short.
+    pub fn tighten(&mut self, objects: usize) {
+        self.trim(objects, 0);
+    }
+
+    fn trim(&mut self, objects: usize, least: usize) {
+        let [max_events, max_bytes] = [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS).max(1));
+        while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > least) {
             let Some(oldest) = self.events.pop_front() else { return };
             self.bytes -= oldest.weight();
             self.floor = oldest.revision;
@@ -118,6 +127,8 @@ mod tests {
         (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10), 1));
         assert_eq!((ring.events.len(), ring.floor()), (MIN_EVENTS, 100));
         assert_eq!(ring.read(100, 50).map(|events| events.len()), Some(1));
+        ring.tighten(1);
+        assert_eq!((ring.events.len(), ring.floor()), (10, 190));
         let mut ring = Ring::default();
         (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0), 1));
         assert_eq!((ring.events.len(), ring.floor(), ring.end()), (MAX_EVENTS, 5, MAX_EVENTS as u64 + 5));

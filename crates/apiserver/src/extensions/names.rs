@@ -1,7 +1,9 @@
 //! Whether a kind may be called what its definition says: within a group, names are taken once.
 
+use std::slice::from_ref;
+
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, CustomResourceDefinitionCondition as Condition, CustomResourceDefinitionNames,
+    CustomResourceDefinition, CustomResourceDefinitionCondition as Condition, CustomResourceDefinitionNames as Names,
     CustomResourceDefinitionStatus,
 };
 use api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -23,17 +25,17 @@ pub fn is_true(status: Option<&Status>, kind: &str) -> bool {
 pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefinition], now: Timestamp) -> Option<Status> {
     let before = definition.status.clone().unwrap_or_default();
     let wanted = &definition.spec.names;
-    let others: Vec<&CustomResourceDefinitionNames> = all
+    let others: Vec<&Names> = all
         .iter()
         .filter(|other| other.spec.group == definition.spec.group && other.metadata.uid != definition.metadata.uid)
         .filter_map(|other| other.status.as_ref()?.accepted_names.as_ref())
         .collect();
-    let conflict = conflict(wanted, &others);
-    let mut after = before.clone();
+    let (names, conflict) = take(wanted, before.accepted_names.clone().unwrap_or_default(), &others);
+    let mut after = Status { accepted_names: Some(names), ..before.clone() };
     let conditions = after.conditions.get_or_insert_default();
-    let accepted = match &conflict {
+    let accepted = match conflict.clone() {
         None => ("True", "NoConflicts", "no conflicts found".to_owned()),
-        Some((reason, name)) => ("False", *reason, format!("{name:?} is already in use")),
+        Some((reason, message)) => ("False", reason, message),
     };
     set(conditions, ACCEPTED, accepted, now);
     // Who is established once stays so.
@@ -47,44 +49,43 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
     if let Some(approval) = approval(definition) {
         set(conditions, CONFORMANT, approval, now);
     }
-    if conflict.is_none() {
-        after.accepted_names = Some(wanted.clone());
-    }
     (after != before).then_some(after)
 }
 
-/// Why a name cannot be had, and which.
-fn conflict<'a>(
-    wanted: &'a CustomResourceDefinitionNames,
-    others: &[&CustomResourceDefinitionNames],
-) -> Option<(&'static str, &'a str)> {
-    let resources: Vec<&str> = others
+/// What it `had`, with those of the wanted names that are free; and why the last that is not cannot be had.
+fn take(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'static str, String)>) {
+    let resources = others
         .iter()
-        .flat_map(|names| {
-            let one = [Some(names.plural.as_str()), names.singular.as_deref()].into_iter().flatten();
-            one.chain(names.short_names.iter().flatten().map(String::as_str))
-        })
-        .collect();
-    let kinds: Vec<&str> = others
-        .iter()
-        .flat_map(|names| [Some(names.kind.as_str()), names.list_kind.as_deref()].into_iter().flatten())
-        .collect();
-    let taken = |known: &[&str], name: &str| known.contains(&name);
-    let singular = wanted.singular.as_deref().unwrap_or_default();
-    let list_kind = wanted.list_kind.as_deref().unwrap_or_default();
-    if taken(&resources, &wanted.plural) {
-        return Some(("PluralConflict", &wanted.plural));
+        .flat_map(|names| [&names.plural].into_iter().chain(&names.singular).chain(names.short_names.iter().flatten()));
+    let kinds = others.iter().flat_map(|names| [&names.kind].into_iter().chain(&names.list_kind));
+    let (resources, kinds): (Vec<_>, Vec<_>) = (resources.collect(), kinds.collect());
+    let mut conflict = None;
+    let mut is_free = |reason: &'static str, known: &[&String], names: &[String]| {
+        let taken = names.iter().filter(|name| !name.is_empty() && known.contains(name));
+        match &taken.map(|name| format!("{name:?} is already in use")).collect::<Vec<_>>()[..] {
+            [] => return true,
+            [one] => conflict = Some((reason, one.clone())),
+            many => conflict = Some((reason, format!("[{}]", many.join(", ")))),
+        }
+        false
+    };
+    if is_free("PluralConflict", &resources, from_ref(&wanted.plural)) {
+        had.plural.clone_from(&wanted.plural);
     }
-    if taken(&resources, singular) {
-        return Some(("SingularConflict", singular));
+    if is_free("SingularConflict", &resources, wanted.singular.as_slice()) {
+        had.singular.clone_from(&wanted.singular);
     }
-    if let Some(short) = wanted.short_names.iter().flatten().find(|short| taken(&resources, short)) {
-        return Some(("ShortNamesConflict", short));
+    if is_free("ShortNamesConflict", &resources, wanted.short_names.as_deref().unwrap_or_default()) {
+        had.short_names.clone_from(&wanted.short_names);
     }
-    if taken(&kinds, &wanted.kind) {
-        return Some(("KindConflict", &wanted.kind));
+    if is_free("KindConflict", &kinds, from_ref(&wanted.kind)) {
+        had.kind.clone_from(&wanted.kind);
     }
-    taken(&kinds, list_kind).then_some(("ListKindConflict", list_kind))
+    if is_free("ListKindConflict", &kinds, wanted.list_kind.as_slice()) {
+        had.list_kind.clone_from(&wanted.list_kind);
+    }
+    had.categories.clone_from(&wanted.categories);
+    (had, conflict)
 }
 
 fn approval(definition: &CustomResourceDefinition) -> Option<(&'static str, &'static str, String)> {
@@ -147,18 +148,18 @@ mod tests {
     fn the_first_gets_the_name() {
         let now = "2026-01-01T00:00:00Z".parse().expect("a time");
         let mut first = definition("1", "foos", "Foo");
-        let status = plan(&first, std::slice::from_ref(&first), now).expect("a new status");
+        let status = plan(&first, from_ref(&first), now).expect("a new status");
         assert!(is_true(Some(&status), ESTABLISHED) && is_true(Some(&status), ACCEPTED));
         assert_eq!(status.accepted_names.as_ref().map(|n| n.plural.as_str()), Some("foos"));
         first.status = Some(status);
-        assert_eq!(plan(&first, std::slice::from_ref(&first), now), None, "nothing is left to do");
+        assert_eq!(plan(&first, from_ref(&first), now), None, "nothing is left to do");
 
         let second = definition("2", "others", "Foo");
         let all = [first, second.clone()];
         let status = plan(&second, &all, now).expect("a new status");
         assert!(!is_true(Some(&status), ESTABLISHED));
         let reasons: Vec<_> = status.conditions.iter().flatten().map(|c| c.reason.as_deref().unwrap_or("")).collect();
-        assert_eq!(reasons, ["SingularConflict", "NotAccepted"]);
-        assert_eq!(status.accepted_names, None);
+        assert_eq!(reasons, ["ListKindConflict", "NotAccepted"]);
+        assert_eq!(status.accepted_names, Some(Names { plural: "others".to_owned(), ..Names::default() }));
     }
 }

@@ -86,7 +86,11 @@ fn account(name: &str) -> Value {
 }
 
 fn resources(verbs: &[&str], group: &str, resources: &[&str], cluster: bool) -> Value {
-    json!({"verbs": verbs, "apiGroups": [group], "resources": resources, "namespaces": ["*"], "clusterScope": cluster})
+    let mut rule = json!({"verbs": verbs, "apiGroups": [group], "resources": resources, "namespaces": ["*"]});
+    if cluster {
+        rule["clusterScope"] = true.into();
+    }
+    rule
 }
 
 /// Whatever these subjects do.

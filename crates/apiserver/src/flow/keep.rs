@@ -41,9 +41,11 @@ async fn ensure(api: &Api, plural: &str, wanted: Value) -> Result<(), ApiError> 
         let follows =
             meta::annotation(old, defaults::AUTOUPDATE).map_or(meta::generation(old) == 1, |said| said != "false");
         let mut new = old.clone();
-        if follows || defaults::MANDATORY.contains(&meta::name(old)) {
+        let follows = follows || defaults::MANDATORY.contains(&meta::name(old));
+        if follows {
             new["spec"] = fixed_spec(wanted, old);
         }
+        new["metadata"]["annotations"][defaults::AUTOUPDATE] = follows.to_string().into();
         new
     })
     .await

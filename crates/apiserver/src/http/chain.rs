@@ -130,12 +130,13 @@ impl Chain {
             request.caller.note_authenticated();
         }
         request.user = impersonation::apply(user, &request.headers, &request.info, &api.authorizer)?;
-        api.memory.check(&request.info, &request.query, request.body_bytes())?;
         let objects = self.listed(request);
         let patience = self.timeout(request);
         let (classified, seat) = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics).await;
         request.classified = classified;
         *request.seat.get_mut() = seat?;
+        let room = api.memory.check(&request.info, &request.query, request.body_bytes());
+        room.inspect_err(|_| api.caches.all().for_each(|cache| cache.tighten()))?;
         api.authorizer.authorize(&request.user, &Attributes::from(&request.info))?;
         if let Some(remote) = api.aggregated.find(&request.info) {
             return Box::pin(aggregation::forward(api, &remote, request)).await;

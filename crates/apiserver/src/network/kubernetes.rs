@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::addresses;
 use crate::rest::own;
+use crate::rest::update::Rules;
 use crate::state::Api;
 
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
@@ -30,6 +31,8 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
         "spec": {"cidrs": cidrs},
     });
     ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &with_second_family).await?;
+    let ranges = api.kind("networking.k8s.io", "v1", "servicecidrs");
+    own::change(api, ranges, "", addresses::DEFAULT_RANGE, Rules::Status, &ready).await?;
     addresses::repair(api).await?;
     for (name, value, what) in [
         (
@@ -71,6 +74,18 @@ fn check_ranges(api: &Api, asked: &[String]) -> Result<(), ApiError> {
         );
     }
     Ok(())
+}
+
+/// The first range serves before any controller runs.
+fn ready(old: &Value) -> Value {
+    let mut new = old.clone();
+    if old["status"]["conditions"].is_null() && old["metadata"]["deletionTimestamp"].is_null() {
+        new["status"]["conditions"] = json!([{
+            "type": "Ready", "status": "True", "reason": "", "message": "Kubernetes default Service CIDR is ready",
+            "lastTransitionTime": old["metadata"]["creationTimestamp"],
+        }]);
+    }
+    new
 }
 
 /// A cluster may gain a range of the other family; nothing else of its first ranges can change.

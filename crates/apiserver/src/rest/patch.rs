@@ -117,8 +117,7 @@ impl Patch {
         {
             metadata.remove("managedFields");
         }
-        let of_kind =
-            |error: &DecodeError| matches!(error, DecodeError::Unfit { found, .. } if *found == form.row.kind);
+        let is_strategic = matches!(self.content, Content::Strategic(_));
         match form.decode_value(&new, validation) {
             Ok((_, _)) if validation == FieldValidation::Strict && !self.repeats.is_empty() => {
                 Err(self.refused(&new, &format!("strict decoding error: {}", self.repeats.join(", "))))
@@ -132,7 +131,9 @@ impl Patch {
                 repeats.chain(warnings).for_each(|w| request.warn(w));
                 Ok(object)
             }
-            Err(error) if of_kind(&error) => Err(self.refused(&new, &error.cause())),
+            Err(error @ DecodeError::Unfit { .. }) if !is_strategic || new["kind"] == *form.row.kind => {
+                Err(self.refused(&new, &error.cause()))
+            }
             Err(error) => Err(error.into()),
         }
     }

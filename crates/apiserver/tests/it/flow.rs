@@ -53,8 +53,11 @@ async fn what_must_be_there_comes_back() {
     assert_eq!((code, &before["spec"]["matchingPrecedence"]), (200, &json!(10_000)), "{before}");
     assert_eq!(c.patch(&path, "merge", &json!({"spec": {"matchingPrecedence": 5}})).await.0, 422);
     let suggested = format!("{SCHEMAS}/kube-scheduler");
+    let annotations = json!({"apf.kubernetes.io/autoupdate-spec": "false"});
+    c.patch(&path, "merge", &json!({"metadata": {"annotations": annotations}})).await;
     assert_eq!(c.delete(&suggested, &json!({})).await.0, 200);
     until(&c, &suggested, 200).await;
+    until_that(&c, &path, |_, s| s["metadata"]["annotations"] == before["metadata"]["annotations"]).await;
     assert_eq!(c.delete(&path, &json!({})).await.0, 200);
     let uid = &before["metadata"]["uid"];
     until_that(&c, &path, |code, again| code == 200 && again["metadata"]["uid"] != *uid).await;

@@ -40,6 +40,8 @@ async fn bodies(c: &Client) {
                  an alphanumeric character (e.g. 'example.com', regex used for validation is \
                  '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')";
     check(c.post(MAPS, &name).await, (422, "Invalid", words));
+    c.post(MAPS, &config_map("typed", json!({}))).await;
+    assert_eq!(c.patch(&format!("{MAPS}/typed"), "merge", &json!({"kind": "Secret"})).await.0, 422);
     let missing = with(pod("p"), "/spec", json!({}));
     check(c.post(PODS, &missing).await, (422, "Invalid", r#"Pod "p" is invalid: spec.containers: Required value"#));
     check(

@@ -23,3 +23,13 @@ async fn monitoring_sees_what_runs_and_its_flags() {
         assert_eq!(h.user("jane", None).get(path).await.0, 403);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_says_that_it_is_there_and_that_its_range_serves() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let leases = "/apis/coordination.k8s.io/v1/leases?labelSelector=apiserver.kubernetes.io/identity=kube-apiserver";
+    crate::customs::until_that(&c, leases, |_, list| list["items"][0]["spec"]["leaseDurationSeconds"] == 3600).await;
+    let (_, range) = c.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await;
+    assert_eq!(range["status"]["conditions"][0]["status"], "True", "{range}");
+}

@@ -45,6 +45,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &Deployment, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        rollback(object, &mut errs);
         errs
     }
 
@@ -54,6 +55,7 @@ impl Strategy for Rules {
             validate_status(new, old, &mut errs);
             return errs;
         }
+        rollback(new, &mut errs);
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
         check::same_selector(&new.selector, &old.selector, &mut errs);
@@ -86,6 +88,18 @@ fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
         if seconds <= s.min_ready_seconds.unwrap_or(0) {
             errs.push(Error::invalid(&path, seconds, "must be greater than minReadySeconds"));
         }
+    }
+}
+
+/// The revision to go back to was a field once, and refusals still call it so.
+fn rollback(object: &Deployment, errs: &mut ErrorList) {
+    let asked = object.metadata.annotations.as_ref().and_then(|all| all.get("deprecated.deployment.rollback.to"));
+    let Some(asked) = asked.filter(|asked| !asked.is_empty()) else { return };
+    let path = spec().child("rollback.version");
+    match asked.parse::<i64>() {
+        Ok(0..) => {}
+        Ok(revision) => errs.push(Error::invalid(&path, revision, "must be greater than or equal to 0")),
+        Err(_) => errs.push(Error::invalid(&path, asked.as_str(), "must be an integer")),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Node. The pod networks and the provider's id are given once.
 
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
+use serde_json::{Map, Value};
 
 use super::keep_other_half;
 use crate::defaults::round;
@@ -8,6 +9,8 @@ use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, each, items, json, names, repeated, resources, scheduling, shown, spec, status, text,
 };
+
+const AVOIDED: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
 
 pub struct Rules;
 
@@ -74,6 +77,27 @@ fn drop_config_source(node: &mut Node) {
     node.spec.iter_mut().for_each(|spec| spec.config_source = None);
 }
 
+/// No scheduler heeds the annotation any more, but its form is still held to.
+fn avoided(json: &str, errs: &mut ErrorList) {
+    let path = Path::new("metadata.annotations");
+    let read = serde_json::from_str::<Option<Map<String, Value>>>(if json.is_empty() { "null" } else { json });
+    let all = match read {
+        Ok(all) => Value::Object(all.unwrap_or_default()),
+        Err(error) => {
+            let why = schema::syntax_error(json.as_bytes()).unwrap_or_else(|| error.to_string());
+            return errs.push(Error::invalid(&path.child("AvoidPods"), AVOIDED, &why));
+        }
+    };
+    for (i, one) in all["preferAvoidPods"].as_array().into_iter().flatten().enumerate() {
+        let (path, owner) = (path.child(AVOIDED).index(i).child("PodSignature"), &one["podSignature"]["podController"]);
+        if owner.is_null() {
+            errs.push(Error::required(&path, ""));
+        } else if owner["controller"] != true {
+            errs.push(Error::invalid(&path.child("PodController.Controller"), false, "must point to a controller"));
+        }
+    }
+}
+
 fn validate(object: &Node, errs: &mut ErrorList) {
     const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
     if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(TAINTS)) {
@@ -83,6 +107,9 @@ fn validate(object: &Node, errs: &mut ErrorList) {
             &path.child(TAINTS),
             errs,
         );
+    }
+    if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(AVOIDED)) {
+        avoided(json, errs);
     }
     let Some(node) = &object.spec else { return };
     scheduling::taints(&node.taints, &Path::new("metadata").child("taints"), errs);

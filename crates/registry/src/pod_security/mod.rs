@@ -31,7 +31,7 @@ pub enum Level {
 /// The minor version of Kubernetes 1 whose checks apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    Minor(u32),
+    Minor(u64),
     Latest,
 }
 
@@ -76,7 +76,12 @@ impl Policy {
         };
         let enforce = standard("enforce", Level::Restricted);
         standard("audit", Level::Privileged);
-        let warn = standard("warn", Level::Privileged);
+        let mut warn = standard("warn", Level::Privileged);
+        // Else a Deployment would be taken without a word, and its pods refused.
+        let given = |name: &str| label(&format!("{PREFIX}{name}"));
+        if given("warn").is_none() && given("enforce").is_some_and(|level| matches!(level, "baseline" | "restricted")) {
+            warn = Standard { version: given("warn-version").map_or(enforce.version, |_| warn.version), ..enforce };
+        }
         (Self { enforce, warn }, errs)
     }
 }
@@ -101,7 +106,7 @@ impl Version {
         if text == "latest" { Ok(Self::Latest) } else { minor(text).ok_or("must be \"latest\" or \"v1.x\"") }
     }
 
-    fn is_since(self, minor: u32) -> bool {
+    fn is_since(self, minor: u64) -> bool {
         match self {
             Self::Minor(own) => own >= minor,
             Self::Latest => true,

@@ -104,7 +104,7 @@ fn restricted_asks_for_more() {
 
 #[test]
 fn versions_have_checks_of_their_own() {
-    let check = |minor: u32, spec: Value, expected: &str| {
+    let check = |minor: u64, spec: Value, expected: &str| {
         assert_eq!(found(standard(Level::Restricted, Version::Minor(minor)), &pod(spec)), expected, "v1.{minor}");
     };
     let silent = || json!({"containers": [{"name": "c"}], "securityContext": {"runAsNonRoot": true}});
@@ -166,4 +166,16 @@ fn pods_that_are_there_already() {
             "a (and 3 other pods): host namespaces",
         ]
     );
+}
+
+#[test]
+fn what_is_enforced_is_warned_of_unless_a_label_says_otherwise() {
+    let warns = |labels: &[(&str, &'static str)]| {
+        let label = |name: &str| labels.iter().find(|(mode, _)| name.strip_prefix(PREFIX) == Some(mode)).map(|of| of.1);
+        Policy::of(label).0.warn.to_string()
+    };
+    assert_eq!(warns(&[("enforce", "baseline"), ("enforce-version", "v1.25")]), "baseline:v1.25");
+    assert_eq!(warns(&[("enforce", "restricted"), ("warn-version", "v1.20")]), "restricted:v1.20");
+    assert_eq!(warns(&[("enforce", "restricted"), ("warn", "privileged")]), "privileged:latest");
+    assert_eq!(warns(&[("enforce", "nonsense")]), "privileged:latest");
 }

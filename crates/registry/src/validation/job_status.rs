@@ -99,16 +99,14 @@ fn conditions(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
 }
 
 fn start(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
-    if job.suspend == Some(true) {
-        return;
-    }
-    let path = status().child("startTime");
-    if is_finished(now) && now.start_time.is_none() {
+    let (path, suspended) = (status().child("startTime"), job.suspend == Some(true));
+    // A job with nothing to do is complete without having been resumed.
+    if is_finished(now) && now.start_time.is_none() && !(suspended && job.completions == Some(0)) {
         errs.push(Error::required(&path, "startTime is required for finished job"));
     }
     // A job that is resumed starts anew.
     let resumes = holds(was, "Suspended") && now.start_time.is_some();
-    if was.start_time.is_some() && now.start_time != was.start_time && !resumes {
+    if was.start_time.is_some() && now.start_time != was.start_time && !resumes && !suspended {
         errs.push(Error::required(&path, "startTime cannot be removed for unsuspended job"));
     }
 }

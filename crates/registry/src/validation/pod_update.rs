@@ -1,10 +1,11 @@
 //! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
 
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Toleration,
+    Affinity, Container, ContainerRestartRuleOnExitCodes, ContainerStatus, NodeSelectorRequirement, NodeSelectorTerm,
+    Pod, PodSpec, PodStatus, Toleration,
 };
 
-use super::{Error, ErrorList, Path, each, names, pod_claims, pod_status, shown, text};
+use super::{Error, ErrorList, Path, each, items, names, pod_claims, pod_status, shown, text};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -178,33 +179,47 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     }
     let claims = new.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
-    restarts(new, old, &path, errs);
+    old.spec.iter().for_each(|spec| restarts(now, &before, spec, &path, errs));
     pod_status::reported(now, &path, errs);
     new.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
 }
 
 /// A container that terminated for good cannot be reported as living again.
-fn restarts(new: &Pod, old: &Pod, path: &Path, errs: &mut ErrorList) {
-    let policy = old.spec.as_ref().map_or("", |s| text(&s.restart_policy));
-    let ruled = old.spec.iter().flat_map(|s| &s.containers).any(|c| c.restart_policy.is_some());
-    if !matches!(policy, "Never" | "OnFailure") || ruled {
-        return;
-    }
-    let statuses = |pod: &Pod| pod.status.as_ref().and_then(|s| s.container_statuses.clone()).unwrap_or_default();
-    let now = statuses(new);
-    for before in statuses(old) {
-        let Some(ended) = before.state.as_ref().and_then(|s| s.terminated.as_ref()) else { continue };
-        if policy == "OnFailure" && ended.exit_code != 0 {
-            continue;
+fn restarts(now: &PodStatus, before: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let mut check = |field: &str, now: &Option<Vec<ContainerStatus>>, before: &Option<Vec<ContainerStatus>>, specs| {
+        for (path, now) in items(now, &path.child(field)).filter(|(_, now)| exit_code(now).is_none()) {
+            let ended = before.iter().flatten().find(|before| before.name == now.name).and_then(exit_code);
+            if ended.is_some_and(|code| !may_restart(spec, specs, &now.name, code)) {
+                errs.push(Error::forbidden(&path.child("state"), "may not be transitioned to non-terminated state"));
+            }
         }
-        let index = now.iter().position(|c| c.name == before.name);
-        if let Some(index) = index
-            && now[index].state.as_ref().is_none_or(|s| s.terminated.is_none())
-        {
-            let at = path.child("containerStatuses").index(index).child("state");
-            errs.push(Error::forbidden(&at, "may not be transitioned to non-terminated state"));
-        }
-    }
+    };
+    check("containerStatuses", &now.container_statuses, &before.container_statuses, Some(&spec.containers[..]));
+    let init = Some(spec.init_containers.as_deref().unwrap_or_default());
+    check("initContainerStatuses", &now.init_container_statuses, &before.init_container_statuses, init);
+    check("ephemeralContainerStatuses", &now.ephemeral_container_statuses, &before.ephemeral_container_statuses, None);
+}
+
+fn exit_code(of: &ContainerStatus) -> Option<i32> {
+    Some(of.state.as_ref()?.terminated.as_ref()?.exit_code)
+}
+
+/// `specs` is `None` for ephemeral containers, which run once.
+fn may_restart(pod: &PodSpec, specs: Option<&[Container]>, name: &str, code: i32) -> bool {
+    let Some(specs) = specs else { return false };
+    let restarts = |policy: &str| policy != "Never" && (policy != "OnFailure" || code != 0);
+    let rules = |of: &Container| of.restart_policy_rules.clone().unwrap_or_default();
+    let all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
+    let own = specs.iter().find(|spec| spec.name == name);
+    restarts(text(&pod.restart_policy))
+        || own.and_then(|own| own.restart_policy.as_deref()).is_some_and(restarts)
+        || own
+            .is_some_and(|own| rules(own).iter().any(|rule| rule.exit_codes.as_ref().is_some_and(|on| meets(on, code))))
+        || all.flat_map(rules).any(|rule| rule.action == "RestartAllContainers")
+}
+
+fn meets(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
+    on.values.iter().flatten().any(|value| *value == code) == (on.operator == "In")
 }
 
 /// Ephemeral containers are added through their own subresource and stay as they are.

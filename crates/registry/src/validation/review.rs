@@ -12,8 +12,12 @@ pub fn access_review(review: &Value, errs: &mut ErrorList) {
             selection(given, field, errs);
         }
     }
-    if review["metadata"].get("name").is_some() {
-        errs.push(Error::invalid(&metadata(), review["metadata"].clone(), "must be empty"));
+    let is_local = review["kind"] == "LocalSubjectAccessReview";
+    let is_spare =
+        |field: &str| matches!(field, "managedFields" | "creationTimestamp") || (is_local && field == "namespace");
+    if review["metadata"].as_object().is_some_and(|given| !given.keys().all(|field| is_spare(field))) {
+        let detail = if is_local { "must be empty except for namespace" } else { "must be empty" };
+        errs.push(Error::invalid(&metadata(), review["metadata"].clone(), detail));
     }
 }
 
@@ -101,5 +105,16 @@ mod tests {
         };
         assert_eq!(said("Exists"), None);
         assert_eq!(said("Near").as_deref(), Some("spec.resourceAttributes.labelSelector ignored due to parse error"));
+    }
+
+    #[test]
+    fn only_a_local_review_has_metadata_and_that_is_its_namespace() {
+        let is_taken = |kind: &str, metadata: Value| {
+            let mut errs = ErrorList::new();
+            access_review(&json!({"kind": kind, "metadata": metadata}), &mut errs);
+            errs.is_empty()
+        };
+        assert!(is_taken("LocalSubjectAccessReview", json!({"namespace": "a"})));
+        assert!(!is_taken("SubjectAccessReview", json!({"labels": {"a": "b"}})));
     }
 }

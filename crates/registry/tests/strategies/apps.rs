@@ -283,3 +283,13 @@ fn warnings_name_the_place_in_the_template() {
         ],
     );
 }
+
+#[test]
+fn a_revision_to_go_back_to() {
+    let back = |to: &str| {
+        with(workload("Deployment"), "/metadata/annotations", json!({"deprecated.deployment.rollback.to": to}))
+    };
+    check("Deployment", back("2"), "");
+    check("Deployment", back("-1"), "spec.rollback.version: Invalid value: -1: must be greater than or equal to 0");
+    check("Deployment", back("x"), "spec.rollback.version: Invalid value: \"x\": must be an integer");
+}

@@ -144,3 +144,15 @@ fn cron_mistakes() {
     check("CronJob", with(cron(), "/metadata/name", json!(name)), &expected);
     check_update("CronJob", cron(), with(cron(), "/spec/schedule", json!("@daily")), "");
 }
+
+#[test]
+fn only_a_job_with_nothing_to_do_ends_without_having_started() {
+    let ends = |completions: i32, expected: &str| {
+        let job = with(with(job(), "/spec/suspend", json!(true)), "/spec/completions", json!(completions));
+        let conditions = ["FailureTarget", "Failed"].map(|kind| json!({"type": kind, "status": "True"}));
+        let ended = with(job.clone(), "/status/conditions", json!(conditions));
+        crate::support::check_status("Job", job, ended, expected);
+    };
+    ends(0, "");
+    ends(1, "status.startTime: Required value: startTime is required for finished job");
+}

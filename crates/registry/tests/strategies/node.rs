@@ -72,3 +72,14 @@ fn each_half_keeps_the_other() {
         "status.allocatable.cpu: Invalid value: \"-4\": must be greater than or equal to 0",
     );
 }
+
+#[test]
+fn pods_to_avoid() {
+    let key = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    let one = |text: &str, expected: &str| {
+        check("Node", with(node(), "/metadata/annotations", json!({key: text})), expected);
+    };
+    one(r#"{"preferAvoidPods": [{"podSignature": {"podController": {"controller": true}}}]}"#, "");
+    one(r#"{"preferAvoidPods": [{}]}"#, &format!("metadata.annotations.{key}[0].PodSignature: Required value"));
+    one("{", &format!("metadata.annotations.AvoidPods: Invalid value: {key:?}: unexpected end of JSON input"));
+}

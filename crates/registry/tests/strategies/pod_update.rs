@@ -113,3 +113,25 @@ fn annotations_that_admission_went_by_stay() {
         check_status("Pod", marked, old(), &words("remove or update"));
     }
 }
+
+#[test]
+fn who_may_run_again() {
+    let may = |policy: &str, field: &str, own: Value, code: i32| {
+        let statuses = |state: Value| json!([{"name": "x", "state": state}]);
+        let mut spec = own;
+        (spec["name"], spec["image"]) = (json!("x"), json!("i"));
+        let pod = with(with(old(), "/spec/restartPolicy", json!(policy)), &format!("/spec/{field}s"), json!([spec]));
+        let at = format!("/status/{field}Statuses");
+        let stored = with(prepared("Pod", pod), &at, statuses(json!({"terminated": {"exitCode": code}})));
+        let alive = with(stored.clone(), &at, statuses(json!({"running": {}})));
+        let ctx = registry::Context { status: true, ..crate::support::context() };
+        crate::support::rules("Pod").validate_update(&alive, &stored, &ctx).expect("decodes").is_empty()
+    };
+    assert!(!may("Always", "ephemeralContainer", json!({}), 1));
+    assert!(may("Always", "initContainer", json!({}), 0) && may("OnFailure", "initContainer", json!({}), 1));
+    assert!(!may("OnFailure", "initContainer", json!({}), 0));
+    assert!(may("Never", "initContainer", json!({"restartPolicy": "Always"}), 0));
+    let rule = json!({"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}});
+    let ruled = json!({"restartPolicy": "Never", "restartPolicyRules": [rule]});
+    assert!(may("Never", "container", ruled.clone(), 42) && !may("Never", "container", ruled, 1));
+}

@@ -29,7 +29,7 @@ pub struct Check {
     pub id: &'static str,
     pub level: Level,
     /// By the minor version since which it holds, the newest last.
-    pub revisions: &'static [(u32, Rule)],
+    pub revisions: &'static [(u64, Rule)],
     /// Checks of baseline that it makes superfluous.
     pub replaces: &'static [&'static str],
 }
@@ -40,11 +40,11 @@ impl Check {
     }
 }
 
-const fn baseline(id: &'static str, revisions: &'static [(u32, Rule)]) -> Check {
+const fn baseline(id: &'static str, revisions: &'static [(u64, Rule)]) -> Check {
     Check { id, level: Level::Baseline, revisions, replaces: &[] }
 }
 
-const fn restricted(id: &'static str, replaces: &'static [&'static str], revisions: &'static [(u32, Rule)]) -> Check {
+const fn restricted(id: &'static str, replaces: &'static [&'static str], revisions: &'static [(u64, Rule)]) -> Check {
     Check { id, level: Level::Restricted, revisions, replaces }
 }
 
