@@ -2,3 +2,4 @@
 
 pub const POD_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
 pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers";
+pub const RESTART_ALL: &str = "RestartAllContainersOnContainerExits";

@@ -24,6 +24,7 @@ mod document;
 mod environment;
 mod fill;
 pub mod flags;
+mod growth;
 mod headers;
 mod http2;
 mod interrupts;

@@ -29,7 +29,8 @@ impl<K> Clone for Index<K> {
 }
 
 impl<K: Object> Index<K> {
-    fn follow(feed: &mut Feed<K>, bucket: impl Fn(&K) -> Option<String> + Send + Sync + 'static) -> Self {
+    /// Before the handlers that count on it are hung on the feed.
+    pub fn follow(feed: &mut Feed<K>, bucket: impl Fn(&K) -> Option<String> + Send + Sync + 'static) -> Self {
         let index = Self { buckets: Arc::default() };
         let kept = index.clone();
         feed.on_change(move |change| kept.apply(change, &bucket));

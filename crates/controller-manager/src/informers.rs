@@ -27,8 +27,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use k8s_openapi::api::resource::v1::ResourceClaim;
-use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate, ResourceSlice};
+use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
 
@@ -251,7 +251,11 @@ informers! {
     leases: Lease = Feed { api: |client| Api::namespaced(client.clone(), NODE_LEASES), ..Feed::new() },
     claims: PersistentVolumeClaim = Feed::new(),
     device_claims: ResourceClaim = Feed::new(),
+    claim_templates: ResourceClaimTemplate = Feed::new(),
+    resource_slices: ResourceSlice = Feed::new(),
     volumes: PersistentVolume = Feed::new(),
+    attachments: VolumeAttachment = Feed::new(),
+    drivers: CSIDriver = Feed::new(),
     storage_classes: StorageClass = Feed::new(),
     attributes_classes: VolumeAttributesClass = Feed::new(),
     budgets: PodDisruptionBudget = Feed::new(),

@@ -6,8 +6,10 @@ use k8s_openapi::Metadata;
 use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::json;
 
 use crate::meta::{Meta, after_seconds, controller_reference, seconds_since};
+use crate::plan::{Op, PatchType, Target};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -64,6 +66,16 @@ pub fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp
 
 pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> bool {
     available_at(pod, min_ready_seconds).is_some_and(|at| at <= now)
+}
+
+/// Tells a pod why it is about to be deleted.
+pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) -> Op {
+    let condition = json!({
+        "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
+        "lastTransitionTime": crate::meta::time(now),
+    });
+    let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": [condition]}});
+    Op::patch_status(Target::of(pod), PatchType::Strategic, patch)
 }
 
 pub fn restarts(pod: &Pod) -> i32 {

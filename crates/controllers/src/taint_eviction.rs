@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use serde_json::json;
 
-use crate::meta::{Meta, after_seconds, time};
+use crate::meta::{Meta, after_seconds};
 use crate::node_match::tolerates;
-use crate::plan::{EventType, Op, PatchType, Plan, Target, reference};
+use crate::plan::{EventType, Op, Plan, reference};
 use crate::pods;
 
 /// When the wait of a pod began, by uid. Kept by the caller; a pod that may stay is forgotten.
@@ -70,12 +69,8 @@ fn evict(pod: &Pod, waiting: &mut Waiting, now: Timestamp, plan: &mut Plan) {
     let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
     plan.event(reference(pod), EventType::Normal, "TaintManagerEviction", message);
     if !pods::is_terminal(pod) {
-        let condition = json!({
-            "type": "DisruptionTarget", "status": "True", "reason": "DeletionByTaintManager",
-            "message": "Taint manager: deleting due to NoExecute taint", "lastTransitionTime": time(now),
-        });
-        let patch = json!({"metadata": {"uid": pod.meta().uid}, "status": {"conditions": [condition]}});
-        plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
+        let message = "Taint manager: deleting due to NoExecute taint";
+        plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));
     }
     plan.push(Op::delete(pod));
 }

@@ -4,21 +4,28 @@
 //! written to the API server. A pod given a node is *assumed* there at once, so that the next decision counts it;
 //! the assumption ends when the pod is seen bound, when binding fails, or when it expires.
 
+mod devices;
+mod plea;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use scheduling::devices::{Step, steps};
+use scheduling::plugins::dynamic_resources;
 use scheduling::schedule::{Nomination, PostFilter};
 use scheduling::snapshot::Key;
 use scheduling::storage::{Claims, Storage};
 use scheduling::{
-    Decision, Diagnosis, Event, Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot, candidates, schedule_remembering,
+    Decision, Event, Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot, candidates, schedule_remembering,
 };
 
 use crate::extender::ExtenderConfig;
 use crate::metrics::Metrics;
 use crate::queue::{Backoff, Failure, Place, Queue, Taken};
+pub use devices::{Claimed, Claiming};
+pub use plea::{Plea, Victims};
 
 /// A bound pod that the watch has not shown after this long is no longer counted on: the watch is right.
 const ASSUMPTION_LIFETIME: Duration = Duration::from_secs(120);
@@ -29,7 +36,9 @@ pub enum Effect {
     Bind(Binding),
     Report(Report),
     Tell(Selection),
+    Claim(Claiming),
     Consult(Consultation),
+    Plead(Plea),
 }
 
 /// Extenders have a say in where a pod goes.
@@ -77,6 +86,16 @@ pub struct Report {
     pub victims: Vec<Arc<PodInfo>>,
     /// Pods of lower priority that had been promised the same node.
     pub demoted: Vec<Arc<PodInfo>>,
+    /// A claim that it is to let go of; [`Core::claimed`] is told when it has.
+    pub release: Option<Step>,
+}
+
+impl Report {
+    /// Of a pod for which nothing is to be done.
+    pub fn new(pod: Arc<PodInfo>, reason: &'static str, message: String) -> Self {
+        let (victims, demoted) = (Vec::new(), Vec::new());
+        Report { pod, reason, message, nomination: Nomination::Keep, victims, demoted, release: None }
+    }
 }
 
 struct Placement {
@@ -145,9 +164,16 @@ impl Core {
         let effect = match decision.outcome {
             Outcome::Bind(node) => self.place(node, taken, started, now),
             Outcome::Candidates(candidates) => Effect::Consult(Consultation { pod, candidates, taken, started }),
-            _ => {
+            outcome => {
                 self.metrics.attempt("unschedulable", &pod.scheduler_name, started.elapsed());
-                Effect::Report(self.turn_down(pod, decision.outcome, now))
+                match outcome {
+                    Outcome::Unfit(diagnosis, PostFilter { rooms, .. })
+                        if !rooms.is_empty() && self.extenders.iter().any(|extender| extender.preempts_for(&pod)) =>
+                    {
+                        Effect::Plead(Plea { pod, rooms, diagnosis, clock: self.snapshot.clock() })
+                    }
+                    outcome => Effect::Report(self.turn_down(pod, outcome, now)),
+                }
             }
         };
         self.metrics.queue(&self.queue);
@@ -156,6 +182,15 @@ impl Core {
 
     fn place(&mut self, node: Arc<str>, taken: Taken, started: Instant, now: Instant) -> Effect {
         let pod = taken.pod.clone();
+        self.give_up_node(&pod, &node, now);
+        match self.device_steps(&pod, &node) {
+            Ok(steps) if steps.is_empty() => {}
+            Ok(steps) => return Effect::Claim(self.claim(pod, &node, steps, now)),
+            Err(why) => {
+                self.queue.fail(&pod.uid, Failure::Error, now);
+                return Effect::Report(Report::new(pod, "SchedulerError", why));
+            }
+        }
         match self.snapshot.storage.claims_of(&pod) {
             Claims::Tell(claims) => Effect::Tell(self.await_claims(pod, node, claims, now)),
             Claims::Bound => {
@@ -163,6 +198,21 @@ impl Core {
                 Effect::Bind(Binding { pod, node, taken, started })
             }
         }
+    }
+
+    /// A profile without the plugin leaves claims to somebody else.
+    fn device_steps(&self, pod: &PodInfo, node: &str) -> Result<Vec<Step>, String> {
+        let is_ours = |profile: &Profile| profile.filters().any(|plugin| plugin.name() == dynamic_resources::NAME);
+        if pod.device_claims.is_empty() || !self.profile(pod).is_some_and(is_ours) {
+            return Ok(Vec::new());
+        }
+        steps(
+            &self.snapshot.devices,
+            pod,
+            self.snapshot.node(node).ok_or("the node has gone")?,
+            self.seed,
+            jiff::Timestamp::now(),
+        )
     }
 
     /// What follows from what extenders said; `None` if the pod has gone, or its place, and it is tried again.
@@ -177,6 +227,14 @@ impl Core {
                 self.queue.fail(&pod.uid, Failure::Error, now);
                 return None;
             }
+            // They were shown the promised node alone.
+            Choice::Unfit(_) if self.snapshot.nomination(&pod.uid).is_some() => {
+                self.give_up_node(&pod, "", now);
+                self.queue.fail(&pod.uid, Failure::Error, now);
+                let message = "an extender refuses the node that was kept for the pod".to_owned();
+                let report = Report { nomination: Nomination::Clear, ..Report::new(pod, "Unschedulable", message) };
+                return Some(Effect::Report(report));
+            }
             Choice::Unfit(reasons) => {
                 let mut counts = BTreeMap::<String, usize>::new();
                 reasons.into_values().for_each(|why| *counts.entry(why).or_default() += 1);
@@ -188,8 +246,7 @@ impl Core {
         };
         self.metrics.attempt("unschedulable", &pod.scheduler_name, started.elapsed());
         self.queue.fail(&pod.uid, failure, now);
-        let (nomination, victims, demoted) = (Nomination::Keep, Vec::new(), Vec::new());
-        Some(Effect::Report(Report { pod, reason, message, nomination, victims, demoted }))
+        Some(Effect::Report(Report::new(pod, reason, message)))
     }
 
     /// Others have been placed meanwhile.
@@ -233,32 +290,44 @@ impl Core {
         let message = outcome.message().expect("only a failure is turned down");
         let (diagnosis, post) = match outcome {
             Outcome::Unfit(diagnosis, post) => (diagnosis, post),
-            _ => (Diagnosis::default(), PostFilter::default()),
+            _ => (Box::default(), PostFilter::default()),
         };
         if post.attempted {
             self.metrics.preemption(post.victims.len());
         }
-        self.queue.fail(&pod.uid, Failure::Unschedulable(diagnosis.plugins.into_iter().collect()), now);
-        let demoted = self.nominate(&pod, &post.nomination);
-        let PostFilter { nomination, victims, .. } = post;
-        Report { pod, reason: "Unschedulable", message, nomination, victims, demoted }
+        let demoted = self.nominate(&pod, &post.nomination, now);
+        // Until a claim is released the pod stays in flight: it must not be bound with devices that are being given back.
+        if post.release.is_none() {
+            self.queue.fail(&pod.uid, Failure::Unschedulable(diagnosis.plugins.into_iter().collect()), now);
+        }
+        let PostFilter { nomination, victims, release, .. } = post;
+        Report { pod, reason: "Unschedulable", message, nomination, victims, demoted, release }
     }
 
     /// Notes whom a node is promised to; whoever was promised it at a lower priority has to look again.
-    fn nominate(&mut self, pod: &Arc<PodInfo>, nomination: &Nomination) -> Vec<Arc<PodInfo>> {
+    fn nominate(&mut self, pod: &Arc<PodInfo>, nomination: &Nomination, now: Instant) -> Vec<Arc<PodInfo>> {
         match nomination {
             Nomination::Keep => Vec::new(),
             Nomination::Clear => {
-                self.snapshot.remove_nomination(&pod.uid);
+                self.give_up_node(pod, "", now);
                 Vec::new()
             }
             Nomination::Set(node) => {
                 let lower = |p: &&Arc<PodInfo>| p.priority < pod.priority;
                 let demoted: Vec<_> = self.snapshot.nominated(node).iter().filter(lower).cloned().collect();
                 demoted.iter().for_each(|p| self.snapshot.remove_nomination(&p.uid));
+                self.give_up_node(pod, node, now);
                 self.snapshot.nominate(node, pod.clone());
                 demoted
             }
+        }
+    }
+
+    /// Others may fit where room was kept for a pod, unless that is the node it `goes_to`.
+    fn give_up_node(&mut self, pod: &PodInfo, goes_to: &str, now: Instant) {
+        if self.snapshot.nomination(&pod.uid).is_some_and(|kept| kept != goes_to) {
+            self.snapshot.remove_nomination(&pod.uid);
+            self.wake(Event::AssignedPodDeleted(pod), now);
         }
     }
 
@@ -313,12 +382,15 @@ impl Core {
     }
 
     fn wake(&mut self, event: Event<'_>, now: Instant) {
-        let profiles = &self.profiles;
-        let places = self.queue.wake(now, |pod, plugins| {
-            let profile = profiles.iter().find(|p| p.scheduler_name == pod.scheduler_name);
-            plugins.is_empty() || profile.is_some_and(|p| p.hint(plugins.iter().copied(), pod, event))
-        });
-        self.metrics.woken(event.name(), &places);
+        // A backlog is not gone through for every pod that is bound or reports on itself.
+        if !event.is_of_neighbours() || self.queue.awaits_neighbours() {
+            let profiles = &self.profiles;
+            let places = self.queue.wake(now, |pod, plugins| {
+                let profile = profiles.iter().find(|p| p.scheduler_name == pod.scheduler_name);
+                plugins.is_empty() || profile.is_some_and(|p| p.hint(plugins.iter().copied(), pod, event))
+            });
+            self.metrics.woken(event.name(), &places);
+        }
         self.metrics.queue(&self.queue);
     }
 
@@ -335,8 +407,8 @@ impl Core {
             return;
         }
         if pod.terminating {
-            self.snapshot.remove_nomination(&pod.uid);
             self.queue.remove(&pod.uid);
+            self.give_up_node(&pod, "", now);
             self.metrics.queue(&self.queue);
             return;
         }
@@ -366,8 +438,8 @@ impl Core {
     }
 
     pub fn pod_deleted(&mut self, pod: &PodInfo, now: Instant) {
-        self.snapshot.remove_nomination(&pod.uid);
         self.queue.remove(&pod.uid);
+        self.give_up_node(pod, "", now);
         match self.unplace(&pod.uid) {
             Some(placed) => self.wake(Event::AssignedPodDeleted(&placed), now),
             None => self.metrics.queue(&self.queue),

@@ -1,6 +1,8 @@
 //! Extenders: other programs that have a say in where some pods go, asked over HTTP once the profile knows which nodes fit.
 //! https://github.com/kubernetes/design-proposals-archive/blob/main/scheduling/scheduler_extender.md
 
+mod preemption;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +80,6 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
         ensure!(uri.authority().is_some(), "extenders[{at}].urlPrefix: Invalid value: a whole URL is needed");
         let weighed = one.prioritize_verb.is_empty() || one.weight > 0;
         ensure!(weighed, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
-        ensure!(one.preempt_verb.is_empty(), "extenders[{at}].preemptVerb: preemption is not left to extenders here");
         ensure!(
             !one.is_https() || one.tls_config.as_ref().is_some_and(|tls| tls.ca_file.is_some()),
             "extenders[{at}].tlsConfig.caFile: Required value: it says whom to believe"
@@ -106,6 +107,10 @@ impl ExtenderConfig {
     pub fn is_interested(&self, pod: &PodInfo) -> bool {
         let managed = &self.managed_resources;
         managed.is_empty() || managed.iter().any(|resource| pod.requests.exact.get(&resource.name) > 0)
+    }
+
+    pub fn preempts_for(&self, pod: &PodInfo) -> bool {
+        !self.preempt_verb.is_empty() && self.is_interested(pod)
     }
 
     fn connect(&self) -> anyhow::Result<Client> {

@@ -11,8 +11,9 @@ use scheduling::pod::Owner;
 use scheduling::storage::Storage;
 
 use crate::objects::{
-    CSINode, DisruptionBudget, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Reduced, ReplicaSet,
-    ReplicationController, Service, StatefulSet, StorageClass, Watched, Workload,
+    CSINode, DeviceClass, DisruptionBudget, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Reduced,
+    ReplicaSet, ReplicationController, ResourceClaim, ResourceSlice, Service, StatefulSet, StorageClass, Watched,
+    Workload,
 };
 use crate::scheduler::{Shared, now};
 
@@ -81,6 +82,9 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
     let claims = starter.start::<PersistentVolumeClaim>(plain(), claim);
     let volumes = starter.start::<PersistentVolume>(plain(), volume);
     let classes = starter.start::<StorageClass>(plain(), class);
+    let device_claims = starter.start::<ResourceClaim>(plain(), device_claim);
+    let slices = starter.start::<ResourceSlice>(plain(), slice);
+    let device_classes = starter.start::<DeviceClass>(plain(), device_class);
     starter.start::<DisruptionBudget>(plain(), budget);
     starter.start::<CSINode>(plain(), volume_limits);
     Informers {
@@ -95,6 +99,9 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
             Box::pin(async move { claims.synced().await }),
             Box::pin(async move { volumes.synced().await }),
             Box::pin(async move { classes.synced().await }),
+            Box::pin(async move { device_claims.synced().await }),
+            Box::pin(async move { slices.synced().await }),
+            Box::pin(async move { device_classes.synced().await }),
         ],
     }
 }
@@ -196,4 +203,28 @@ fn class(shared: &Shared, change: &Change<Watched<StorageClass>>) {
         Change::Added(new) | Change::Updated { new, .. } => drop(storage.classes.insert(name, new.object.0.clone())),
     };
     shared.core.lock().volumes_changed(apply, now());
+}
+
+/// What was kept of an object before a change, and what is after it.
+fn states<T>(change: &Change<Watched<T>>) -> (Option<&T>, Option<&T>) {
+    match change {
+        Change::Added(new) => (None, Some(&new.object)),
+        Change::Updated { old, new } => (Some(&old.object), Some(&new.object)),
+        Change::Deleted(old) => (Some(&old.object), None),
+    }
+}
+
+fn device_claim(shared: &Shared, change: &Change<Watched<ResourceClaim>>) {
+    shared.core.lock().device_claim_changed(&key(change), states(change).1.map(|new| new.0.clone()), now());
+}
+
+fn slice(shared: &Shared, change: &Change<Watched<ResourceSlice>>) {
+    let (old, new) = states(change);
+    let (old, new) = (old.map(|old| &*old.0), new.map(|new| &new.0));
+    shared.core.lock().devices_changed(|devices| devices.set_slice(old, new), now());
+}
+
+fn device_class(shared: &Shared, change: &Change<Watched<DeviceClass>>) {
+    let class = states(change).1.map(|new| &*new.0);
+    shared.core.lock().devices_changed(|devices| devices.set_class(&key(change).1, class), now());
 }

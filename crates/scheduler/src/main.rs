@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use scheduler::config::Config;
 use scheduler::flags::Flags;
+use scheduling::devices::STACK_BYTES;
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
@@ -20,6 +21,8 @@ fn main() -> ExitCode {
 
 fn start(flags: Flags) -> anyhow::Result<()> {
     let config = Config::load(flags.config.as_deref())?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(async { scheduler::run(flags, config, daemon::shutdown::token()?).await })
+    // Selectors of devices are evaluated on these threads; the stack of the main one is not ours to choose.
+    let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
+    let running = runtime.spawn(async { scheduler::run(flags, config, daemon::shutdown::token()?).await });
+    runtime.block_on(running)?
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::resource::v1 as resource;
 use k8s_openapi::api::storage::v1 as storage;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::core::{ClusterResourceScope, NamespaceResourceScope};
@@ -250,6 +251,9 @@ whole!(PersistentVolumeClaim, NamespaceResourceScope, core::PersistentVolumeClai
 whole!(PersistentVolume, ClusterResourceScope, core::PersistentVolume, "", "persistentvolumes");
 whole!(CSINode, ClusterResourceScope, storage::CSINode, "storage.k8s.io", "csinodes");
 whole!(StorageClass, ClusterResourceScope, storage::StorageClass, "storage.k8s.io", "storageclasses");
+whole!(ResourceClaim, NamespaceResourceScope, resource::ResourceClaim, "resource.k8s.io", "resourceclaims");
+whole!(ResourceSlice, ClusterResourceScope, resource::ResourceSlice, "resource.k8s.io", "resourceslices");
+whole!(DeviceClass, ClusterResourceScope, resource::DeviceClass, "resource.k8s.io", "deviceclasses");
 
 #[cfg(test)]
 mod tests {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use scheduling::PodInfo;
+use scheduling::plugins::heeds_neighbours;
 
 /// Even when nothing seems to have changed, a pod is tried again after this long.
 pub const UNSCHEDULABLE_FLUSH: Duration = Duration::from_secs(5 * 60);
@@ -61,6 +62,12 @@ struct Entry {
     failed_with_error: bool,
 }
 
+impl Entry {
+    fn is_sociable(&self) -> bool {
+        self.plugins.is_empty() || self.plugins.iter().any(|plugin| heeds_neighbours(plugin))
+    }
+}
+
 /// A pod taken from the queue.
 #[derive(Clone, Debug)]
 pub struct Taken {
@@ -78,6 +85,8 @@ pub struct Queue {
     active: BTreeSet<(ActiveKey, Box<str>)>,
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
     unschedulable: BTreeSet<(Instant, u64, Box<str>)>,
+    /// Of the unschedulable, how many another pod may help by coming.
+    sociable: usize,
     gated: usize,
     serial: u64,
 }
@@ -165,6 +174,20 @@ impl Queue {
         }
     }
 
+    /// Brings a pod that is in flight back, to be tried next among its equals: it has not failed.
+    pub fn resume(&mut self, uid: &str, now: Instant) {
+        if let Some(since) =
+            self.entries.get(uid).filter(|entry| entry.place == Place::InFlight).map(|entry| entry.since)
+        {
+            self.move_to(uid, Place::Active, since.min(now));
+        }
+    }
+
+    /// Whether any pod waits for other pods to come.
+    pub fn awaits_neighbours(&self) -> bool {
+        self.sociable > 0
+    }
+
     /// Moves the pods for which `worth_it` says so; returns where each went.
     pub fn wake(&mut self, now: Instant, worth_it: impl Fn(&PodInfo, &[&'static str]) -> bool) -> Vec<Place> {
         let candidates = self.unschedulable.iter().filter(|(_, _, uid)| {
@@ -217,7 +240,7 @@ impl Queue {
         self.unschedulable.iter().map(|(_, _, uid)| &self.entries[uid]).map(|e| (&*e.pod, &e.plugins[..]))
     }
 
-    fn retry(&mut self, uid: &str, now: Instant) -> Option<Place> {
+    pub fn retry(&mut self, uid: &str, now: Instant) -> Option<Place> {
         let held = self.entries.get(uid)?.held_until > now;
         self.move_to(uid, if held { Place::Backoff } else { Place::Active }, now)
     }
@@ -231,7 +254,10 @@ impl Queue {
         match place {
             Place::Active => drop(self.active.insert((active_key(entry), uid.into()))),
             Place::Backoff => drop(self.backing_off.insert((entry.held_until, serial, uid.into()))),
-            Place::Unschedulable => drop(self.unschedulable.insert((now, serial, uid.into()))),
+            Place::Unschedulable => {
+                self.unschedulable.insert((now, serial, uid.into()));
+                self.sociable += usize::from(entry.is_sociable());
+            }
             Place::Gated => self.gated += 1,
             Place::InFlight => {}
         }
@@ -243,7 +269,10 @@ impl Queue {
         match entry.place {
             Place::Active => drop(self.active.remove(&(active_key(entry), uid.into()))),
             Place::Backoff => drop(self.backing_off.remove(&(entry.held_until, entry.serial, uid.into()))),
-            Place::Unschedulable => drop(self.unschedulable.remove(&(entry.entered, entry.serial, uid.into()))),
+            Place::Unschedulable => {
+                self.unschedulable.remove(&(entry.entered, entry.serial, uid.into()));
+                self.sociable -= usize::from(entry.is_sociable());
+            }
             Place::Gated => self.gated -= 1,
             Place::InFlight => {}
         }
@@ -337,5 +366,18 @@ mod tests {
         assert!(queue.put(Arc::new(labelled), false, now).is_some());
         assert!(queue.remove("a").is_some());
         assert_eq!((queue.deadline(), pop(&mut queue, now)), (None, None));
+    }
+
+    #[test]
+    fn it_is_known_whether_anybody_waits_for_neighbours() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        for (name, plugin, expected) in [("a", "NodeResourcesFit", false), ("b", "InterPodAffinity", true)] {
+            queue.put(pod(name, 0), false, now);
+            queue.pop(now);
+            queue.fail(name, Failure::Unschedulable(vec![plugin]), now);
+            assert_eq!(queue.awaits_neighbours(), expected);
+        }
+        queue.remove("b");
+        assert!(!queue.awaits_neighbours());
     }
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::core::{Binding, Core, Effect};
+use crate::core::{Binding, Claiming, Core, Effect};
 use crate::writer::{Bound, MAX_WRITES, Writer};
 
 /// The runtime's clock: a simulation's, where there is one.
@@ -84,13 +84,32 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
 
 async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
     match effect {
-        Effect::Report(report) => writer.report(&report).await,
+        Effect::Report(report) => {
+            writer.report(&report).await;
+            if let Some(release) = report.release {
+                let claiming = Claiming { pod: report.pod, steps: vec![release] };
+                Box::pin(carry_out(shared, writer, Effect::Claim(claiming))).await;
+            }
+        }
         // Nothing will change that was not written: the pod looks again.
         Effect::Tell(selection) if !writer.tell(&selection).await => {
             shared.core.lock().volumes_changed(|_| {}, now());
             shared.wake.notify_one();
         }
         Effect::Tell(_) => {}
+        Effect::Claim(claiming) => {
+            let outcomes = writer.claim(&claiming).await;
+            shared.core.lock().claimed(&claiming, outcomes, now());
+            shared.wake.notify_one();
+        }
+        Effect::Plead(plea) => {
+            let granted = writer.extenders.plead(&plea).await.map_err(|error| format!("{error:#}"));
+            let report = shared.core.lock().pleaded(plea, granted, now());
+            shared.wake.notify_one();
+            if let Some(report) = report {
+                writer.report(&report).await;
+            }
+        }
         Effect::Consult(asked) => {
             let choice = writer.extenders.choose(&asked).await;
             let effect = shared.core.lock().chosen(asked, choice, now());

@@ -3,6 +3,8 @@
 //! At most [`MAX_WRITES`] pods are written for at a time; decisions wait when that is reached, so a slow API
 //! server is never answered with a growing pile of requests.
 
+mod devices;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -148,15 +150,7 @@ impl Writer {
             Err(_) => return Bound::No,
         }
         let message = format!("running Bind plugin \"DefaultBinder\": {error}");
-        let report = Report {
-            pod: pod.clone(),
-            reason: "SchedulerError",
-            message,
-            nomination: Nomination::Keep,
-            victims: Vec::new(),
-            demoted: Vec::new(),
-        };
-        self.report(&report).await;
+        self.report(&Report::new(pod.clone(), "SchedulerError", message)).await;
         Bound::No
     }
 
@@ -281,7 +275,7 @@ mod tests {
 
     fn report(pod: PodInfo, nomination: Nomination) -> Report {
         let (pod, message) = (Arc::new(pod), "0/1 nodes are available: 1 Insufficient cpu.".into());
-        Report { pod, reason: "Unschedulable", message, nomination, victims: vec![], demoted: vec![] }
+        Report { nomination, ..Report::new(pod, "Unschedulable", message) }
     }
 
     fn said() -> Option<Box<Waiting>> {

@@ -348,3 +348,21 @@ async fn an_extender_may_refuse_all() {
     assert_eq!(event["message"], "0/2 nodes are available: 2 too loud.");
     running.stop().await;
 }
+
+#[tokio::test]
+async fn an_extender_chooses_among_victims() {
+    let api = Api::default();
+    for (name, priority) in [("a", 1), ("b", 2)] {
+        api.put("nodes", node(name, "1"));
+        let mut low = pod(&format!("on-{name}"), "800m", priority);
+        low["spec"]["nodeName"] = json!(name);
+        api.put("pods", low);
+    }
+    let url = extender(json!({"preempt": {"NodeNameToMetaVictims": {"b": {"Pods": [{"UID": "uid-on-b"}]}}}})).await;
+    let config = serde_json::from_value(json!({"urlPrefix": url, "preemptVerb": "preempt"})).expect("valid");
+    let running = start_with(&api, &[config]).await;
+    api.put("pods", pod("high", "800m", 9));
+    let deletion = api.written(&format!("DELETE {PODS}"), |_| true).await;
+    assert_eq!(deletion["preconditions"]["uid"], "uid-on-b", "not the one of the lowest priority");
+    running.stop().await;
+}

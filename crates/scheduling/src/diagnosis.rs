@@ -11,22 +11,29 @@ pub struct Diagnosis {
     pub all_nodes: usize,
     /// The plugin that turned the pod down before any node was looked at.
     pub pre_filter: Option<Rejection>,
-    pub nodes: Vec<NodeDiagnosis>,
+    /// The places of the nodes that were turned down, in the order in which they were.
+    nodes: Vec<u32>,
+    /// Thousands of nodes in a row have the same against a pod: who, what, and how many.
+    runs: Vec<(&'static str, Arc<Rejection>, usize)>,
     /// What holds for the nodes that were left out without a look.
     pub absent: Option<Rejection>,
     /// Whose hints decide when the pod is tried again.
     pub plugins: BTreeSet<&'static str>,
 }
 
-#[derive(Clone, Debug)]
-pub struct NodeDiagnosis {
+#[derive(Clone, Copy, Debug)]
+pub struct NodeDiagnosis<'a> {
     /// The place of the node in the snapshot.
     pub at: usize,
     pub plugin: &'static str,
-    pub rejection: Arc<Rejection>,
+    pub rejection: &'a Rejection,
 }
 
 impl Diagnosis {
+    pub fn new(all_nodes: usize) -> Self {
+        Self { all_nodes, ..Self::default() }
+    }
+
     /// `0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu.`
     pub fn message(&self) -> String {
         let mut text = format!("0/{} nodes are available:", self.all_nodes);
@@ -45,10 +52,9 @@ impl Diagnosis {
     /// Lines such as `2 Insufficient cpu`, ordered as text, like upstream's.
     fn histogram(&self) -> Vec<String> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        // Most have the same against the pod, and share it.
-        for alike in self.nodes.chunk_by(|a, b| Arc::ptr_eq(&a.rejection, &b.rejection)) {
-            for reason in &alike[0].rejection.reasons {
-                *counts.entry(reason).or_default() += alike.len();
+        for (_, rejection, nodes) in &self.runs {
+            for reason in &rejection.reasons {
+                *counts.entry(reason).or_default() += nodes;
             }
         }
         let unseen = self.all_nodes.saturating_sub(self.nodes.len());
@@ -61,15 +67,46 @@ impl Diagnosis {
     }
 
     /// What was held against the node at this place; `None` when it was not looked at.
-    pub fn of(&self, at: usize) -> Option<&NodeDiagnosis> {
-        self.nodes.iter().find(|n| n.at == at)
+    pub fn of(&self, at: usize) -> Option<NodeDiagnosis<'_>> {
+        self.rejected().find(|n| n.at == at)
     }
 
-    pub fn reject(&mut self, at: usize, plugin: &'static str, rejection: Arc<Rejection>) {
-        if self.nodes.last().is_none_or(|last| last.plugin != plugin) {
-            self.plugins.insert(plugin);
+    pub fn rejected(&self) -> impl Iterator<Item = NodeDiagnosis<'_>> {
+        self.alike().flat_map(|(plugin, rejection, nodes)| {
+            nodes.iter().map(move |at| NodeDiagnosis { at: *at as usize, plugin, rejection })
+        })
+    }
+
+    pub fn count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// The places of the nodes that were turned down for something that eviction can change.
+    pub fn resolvable(&self) -> Vec<u32> {
+        self.alike()
+            .filter(|(_, rejection, _)| rejection.resolvable)
+            .map(|(.., nodes)| nodes)
+            .collect::<Vec<_>>()
+            .concat()
+    }
+
+    fn alike(&self) -> impl Iterator<Item = (&'static str, &Rejection, &[u32])> {
+        let mut rest = &self.nodes[..];
+        self.runs.iter().map(move |(plugin, rejection, count)| {
+            (*plugin, &**rejection, rest.split_off(..*count).expect("the runs count the nodes"))
+        })
+    }
+
+    #[inline]
+    pub fn reject(&mut self, at: usize, plugin: &'static str, rejection: &Arc<Rejection>) {
+        self.nodes.push(at as u32);
+        match self.runs.last_mut() {
+            Some((by, last, count)) if Arc::ptr_eq(last, rejection) && std::ptr::eq(*by, plugin) => *count += 1,
+            _ => {
+                self.plugins.insert(plugin);
+                self.runs.push((plugin, rejection.clone(), 1));
+            }
         }
-        self.nodes.push(NodeDiagnosis { at, plugin, rejection });
     }
 }
 
@@ -85,7 +122,7 @@ mod tests {
         let mut diagnosis = Diagnosis { all_nodes: reasons.len(), ..Diagnosis::default() };
         for (i, reasons) in reasons.iter().enumerate() {
             let reasons = reasons.iter().map(|r| (*r).into()).collect();
-            diagnosis.reject(i, "P", Rejection { reasons, resolvable: true }.into());
+            diagnosis.reject(i, "P", &Rejection { reasons, resolvable: true }.into());
         }
         diagnosis
     }

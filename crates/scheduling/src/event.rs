@@ -28,6 +28,14 @@ pub enum Event<'a> {
     },
     /// Or the classes that they are made by.
     VolumesChanged,
+    DeviceClaimChanged {
+        namespace: &'a str,
+        name: &'a str,
+        /// It gave devices back.
+        freed: bool,
+    },
+    /// Or their classes.
+    DevicesChanged,
 }
 
 impl<'a> Event<'a> {
@@ -42,6 +50,8 @@ impl<'a> Event<'a> {
             Event::NamespaceLabelled { .. } => "NamespaceUpdate",
             Event::ClaimChanged { .. } => "PvcUpdate",
             Event::VolumesChanged => "PvUpdate",
+            Event::DeviceClaimChanged { .. } => "ResourceClaimUpdate",
+            Event::DevicesChanged => "ResourceSliceUpdate",
         }
     }
 
@@ -58,6 +68,15 @@ impl<'a> Event<'a> {
         match self {
             Event::NodeAdded(_) => true,
             Event::NodeUpdated { old, new } => of(old) != of(new),
+            _ => false,
+        }
+    }
+
+    /// Whether it is nothing to plugins but those that [`crate::plugins::heeds_neighbours`] names. Most events are.
+    pub fn is_of_neighbours(&self) -> bool {
+        match self {
+            Event::AssignedPodAdded(_) => true,
+            Event::AssignedPodUpdated { old, new } => old.requests == new.requests,
             _ => false,
         }
     }

@@ -92,6 +92,11 @@ pub trait Filter: Send + Sync {
 pub trait Score: Send + Sync {
     fn score(&self, node: &NodeInfo) -> i64;
 
+    /// As [`Filter::is_local`], of the raw score.
+    fn is_local(&self) -> bool {
+        false
+    }
+
     /// Brings the raw scores of all feasible nodes into 0..=[`MAX_NODE_SCORE`].
     fn normalize(&self, _nodes: &[&NodeInfo], _scores: &mut [i64]) {}
 

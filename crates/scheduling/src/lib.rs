@@ -4,6 +4,8 @@
 //! ([`Snapshot`], pod, seed) alone, so it can be recorded, replayed and explained. A rule is one file under
 //! `plugins/` and one row of [`plugins::TABLE`].
 
+mod census;
+pub mod devices;
 pub mod diagnosis;
 pub mod event;
 pub mod explain;

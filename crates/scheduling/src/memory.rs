@@ -1,10 +1,11 @@
 //! What was found out for one pod, kept for others that ask for the same: replicas share the work. It changes no decision,
 //! only how soon one is made.
 //!
-//! Filters that look at a node alone have their verdicts kept, by the version of the node. Plugins that count pods all over
+//! Plugins that look at a node alone have their verdicts and scores kept, by the version of the node. Plugins that count pods all over
 //! the cluster have their sums kept, and are told which pods have come and gone since.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::framework::{Kept, Rejection};
@@ -78,11 +79,14 @@ impl Sums {
     }
 }
 
-/// Pods that no filter tells apart, as long as all filters look at the node alone.
+/// Pods that no plugin tells apart which looks at the node alone.
 #[derive(Default)]
 pub(crate) struct Class {
+    /// Of the local filters.
     pub verdicts: ByNode<u64, Result<(), Objection>>,
-    /// What preemption would do there.
+    /// Of the local scorers, raw.
+    pub scores: BTreeMap<&'static str, ByNode<u64, i64>>,
+    /// What preemption would do there, if there are no other filters.
     pub rooms: ByNode<(u64, u64), Result<Arc<Room>, Arc<Rejection>>>,
     rejections: Vec<Arc<Rejection>>,
 }
@@ -110,10 +114,10 @@ impl<V, T> Default for ByNode<V, T> {
     }
 }
 
-impl<V: PartialEq, T: Clone> ByNode<V, T> {
-    pub fn get(&self, at: usize, version: V) -> Option<T> {
+impl<V: PartialEq, T> ByNode<V, T> {
+    pub fn get(&self, at: usize, version: V) -> Option<&T> {
         let (of, known) = self.0.get(at)?.as_ref()?;
-        (*of == version).then(|| known.clone())
+        (*of == version).then_some(known)
     }
 
     pub fn put(&mut self, at: usize, version: V, found: T) {
@@ -121,6 +125,16 @@ impl<V: PartialEq, T: Clone> ByNode<V, T> {
             self.0.resize_with(at + 1, || None);
         }
         self.0[at] = Some((version, found));
+    }
+}
+
+impl ByNode<u64, i64> {
+    pub fn get_or(&mut self, at: usize, version: u64, find: impl FnOnce() -> i64) -> i64 {
+        self.get(at, version).copied().unwrap_or_else(|| {
+            let found = find();
+            self.put(at, version, found);
+            found
+        })
     }
 }
 
@@ -133,7 +147,7 @@ mod tests {
     use crate::selector::Selector;
     use crate::snapshot::{Budget, Snapshot};
     use crate::testing::{node, pod, sized};
-    use crate::{NodeInfo, Profile};
+    use crate::{Decision, NodeInfo, Outcome, Profile};
 
     /// Numbers that look random.
     struct Dice(u64);
@@ -230,7 +244,16 @@ mod tests {
             let asked = if dice.roll(2) == 0 { new } else { Arc::new(asking("other", &mut dice)) };
             let expected = schedule(&profile, &snapshot, &asked, turn);
             let decided = schedule_remembering(&profile, &snapshot, &asked, turn, &mut memory);
-            assert_eq!(format!("{decided:?}"), format!("{expected:?}"), "turn {turn}");
+            assert_eq!(told(&decided), told(&expected), "turn {turn}");
         }
+    }
+
+    /// All of it but which rejections are shared.
+    fn told(decision: &Decision) -> String {
+        let Decision { outcome: Outcome::Unfit(diagnosis, post), evaluated, .. } = decision else {
+            return format!("{decision:?}");
+        };
+        let rejected = Vec::from_iter(diagnosis.rejected());
+        format!("{evaluated} {:?} {:?} {rejected:?} {post:?}", decision.outcome.message(), diagnosis.plugins)
     }
 }

@@ -27,6 +27,8 @@ pub struct NodeInfo {
     pub allowed_pods: i64,
     /// Bytes by image name.
     pub images: Arc<HashMap<Box<str>, i64>>,
+    /// What its kubelet says that it can do.
+    pub features: Arc<[String]>,
     pub pods: Vec<Arc<PodInfo>>,
     pub affinity_pods: Vec<Arc<PodInfo>>,
     pub anti_affinity_pods: Vec<Arc<PodInfo>>,
@@ -49,6 +51,7 @@ impl NodeInfo {
             allocatable: resources,
             allowed_pods,
             images: Arc::new(images(node)),
+            features: node.status.as_ref().and_then(|s| s.declared_features.clone()).unwrap_or_default().into(),
             ..NodeInfo::default()
         }
     }
@@ -61,12 +64,13 @@ impl NodeInfo {
             && self.allocatable == other.allocatable
             && self.allowed_pods == other.allowed_pods
             && self.images == other.images
+            && self.features == other.features
     }
 
     /// This node's pods under another description of the node.
     pub fn redescribed(&self, node: NodeInfo) -> NodeInfo {
-        let NodeInfo { name, labels, taints, unschedulable, allocatable, allowed_pods, images, .. } = node;
-        NodeInfo { name, labels, taints, unschedulable, allocatable, allowed_pods, images, ..self.clone() }
+        let NodeInfo { name, labels, taints, unschedulable, allocatable, allowed_pods, images, features, .. } = node;
+        NodeInfo { name, labels, taints, unschedulable, allocatable, allowed_pods, images, features, ..self.clone() }
     }
 
     pub fn add_pod(&mut self, pod: Arc<PodInfo>) {

@@ -1,5 +1,7 @@
 //! A pod as scheduling sees it: parsed once when it arrives, small enough to keep by the ten thousand.
 
+use api::devices::{Named, entries};
+use api::node_features::RESTART_ALL;
 use api::volumes::claim_of;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
@@ -38,6 +40,9 @@ pub struct PodInfo {
     pub gates: Box<[Box<str>]>,
     /// Its PersistentVolumeClaims, by name.
     pub claims: Box<[Box<str>]>,
+    pub device_claims: Box<[DeviceClaim]>,
+    /// What its kubelet must declare.
+    pub features: Box<[&'static str]>,
     pub created: Option<Timestamp>,
     pub started: Option<Timestamp>,
     pub terminating: bool,
@@ -48,6 +53,14 @@ pub struct PodInfo {
     pub generation: Option<i64>,
     /// What the pod's status says about its waiting.
     pub waiting: Option<Box<Waiting>>,
+}
+
+/// A ResourceClaim of a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeviceClaim {
+    /// `None`: it is still to be made from its template.
+    pub name: Option<Box<str>>,
+    pub is_own: bool,
 }
 
 /// A PodScheduled condition that is false.
@@ -143,6 +156,8 @@ impl PodInfo {
                 .filter_map(|v| claim_of(pod, v))
                 .map(String::into_boxed_str)
                 .collect(),
+            device_claims: device_claims(pod),
+            features: features(spec),
             created: pod.metadata.creation_timestamp.as_ref().map(|t| t.0),
             started: status.and_then(|s| s.start_time.as_ref()).map(|t| t.0),
             terminating,
@@ -163,6 +178,7 @@ impl PodInfo {
     pub fn wants_differ(&self, other: &PodInfo) -> bool {
         self.labels != other.labels
             || self.gates != other.gates
+            || self.device_claims != other.device_claims
             || self.tolerations != other.tolerations
             || self.node_affinity != other.node_affinity
             || self.requests != other.requests
@@ -175,6 +191,7 @@ impl PodInfo {
             && self.priority == other.priority
             && self.requests == other.requests
             && self.host_ports == other.host_ports
+            && self.features == other.features
             && self.tolerations == other.tolerations
             && self.node_affinity == other.node_affinity
     }
@@ -199,6 +216,22 @@ fn owner(pod: &core::Pod) -> Option<Owner> {
     let owners = pod.metadata.owner_references.iter().flatten();
     let owner = owners.into_iter().find(|o| o.controller == Some(true))?;
     Some(Owner { kind: owner.kind.as_str().into(), name: owner.name.as_str().into() })
+}
+
+fn device_claims(pod: &core::Pod) -> Box<[DeviceClaim]> {
+    let claim = |(_, named): (_, Named<'_>)| match named {
+        Named::Shared(name) => Some(DeviceClaim { name: Some(name.into()), is_own: false }),
+        Named::Own(name) => Some(DeviceClaim { name: Some(name.into()), is_own: true }),
+        Named::NotYet => Some(DeviceClaim { name: None, is_own: true }),
+        Named::Unneeded => None,
+    };
+    entries(pod).filter_map(claim).collect()
+}
+
+fn features(spec: &core::PodSpec) -> Box<[&'static str]> {
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
+    rules.any(|rule| rule.action == "RestartAllContainers").then_some(RESTART_ALL).into_iter().collect()
 }
 
 fn preempted(status: Option<&core::PodStatus>) -> bool {

@@ -177,6 +177,7 @@ mod tests {
         assert_eq!(
             weights,
             [
+                ("DynamicResources", 2),
                 ("ImageLocality", 1),
                 ("InterPodAffinity", 2),
                 ("NodeAffinity", 2),

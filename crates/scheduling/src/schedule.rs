@@ -1,11 +1,13 @@
 //! One scheduling cycle: filter, score, select; or say why not and whether evicting would help.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::devices::Step;
 use crate::diagnosis::Diagnosis;
 use crate::framework::{Cycle, Filter, PreFilter, Rejection};
-use crate::memory::{Class, Group, Memory, Objection};
+use crate::memory::{Class, Group, Memory};
 use crate::node::NodeInfo;
 use crate::plugins::default_preemption::Room;
 use crate::pod::PodInfo;
@@ -30,7 +32,7 @@ pub enum Outcome {
     /// The nodes that fit and what the profile thinks of each, where others have a say.
     Candidates(Vec<(Arc<str>, i64)>),
     /// No node fits; the pod waits, perhaps for victims to leave.
-    Unfit(Diagnosis, PostFilter),
+    Unfit(Box<Diagnosis>, PostFilter),
     /// There is no node at all.
     NoNodes,
 }
@@ -42,6 +44,10 @@ pub struct PostFilter {
     pub message: String,
     pub nomination: Nomination,
     pub victims: Vec<Arc<PodInfo>>,
+    /// The nodes that were weighed, in no order.
+    pub rooms: Vec<Arc<Room>>,
+    /// A claim that is to give its devices back.
+    pub release: Option<Step>,
     /// Whether preemption was tried at all, for the metric.
     pub attempted: bool,
 }
@@ -73,6 +79,8 @@ pub struct Attempt<'a> {
     pub seed: u64,
     pub diagnosis: Diagnosis,
     filters: Vec<(&'static str, Box<dyn Filter + 'a>)>,
+    /// So many of the filters, the first, look at the node alone.
+    local: usize,
     class: Option<&'a mut Class>,
     /// The node that is promised to this very pod; others like it are told otherwise of it.
     promised: Option<usize>,
@@ -89,25 +97,51 @@ impl<'a> Attempt<'a> {
         if !nominated.is_empty() {
             let mut crowded = node.clone();
             nominated.iter().for_each(|p| self.add_pod(p.clone(), &mut crowded));
-            let verdict = self.check(&crowded);
+            let verdict = check(&self.filters, &crowded);
             nominated.iter().for_each(|p| self.remove_pod(p, &mut crowded));
             verdict?;
         }
-        self.check(node)
+        check(&self.filters, node)
     }
 
-    /// As [`Attempt::fits`], of a node as it is in the snapshot.
-    fn judge(&mut self, at: usize) -> Result<(), Objection> {
+    /// As [`Attempt::fits`], of a node as it is in the snapshot; what speaks against it goes into the diagnosis.
+    #[inline]
+    fn judge(&mut self, at: usize) -> bool {
         let snapshot = self.cycle.snapshot;
-        let version = snapshot.version(at);
-        let known = self.class_for(at).and_then(|class| class.verdicts.get(at, version));
-        known.unwrap_or_else(|| {
-            let verdict = self.fits(&snapshot.nodes()[at]).map_err(|(plugin, why)| (plugin, self.share(why)));
-            if let Some(class) = self.class_for(at) {
-                class.verdicts.put(at, version, verdict.clone());
+        let node = || &*snapshot.nodes()[at];
+        // What is kept holds with the pods that are nominated to the node, which the other filters must be told of, too.
+        let is_apart = self.local < self.filters.len() && !snapshot.nominated(&node().name).is_empty();
+        let class = self.class.as_deref().filter(|_| self.promised != Some(at) && !is_apart);
+        match class.map(|class| class.verdicts.get(at, snapshot.version(at))) {
+            Some(Some(Err((plugin, rejection)))) => {
+                self.diagnosis.reject(at, plugin, rejection);
+                false
             }
-            verdict
-        })
+            Some(Some(Ok(()))) => self.note(at, check(&self.filters[self.local..], node())),
+            Some(None) => self.learn(at),
+            None => {
+                let verdict = self.fits(node());
+                self.note(at, verdict)
+            }
+        }
+    }
+
+    /// Keeps what the local filters say of a node, and judges it by that.
+    fn learn(&mut self, at: usize) -> bool {
+        let (snapshot, local) = (self.cycle.snapshot, self.local);
+        let node = &snapshot.nodes()[at];
+        let verdict = if local == self.filters.len() { self.fits(node) } else { check(&self.filters[..local], node) };
+        let class = self.class.as_mut().expect("only a class learns");
+        let verdict = verdict.map_err(|(plugin, why)| (plugin, class.share(why)));
+        class.verdicts.put(at, snapshot.version(at), verdict);
+        self.judge(at)
+    }
+
+    fn note(&mut self, at: usize, verdict: Verdict) -> bool {
+        let Err((plugin, why)) = verdict else { return true };
+        let why = self.share(why);
+        self.diagnosis.reject(at, plugin, &why);
+        false
     }
 
     /// What preemption would do on a node; `find` finds it out.
@@ -118,7 +152,10 @@ impl<'a> Attempt<'a> {
     ) -> Result<Arc<Room>, Arc<Rejection>> {
         let snapshot = self.cycle.snapshot;
         let version = (snapshot.version(at), snapshot.budgets_version());
-        let known = self.class_for(at).and_then(|class| class.rooms.get(at, version));
+        if self.local < self.filters.len() {
+            return find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.share(why));
+        }
+        let known = self.class_for(at).and_then(|class| class.rooms.get(at, version).cloned());
         known.unwrap_or_else(|| {
             let found = find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.share(why));
             if let Some(class) = self.class_for(at) {
@@ -139,10 +176,6 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn check(&self, node: &NodeInfo) -> Verdict {
-        self.filters.iter().try_for_each(|(name, filter)| filter.filter(node).map_err(|rejection| (*name, rejection)))
-    }
-
     pub fn add_pod(&mut self, pod: Arc<PodInfo>, node: &mut NodeInfo) {
         self.filters.iter_mut().for_each(|(_, filter)| filter.add_pod(&pod, node));
         node.add_pod(pod);
@@ -152,6 +185,10 @@ impl<'a> Attempt<'a> {
         self.filters.iter_mut().for_each(|(_, filter)| filter.remove_pod(pod, node));
         node.remove_pod(&pod.uid);
     }
+}
+
+fn check(filters: &[(&'static str, Box<dyn Filter + '_>)], node: &NodeInfo) -> Verdict {
+    filters.iter().try_for_each(|(name, filter)| filter.filter(node).map_err(|rejection| (*name, rejection)))
 }
 
 /// Decides for one pod. The same arguments always give the same decision.
@@ -187,14 +224,15 @@ fn decide(
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
     }
     let cycle = Cycle { snapshot, pod };
-    let diagnosis = Diagnosis { all_nodes: snapshot.nodes().len(), ..Diagnosis::default() };
+    let diagnosis = Diagnosis::new(snapshot.nodes().len());
     let promised = snapshot.nomination(&pod.uid).and_then(|node| snapshot.place(node));
-    let mut attempt = Attempt { cycle, seed, diagnosis, filters: Vec::new(), class: None, promised };
+    let mut attempt = Attempt { cycle, seed, diagnosis, filters: Vec::new(), local: 0, class: None, promised };
     let (class, mut group) = memory.map(|memory| memory.of(pod)).unzip();
     let feasible = match pre_filter(profile, &mut attempt, group.as_deref_mut()) {
         Ok(candidates) => {
-            let local = attempt.filters.iter().all(|(_, filter)| filter.is_local());
-            attempt.class = class.filter(|_| local);
+            attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
+            attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_local());
+            attempt.class = class;
             find_feasible(profile, &mut attempt, &candidates)
         }
         Err((plugin, rejection)) => {
@@ -204,25 +242,26 @@ fn decide(
             Vec::new()
         }
     };
-    let evaluated = feasible.len() + attempt.diagnosis.nodes.len();
+    let evaluated = feasible.len() + attempt.diagnosis.count();
     let post_filter = match feasible.as_slice() {
         [] => profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt)),
         _ => None,
     };
-    let Attempt { diagnosis, filters, .. } = attempt;
-    if let Some(group) = &mut group {
-        for (plugin, filter) in filters {
-            filter.into_sums().into_iter().for_each(|sums| group.filters.put(plugin, snapshot, sums));
+    let Attempt { diagnosis, filters, class, .. } = attempt;
+    for (plugin, filter) in filters {
+        if let (Some(group), Some(sums)) = (&mut group, filter.into_sums()) {
+            group.filters.put(plugin, snapshot, sums);
         }
     }
+    let name = |at: usize| snapshot.nodes()[at].name.clone();
     let outcome = match feasible.as_slice() {
-        [] => Outcome::Unfit(diagnosis, post_filter.unwrap_or_default()),
+        [] => Outcome::Unfit(diagnosis.into(), post_filter.unwrap_or_default()),
         several if all => {
-            let totals = total_scores(profile, cycle, several, group);
-            Outcome::Candidates(several.iter().map(|node| node.name.clone()).zip(totals).collect())
+            let totals = total_scores(profile, cycle, several, class, group);
+            Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect())
         }
-        [only] => Outcome::Bind(only.name.clone()),
-        several => Outcome::Bind(select(several, &total_scores(profile, cycle, several, group), seed)),
+        [only] => Outcome::Bind(name(*only)),
+        several => Outcome::Bind(name(select(several, &total_scores(profile, cycle, several, class, group), seed))),
     };
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
@@ -232,7 +271,7 @@ fn pre_filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
     mut group: Option<&mut Group>,
-) -> Result<Vec<usize>, (&'static str, Rejection)> {
+) -> Result<Cow<'a, [u32]>, (&'static str, Rejection)> {
     let Cycle { snapshot, .. } = attempt.cycle;
     let mut only: Option<(BTreeSet<&str>, Vec<&'static str>)> = None;
     for plugin in profile.filters() {
@@ -257,29 +296,28 @@ fn pre_filter<'a>(
             PreFilter::Reject(rejection) => return Err((plugin.name(), rejection)),
         }
     }
-    let Some((names, by)) = only else { return Ok(snapshot.in_order().collect()) };
+    let Some((names, by)) = only else { return Ok(snapshot.in_order().into()) };
     let reason = format!("node(s) didn't satisfy plugin(s) [{}]", by.join(" "));
     attempt.diagnosis.absent = Some(Rejection::unresolvable(reason));
     attempt.diagnosis.plugins.extend(by);
-    Ok(names.iter().filter_map(|name| snapshot.place(name)).collect())
+    Ok(names.iter().filter_map(|name| snapshot.place(name)).map(|at| at as u32).collect())
 }
 
-fn find_feasible<'a>(profile: &Profile, attempt: &mut Attempt<'a>, candidates: &[usize]) -> Vec<&'a NodeInfo> {
+fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32]) -> Vec<usize> {
     let snapshot = attempt.cycle.snapshot;
-    let node = |at: usize| &*snapshot.nodes()[at];
-    if let Some(nominated) = snapshot.place(&attempt.cycle.pod.nominated_node)
-        && candidates.contains(&nominated)
-        && attempt.judge(nominated).is_ok()
+    // A promise is known here before the pod's status tells of it.
+    if let Some(nominated) = snapshot.place(&attempt.cycle.pod.nominated_node).or(attempt.promised)
+        && candidates.contains(&(nominated as u32))
+        && attempt.fits(&snapshot.nodes()[nominated]).is_ok()
     {
-        return vec![node(nominated)];
+        return vec![nominated];
     }
     let wanted = wanted_nodes(profile.percentage_of_nodes_to_score, candidates.len());
     let start = if candidates.is_empty() { 0 } else { mix(attempt.seed) as usize % candidates.len() };
     let mut feasible = Vec::new();
     for at in candidates[start..].iter().chain(&candidates[..start]) {
-        match attempt.judge(*at) {
-            Ok(()) => feasible.push(node(*at)),
-            Err((plugin, rejection)) => attempt.diagnosis.reject(*at, plugin, rejection),
+        if attempt.judge(*at as usize) {
+            feasible.push(*at as usize);
         }
         if feasible.len() == wanted {
             break;
@@ -301,7 +339,14 @@ fn wanted_nodes(percentage: Option<u8>, nodes: usize) -> usize {
 }
 
 /// The weighted sum of every scoring plugin's opinion, node by node.
-fn total_scores(profile: &Profile, cycle: Cycle<'_>, nodes: &[&NodeInfo], mut group: Option<&mut Group>) -> Vec<i64> {
+fn total_scores(
+    profile: &Profile,
+    cycle: Cycle<'_>,
+    places: &[usize],
+    mut class: Option<&mut Class>,
+    mut group: Option<&mut Group>,
+) -> Vec<i64> {
+    let nodes: &[&NodeInfo] = &Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
     let mut totals = vec![0; nodes.len()];
     for (plugin, weight) in profile.scores() {
         let kept = group.as_deref_mut().and_then(|group| group.scores.take(plugin.name(), cycle.snapshot));
@@ -310,7 +355,16 @@ fn total_scores(profile: &Profile, cycle: Cycle<'_>, nodes: &[&NodeInfo], mut gr
             None => plugin.pre_score(cycle, nodes),
         };
         let Some(scorer) = scorer else { continue };
-        let mut scores: Vec<i64> = nodes.iter().map(|n| scorer.score(n)).collect();
+        let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
+            Some(class) => {
+                let known = class.scores.entry(plugin.name()).or_default();
+                let score = |(at, node): (&usize, &&NodeInfo)| {
+                    known.get_or(*at, cycle.snapshot.version(*at), || scorer.score(node))
+                };
+                places.iter().zip(nodes).map(score).collect()
+            }
+            None => nodes.iter().map(|node| scorer.score(node)).collect(),
+        };
         scorer.normalize(nodes, &mut scores);
         totals.iter_mut().zip(scores).for_each(|(total, score)| *total += score * weight);
         if let (Some(group), Some(sums)) = (&mut group, scorer.into_sums()) {
@@ -321,10 +375,10 @@ fn total_scores(profile: &Profile, cycle: Cycle<'_>, nodes: &[&NodeInfo], mut gr
 }
 
 /// The best node; among equals the seed decides.
-fn select(nodes: &[&NodeInfo], totals: &[i64], seed: u64) -> Arc<str> {
+fn select(nodes: &[usize], totals: &[i64], seed: u64) -> usize {
     let best = totals.iter().copied().max().expect("there are several nodes");
     let equals: Vec<usize> = (0..nodes.len()).filter(|i| totals[*i] == best).collect();
-    nodes[equals[mix(!seed) as usize % equals.len()]].name.clone()
+    nodes[equals[mix(!seed) as usize % equals.len()]]
 }
 
 /// Spreads consecutive seeds over the whole range (SplitMix64's finalizer).

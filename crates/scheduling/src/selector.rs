@@ -97,6 +97,14 @@ impl Selector {
         Selector { requirements: requirements.into() }
     }
 
+    /// The labels that everything has which matches.
+    pub fn equalities(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.requirements.iter().filter_map(|requirement| match &requirement.operator {
+            Operator::In(values) if values.len() == 1 => Some((&*requirement.key, &*values[0])),
+            _ => None,
+        })
+    }
+
     pub fn is_everything(&self) -> bool {
         self.requirements.is_empty()
     }

@@ -11,6 +11,8 @@ use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
+use crate::census::{Census, Hosts};
+use crate::devices::Devices;
 use crate::labels::Labels;
 use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo};
@@ -50,6 +52,8 @@ pub struct Snapshot {
     order: OnceLock<Arc<[u32]>>,
     homeless: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     images: HashMap<Box<str>, usize>,
+    /// Of all pods, the homeless too.
+    census: Census,
     /// Pods that preemption made room for, by the node that was freed.
     nominated: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     /// The same the other way round, by uid.
@@ -64,6 +68,7 @@ pub struct Snapshot {
     budgets: BTreeMap<Key, Budget>,
     budgets_version: u64,
     pub storage: Storage,
+    pub devices: Devices,
 }
 
 /// What preemption needs of a PodDisruptionBudget.
@@ -106,13 +111,27 @@ impl Snapshot {
     }
 
     /// The places of all nodes, taking one of every zone in turn.
-    pub fn in_order(&self) -> impl ExactSizeIterator<Item = usize> {
-        let order = self.order.get_or_init(|| interleave(&self.nodes));
-        order.iter().map(|at| *at as usize)
+    pub fn in_order(&self) -> &[u32] {
+        self.order.get_or_init(|| interleave(&self.nodes))
+    }
+
+    pub(crate) fn census(&self) -> &Census {
+        &self.census
+    }
+
+    /// These nodes, or all; in no order that anybody may count on.
+    pub(crate) fn among<'a>(&'a self, hosts: Option<&'a Hosts>) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
+        let some = hosts.into_iter().flat_map(Hosts::keys).filter_map(|name| self.node(name));
+        some.chain(if hosts.is_some() { &[] } else { self.nodes() })
     }
 
     pub fn version(&self, at: usize) -> u64 {
         self.versions[at]
+    }
+
+    /// It moves on whenever a node changes, or what is on it.
+    pub fn clock(&self) -> u64 {
+        self.clock
     }
 
     pub fn moved(&self) -> u64 {
@@ -223,6 +242,7 @@ impl Snapshot {
 
     /// Puts a pod on the node it names.
     pub fn add_pod(&mut self, node: &str, pod: Arc<PodInfo>) {
+        self.census.add(node, &pod);
         match self.place(node) {
             Some(at) => {
                 Arc::make_mut(&mut self.nodes[at]).add_pod(pod.clone());
@@ -234,15 +254,17 @@ impl Snapshot {
     }
 
     pub fn remove_pod(&mut self, node: &str, uid: &str) -> Option<Arc<PodInfo>> {
-        match self.place(node) {
+        let gone = match self.place(node) {
             Some(at) => {
                 self.touch(at);
                 let gone = Arc::make_mut(&mut self.nodes[at]).remove_pod(uid)?;
                 self.log(at, gone.clone(), false);
-                Some(gone)
+                gone
             }
-            None => remove_from(&mut self.homeless, node, uid),
-        }
+            None => remove_from(&mut self.homeless, node, uid)?,
+        };
+        self.census.remove(node, &gone);
+        Some(gone)
     }
 
     /// Promises a node to a pod, and to it no other.
@@ -308,7 +330,7 @@ mod tests {
     use serde_json::json;
 
     fn order(snapshot: &Snapshot) -> Vec<&str> {
-        snapshot.in_order().map(|at| &*snapshot.nodes()[at].name).collect()
+        snapshot.in_order().iter().map(|at| &*snapshot.nodes()[*at as usize].name).collect()
     }
 
     #[test]

@@ -188,6 +188,8 @@ pub struct Variables {
     names: HashMap<String, Value>,
     pub(crate) shapes: Shapes,
     lazy: Lazy,
+    /// Maps in which a missing key stands for an empty map.
+    lenient: Vec<Map>,
     spent: Cell<usize>,
 }
 

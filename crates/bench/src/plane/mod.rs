@@ -1,10 +1,13 @@
 //! A whole control plane with hollow nodes, on this machine alone: how many pods a second it makes, places and starts.
 //!
 //! `scheduling`: pods that wait already when the scheduler starts, until the last of them has a node. `deployments`: from the
-//! first request for a Deployment until all pods of all of them are available.
+//! first request for a Deployment until all pods of all of them are available. `replicasets`: ReplicaSets that wait when the
+//! controller manager starts, until all of their pods are made. `failover`: from the end of a leader until the standby has acted.
 
+mod failover;
 mod seen;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,9 +21,14 @@ use tokio::time::Instant;
 use crate::api::connection::{Ask, Connection};
 use crate::api::server::Server;
 use crate::interrupts::unless_stopped;
-use crate::process::Process;
+use crate::process::{Process, Usage};
 
 const WRITERS: usize = 128;
+/// For how long the daemons are watched when all is done.
+const REST: Duration = Duration::from_secs(5);
+const MADE: &str = "/api/v1/pods?watch=1";
+const BOUND: &str = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D";
+const APPS: &str = "/apis/apps/v1/namespaces/default";
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 
 /// Measures a control plane with hollow nodes
@@ -45,9 +53,9 @@ pub struct Flags {
     /// Pods of each
     #[arg(long, default_value_t = 10)]
     replicas: usize,
-    /// `scheduling` or `deployments`; both unless it is given
-    #[arg(long)]
-    only: Option<String>,
+    /// Of `scheduling`, `deployments`, `replicasets` and `failover`; all unless it is given
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
     /// How long a row may take, in seconds
     #[arg(long, default_value_t = 600)]
     seconds: u64,
@@ -58,16 +66,22 @@ type Row = fn(&Flags, usize) -> futures::future::LocalBoxFuture<'_, Result<Value
 const ROWS: &[(&str, Row)] = &[
     ("scheduling", |flags, nodes| Box::pin(scheduling(flags, nodes))),
     ("deployments", |flags, nodes| Box::pin(deployments(flags, nodes))),
+    ("replicasets", |flags, nodes| Box::pin(replica_sets(flags, nodes))),
+    ("failover", |flags, nodes| Box::pin(failover::measure(flags, nodes))),
 ];
 
 /// Measures everything planned. Ends early, with everything removed, on Ctrl-C and its like.
 pub async fn run(flags: Flags) -> Result<()> {
-    let wanted = |name: &str| flags.only.as_deref().is_none_or(|only| only == name);
-    ensure!(ROWS.iter().any(|(name, _)| wanted(name)), "--only: there is no row {:?}", flags.only);
+    let wanted = |name: &str| flags.only.is_empty() || flags.only.iter().any(|only| only == name);
+    for only in &flags.only {
+        ensure!(ROWS.iter().any(|(name, _)| name == only), "--only: there is no row {only:?}");
+    }
     unless_stopped(async {
-        for (_, row) in ROWS.iter().filter(|(name, _)| wanted(name)) {
+        for (name, row) in ROWS.iter().filter(|(name, _)| wanted(name)) {
             for &nodes in &flags.nodes {
-                println!("{}", row(&flags, nodes).await?);
+                let mut line = row(&flags, nodes).await?;
+                (line["bench"], line["nodes"]) = (json!(name), json!(nodes));
+                println!("{line}");
             }
         }
         Ok(())
@@ -97,8 +111,19 @@ impl<'a> Plane<'a> {
     }
 
     fn daemon(&self, name: &str) -> Result<Process> {
-        let flags = ["--leader-elect=false", "--secure-port=0"].map(str::to_owned);
+        self.daemon_with(name, &["--leader-elect=false"])
+    }
+
+    fn daemon_with(&self, name: &str, flags: &[&str]) -> Result<Process> {
+        let flags: Vec<String> = flags.iter().chain(&["--secure-port=0"]).map(ToString::to_string).collect();
         self.server.start_daemon(&self.flags.bin.join(name), &flags)
+    }
+
+    /// Waits until a watch has seen so many objects come. They are not read: that would take from what is measured.
+    async fn count(&self, watch: &str, count: usize) -> Result<()> {
+        let limit = Duration::from_secs(self.flags.seconds);
+        let all = seen::added(&self.connections[0], watch, count);
+        tokio::time::timeout(limit, all).await.with_context(|| format!("not all of {watch} within {limit:?}"))?
     }
 
     /// Waits until so many objects of a collection are as they should be.
@@ -123,74 +148,111 @@ impl<'a> Plane<'a> {
         Ok(counted.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     }
 
-    fn memory(&self, others: &[(&str, &Process)]) -> Result<Value> {
-        let mib = |bytes: u64| bytes >> 20;
-        let mut memory = json!({
-            "kube-apiserver": mib(self.server.usage()?.peak_memory_bytes),
-            "kube-store": mib(self.server.usage_of_store()?.peak_memory_bytes),
-            "hollow": mib(self.hollow.usage()?.peak_memory_bytes),
-        });
-        for (name, process) in others {
-            memory[*name] = mib(process.usage()?.peak_memory_bytes).into();
+    /// What every process has used so far.
+    fn usage(&self, daemons: &[(&'static str, &Process)]) -> Result<Used> {
+        let mut used = Used::from([
+            ("kube-apiserver", self.server.usage()?),
+            ("kube-store", self.server.usage_of_store()?),
+            ("hollow", self.hollow.usage()?),
+            ("bench", Usage::of(std::process::id())?),
+        ]);
+        for (name, process) in daemons {
+            used.insert(name, process.usage()?);
         }
-        Ok(memory)
+        Ok(used)
     }
+
+    async fn begin(&self) -> Result<Begun> {
+        Ok(Begun { requests: self.requests().await?, used: self.usage(&[])?, at: Instant::now() })
+    }
+
+    /// The line of a row that has ended just now.
+    async fn line(&self, begun: Begun, pods: usize, daemons: &[(&'static str, &Process)]) -> Result<Value> {
+        let (seconds, used) = (begun.at.elapsed().as_secs_f64(), self.usage(daemons)?);
+        let round = |value: f64| (value * 100.0).round() / 100.0;
+        let requests = (self.requests().await? - begun.requests) / pods as f64;
+        let memory: BTreeMap<_, _> = used.iter().map(|(name, used)| (name, used.peak_memory_bytes >> 20)).collect();
+        Ok(json!({
+            "pods": pods, "seconds": round(seconds), "ours": (pods as f64 / seconds).round(), "unit": "pods/s",
+            "requests_per_pod": round(requests), "cpu_us_per_pod": spent(&begun.used, &used, pods), "peak_memory_mib": memory,
+        }))
+    }
+}
+
+type Used = BTreeMap<&'static str, Usage>;
+
+struct Begun {
+    at: Instant,
+    requests: f64,
+    used: Used,
+}
+
+/// Microseconds of processor time of each process for one of so many.
+fn spent(before: &Used, after: &Used, count: usize) -> BTreeMap<&'static str, u128> {
+    let earlier = |name: &str| before.get(name).map_or(Duration::ZERO, |used| used.cpu);
+    after.iter().map(|(name, used)| (*name, (used.cpu - earlier(name)).as_micros() / count as u128)).collect()
 }
 
 async fn post(connection: &Connection, path: &str, object: &Value) -> Result<()> {
     connection.ask(Ask::json(Method::POST, path, object.to_string())).await
 }
 
-fn template() -> Value {
+fn template(app: &str) -> Value {
     let requests = json!({"cpu": "10m", "memory": "32Mi"});
     let container = json!({"name": "main", "image": "main", "resources": {"requests": requests}});
     // New nodes are tainted until a controller has seen that they are ready, and for `scheduling` none runs.
     let tolerations = json!([{"operator": "Exists"}]);
-    json!({"metadata": {"labels": {"app": "load"}}, "spec": {"containers": [container], "tolerations": tolerations}})
+    json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [container], "tolerations": tolerations}})
+}
+
+fn pod(n: usize) -> Value {
+    let mut pod = template("load");
+    pod["metadata"]["name"] = format!("pod-{n}").into();
+    pod
+}
+
+/// A Deployment or a ReplicaSet.
+fn workload(n: usize, replicas: usize) -> Value {
+    let name = format!("web-{n}");
+    let spec = json!({"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template(&name)});
+    json!({"metadata": {"name": name}, "spec": spec})
 }
 
 async fn scheduling(flags: &Flags, nodes: usize) -> Result<Value> {
     let plane = Plane::start(flags, nodes).await?;
-    let pod = |n: usize| {
-        let mut pod = template();
-        pod["metadata"]["name"] = format!("pod-{n}").into();
-        pod
-    };
     plane.post_all(&format!("{NAMESPACE}/pods"), flags.pods, pod).await?;
-    let started = Instant::now();
+    let begun = plane.begin().await?;
     let scheduler = plane.daemon("kube-scheduler")?;
-    plane.until("/api/v1/pods", flags.pods, |pod| pod["spec"]["nodeName"].is_string()).await?;
-    let seconds = started.elapsed().as_secs_f64();
-    let memory = plane.memory(&[("kube-scheduler", &scheduler)])?;
-    Ok(line("scheduling", nodes, flags.pods, seconds, None, memory))
+    plane.count(BOUND, flags.pods).await?;
+    plane.line(begun, flags.pods, &[("kube-scheduler", &scheduler)]).await
 }
 
 async fn deployments(flags: &Flags, nodes: usize) -> Result<Value> {
     let plane = Plane::start(flags, nodes).await?;
-    let scheduler = plane.daemon("kube-scheduler")?;
-    let manager = plane.daemon("kube-controller-manager")?;
-    let deployment = |n: usize| {
-        json!({"metadata": {"name": format!("web-{n}")}, "spec": {"replicas": flags.replicas,
-            "selector": {"matchLabels": {"app": "load"}}, "template": template()}})
-    };
-    let (before, started) = (plane.requests().await?, Instant::now());
-    let path = "/apis/apps/v1/namespaces/default/deployments";
-    plane.post_all(path, flags.deployments, deployment).await?;
-    let available = |found: &Value| {
-        let (wanted, status) = (&found["spec"]["replicas"], &found["status"]);
-        status["availableReplicas"] == *wanted
-    };
-    plane.until(path, flags.deployments, available).await?;
-    let seconds = started.elapsed().as_secs_f64();
-    let pods = flags.deployments * flags.replicas;
-    let requests = (plane.requests().await? - before) / pods as f64;
-    let memory = plane.memory(&[("kube-scheduler", &scheduler), ("kube-controller-manager", &manager)])?;
-    Ok(line("deployments", nodes, pods, seconds, Some(requests), memory))
+    let (scheduler, manager) = (plane.daemon("kube-scheduler")?, plane.daemon("kube-controller-manager")?);
+    let daemons = [("kube-scheduler", &scheduler), ("kube-controller-manager", &manager)];
+    // The controllers have their own to do about new nodes.
+    plane.until("/api/v1/nodes", nodes, |node| node["spec"]["taints"].is_null()).await?;
+    let begun = Begun { used: plane.usage(&daemons)?, ..plane.begin().await? };
+    let path = format!("{APPS}/deployments");
+    plane.post_all(&path, flags.deployments, |n| workload(n, flags.replicas)).await?;
+    let available = |found: &Value| found["status"]["availableReplicas"] == found["spec"]["replicas"];
+    plane.until(&path, flags.deployments, available).await?;
+    let mut line = plane.line(begun, flags.deployments * flags.replicas, &daemons).await?;
+    // Events are still being written.
+    tokio::time::sleep(REST).await;
+    let before = plane.usage(&daemons)?;
+    tokio::time::sleep(REST).await;
+    line["cpu_us_per_second_at_rest"] = json!(spent(&before, &plane.usage(&daemons)?, REST.as_secs() as usize));
+    Ok(line)
 }
 
-fn line(bench: &str, nodes: usize, pods: usize, seconds: f64, requests: Option<f64>, memory: Value) -> Value {
-    let round = |value: f64| (value * 100.0).round() / 100.0;
-    json!({"bench": bench, "nodes": nodes, "pods": pods, "seconds": round(seconds),
-        "ours": (pods as f64 / seconds).round(), "unit": "pods/s", "requests_per_pod": requests.map(round),
-        "peak_memory_mib": memory})
+async fn replica_sets(flags: &Flags, nodes: usize) -> Result<Value> {
+    let (plane, pods) = (Plane::start(flags, nodes).await?, flags.deployments * flags.replicas);
+    plane.post_all(&format!("{APPS}/replicasets"), flags.deployments, |n| workload(n, flags.replicas)).await?;
+    let begun = plane.begin().await?;
+    let manager =
+        plane.daemon_with("kube-controller-manager", &["--leader-elect=false", "--controllers=replicaset"])?;
+    plane.count(MADE, pods).await?;
+    plane.line(begun, pods, &[("kube-controller-manager", &manager)]).await
 }

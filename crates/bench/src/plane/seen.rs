@@ -10,28 +10,52 @@ use crate::api::connection::{Ask, Connection};
 
 /// Until so many of a collection are as they should be, all at the same time.
 pub async fn until(connection: &Connection, path: &str, count: usize, holds: fn(&Value) -> bool) -> Result<()> {
-    let mut watch = connection.begin(Ask::get(format!("{path}?watch=1"))).await?;
-    let (mut line, mut good) = (Vec::new(), HashSet::new());
+    let mut good = HashSet::new();
+    let note = |line: &[u8]| {
+        let event: Value = serde_json::from_slice(line)?;
+        let object = &event["object"];
+        let uid = object["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
+        if event["type"] != "DELETED" && holds(object) {
+            good.insert(uid)
+        } else {
+            good.remove(&uid)
+        };
+        Ok(good.len())
+    };
+    follow(connection, &format!("{path}?watch=1"), count, note).await
+}
+
+/// Until so many objects have come into a watch.
+pub async fn added(connection: &Connection, watch: &str, count: usize) -> Result<()> {
+    let mut seen = 0;
+    let note = |line: &[u8]| {
+        seen += usize::from(line.starts_with(br#"{"type":"ADDED""#));
+        Ok(seen)
+    };
+    follow(connection, watch, count, note).await
+}
+
+/// `note` is given each event, and says how many there are by now.
+async fn follow(
+    connection: &Connection,
+    path: &str,
+    count: usize,
+    mut note: impl FnMut(&[u8]) -> Result<usize>,
+) -> Result<()> {
+    let mut watch = connection.begin(Ask::get(path.to_owned())).await?;
+    let (mut line, mut so_far) = (Vec::new(), 0);
     while let Some(frame) = watch.frame().await {
         let frame = frame?;
         for part in frame.data_ref().into_iter().flat_map(|data| data.split_inclusive(|byte| *byte == b'\n')) {
             line.extend_from_slice(part);
-            if !line.ends_with(b"\n") {
-                continue;
+            if line.ends_with(b"\n") {
+                so_far = note(&line)?;
+                line.clear();
             }
-            let event: Value = serde_json::from_slice(&line)?;
-            line.clear();
-            let object = &event["object"];
-            let uid = object["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
-            if event["type"] != "DELETED" && holds(object) {
-                good.insert(uid)
-            } else {
-                good.remove(&uid)
-            };
-            if good.len() >= count {
+            if so_far >= count {
                 return Ok(());
             }
         }
     }
-    bail!("the watch of {path} has ended with {} of {count}", good.len())
+    bail!("the watch of {path} has ended with {so_far} of {count}")
 }

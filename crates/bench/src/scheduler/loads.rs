@@ -7,25 +7,35 @@ pub const NODES: usize = 5_000;
 pub struct Load {
     pub name: &'static str,
     /// Pods a second.
-    pub threshold: f64,
-    pub before_count: usize,
-    pub before: fn() -> Value,
-    pub count: usize,
-    pub pod: fn() -> Value,
+    pub threshold: Option<f64>,
+    pub before: Pods,
+    pub measured: Pods,
+    /// Whether nodes come and go meanwhile, and pods that fit nowhere.
+    pub churns: bool,
 }
+
+/// So many, each made from its number.
+pub type Pods = (usize, fn(usize) -> Value);
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const HOST: &str = "kubernetes.io/hostname";
 
-#[rustfmt::skip]
+const fn load(name: &'static str, threshold: Option<f64>, before: Pods, measured: Pods) -> Load {
+    Load { name, threshold, before, measured, churns: false }
+}
+
 pub const LOADS: &[Load] = &[
-    Load { name: "basic", threshold: 680.0, before_count: 1_000, before: plain, count: 10_000, pod: plain },
-    Load { name: "node-affinity", threshold: 220.0, before_count: 5_000, before: plain, count: 10_000, pod: node_affinity },
-    Load { name: "pod-affinity", threshold: 70.0, before_count: 5_000, before: pod_affinity, count: 5_000, pod: pod_affinity },
-    Load { name: "pod-anti-affinity", threshold: 60.0, before_count: 1_000, before: anti_affinity, count: 2_000, pod: anti_affinity },
-    Load { name: "spreading", threshold: 460.0, before_count: 5_000, before: plain, count: 5_000, pod: spreading },
-    Load { name: "preemption", threshold: 570.0, before_count: 20_000, before: low, count: 5_000, pod: high },
-    Load { name: "unschedulable", threshold: 570.0, before_count: 1_000, before: plain, count: 5_000, pod: too_large },
+    load("basic", Some(680.0), (1_000, plain), (10_000, plain)),
+    load("basic-50k", None, (1_000, plain), (50_000, plain)),
+    load("node-affinity", Some(220.0), (5_000, plain), (10_000, node_affinity)),
+    load("pod-affinity", Some(70.0), (5_000, pod_affinity), (5_000, pod_affinity)),
+    load("pod-anti-affinity", Some(60.0), (1_000, anti_affinity), (2_000, anti_affinity)),
+    load("spreading", Some(460.0), (5_000, plain), (5_000, spreading)),
+    load("preemption", Some(570.0), (20_000, low), (5_000, high)),
+    load("daemonset", None, (1_000, plain), (NODES, for_its_node)),
+    Load { churns: true, ..load("churn", None, (1_000, plain), (10_000, plain)) },
+    load("unschedulable", None, (1_000, plain), (10_000, too_large)),
+    load("backlog", None, (10_000, too_large), (10_000, plain)),
 ];
 
 fn sized(cpu: &str, priority: i32) -> Value {
@@ -34,24 +44,24 @@ fn sized(cpu: &str, priority: i32) -> Value {
         "containers": [{"name": "main", "resources": {"requests": requests}}]}})
 }
 
-fn plain() -> Value {
+fn plain(_: usize) -> Value {
     sized("100m", 0)
 }
 
-fn low() -> Value {
+fn low(_: usize) -> Value {
     sized("900m", 0)
 }
 
-fn high() -> Value {
+fn high(_: usize) -> Value {
     sized("3000m", 10)
 }
 
-fn too_large() -> Value {
+pub fn too_large(_: usize) -> Value {
     sized("9", 0)
 }
 
-fn node_affinity() -> Value {
-    let mut pod = plain();
+fn node_affinity(_: usize) -> Value {
+    let mut pod = plain(0);
     let terms = json!([{"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["zone-0", "zone-1"]}]}]);
     let required = json!({"nodeSelectorTerms": terms});
     pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] = required;
@@ -59,23 +69,32 @@ fn node_affinity() -> Value {
 }
 
 fn near(kind: &str, key: &str) -> Value {
-    let mut pod = plain();
+    let mut pod = plain(0);
     let term = json!({"labelSelector": {"matchLabels": {"app": "load"}}, "topologyKey": key});
     pod["spec"]["affinity"][kind]["requiredDuringSchedulingIgnoredDuringExecution"] = json!([term]);
     pod
 }
 
-fn pod_affinity() -> Value {
+fn pod_affinity(_: usize) -> Value {
     near("podAffinity", ZONE)
 }
 
-fn anti_affinity() -> Value {
+fn anti_affinity(_: usize) -> Value {
     near("podAntiAffinity", HOST)
 }
 
-fn spreading() -> Value {
-    let mut pod = plain();
+fn spreading(_: usize) -> Value {
+    let mut pod = plain(0);
     pod["spec"]["topologySpreadConstraints"] = json!([{"maxSkew": 5, "topologyKey": ZONE,
         "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {"matchLabels": {"app": "load"}}}]);
+    pod
+}
+
+fn for_its_node(index: usize) -> Value {
+    let mut pod = plain(0);
+    let terms =
+        json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [format!("node-{index}")]}]}]);
+    pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
+        json!({"nodeSelectorTerms": terms});
     pod
 }

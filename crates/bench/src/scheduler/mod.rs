@@ -5,6 +5,7 @@
 
 mod loads;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,8 @@ use scheduler::metrics::Metrics;
 use scheduling::{NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
-use loads::{LOADS, Load};
+use crate::growth::{self, Point};
+use loads::{LOADS, Load, Pods};
 
 /// Measures how many pods a second the scheduler decides about
 #[derive(Debug, Parser)]
@@ -32,83 +34,111 @@ pub struct Flags {
     /// Seed of the choice among equal nodes
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Writes a chart of how the time for a pod grows with the nodes here, as SVG
+    #[arg(long, value_name = "FILE")]
+    pub chart: Option<PathBuf>,
 }
+
+/// With churn, after so many decisions a node comes or goes, and a pod that fits nowhere.
+const CHURN: usize = 100;
 
 /// What a load came to.
 struct Measured {
-    decided: usize,
+    pods: usize,
+    bound: usize,
     elapsed: Duration,
     slowest: Duration,
 }
 
+impl Measured {
+    fn rate(&self) -> f64 {
+        self.pods as f64 / self.elapsed.as_secs_f64()
+    }
+}
+
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
     println!("load                nodes    pods     pods/s  threshold   ratio    max ms");
-    let mut lines = Vec::new();
+    let (mut lines, mut points) = (Vec::new(), Vec::new());
     for load in LOADS.iter().filter(|load| load.name.contains(&flags.only)) {
         for nodes in &flags.nodes {
             let measured = measure(load, *nodes, flags.seed)?;
             lines.push(report(load, *nodes, &measured));
+            points.push(Point { name: load.name, size: *nodes, figure: 1e6 / measured.rate() });
         }
     }
     lines.iter().for_each(|line| println!("{line}"));
-    Ok(())
+    let Some(file) = &flags.chart else { return Ok(()) };
+    let chart = growth::svg("time of the scheduler for one pod, in µs", "nodes", &points);
+    std::fs::write(file, chart).with_context(|| format!("cannot write {}", file.display()))
 }
 
 /// Prints the row of the table; returns the same as JSON.
 fn report(load: &Load, nodes: usize, measured: &Measured) -> Value {
-    let rate = measured.decided as f64 / measured.elapsed.as_secs_f64();
-    // The thresholds are of 5,000 nodes.
-    let ratio = rate / load.threshold;
+    let (name, pods, rate) = (load.name, measured.pods, measured.rate());
+    let threshold = load.threshold.filter(|_| nodes == loads::NODES);
+    let ratio = threshold.map(|threshold| (rate / threshold * 10.0).round() / 10.0);
     let slowest = measured.slowest.as_secs_f64() * 1e3;
-    let (name, decided, threshold) = (load.name, measured.decided, load.threshold);
-    println!("{name:<18} {nodes:>6} {decided:>7} {rate:>10.0} {threshold:>10.0} {ratio:>7.1} {slowest:>9.2}");
+    let [shown, times] = [threshold, ratio].map(|figure| figure.map_or("-".to_owned(), |figure| figure.to_string()));
+    println!("{name:<18} {nodes:>6} {pods:>7} {rate:>10.0} {shown:>10} {times:>7} {slowest:>9.2}");
     json!({
-        "bench": "scheduler", "load": name, "nodes": nodes, "pods": decided, "ours": rate.round(), "peer": threshold,
-        "ratio": (ratio * 10.0).round() / 10.0, "unit": "1/s", "max_ms": (slowest * 100.0).round() / 100.0,
+        "bench": "scheduler", "load": name, "nodes": nodes, "pods": pods, "bound": measured.bound, "ours": rate.round(),
+        "peer": threshold, "ratio": ratio, "unit": "1/s", "max_ms": (slowest * 100.0).round() / 100.0,
     })
 }
 
 fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
     let config = Config::load(None)?;
     let mut core = Core::new(config.profiles, config.backoff, seed, Metrics::new(&Registry::default()));
-    let mut now = Instant::now();
+    let now = Instant::now();
     for index in 0..nodes {
         core.node_changed(&node(index)?, now);
     }
     // What is there before goes the same way, unmeasured.
-    let shares = nodes as f64 / loads::NODES as f64;
-    let scaled = |pods: usize| ((pods as f64 * shares) as usize).max(1);
-    place(&mut core, pods("before", scaled(load.before_count), load.before)?, &mut now)?;
-    place(&mut core, pods("pod", scaled(load.count), load.pod)?, &mut now)
+    let scaled = |(count, make): Pods| ((count * nodes / loads::NODES).max(1), make);
+    place(&mut core, pods("before", scaled(load.before))?, None, now)?;
+    let stranger = PodInfo { priority: 10, ..pods("stranger", (1, loads::too_large))?.remove(0) };
+    let churn = load.churns.then_some((node(nodes)?, Arc::new(stranger)));
+    place(&mut core, pods("pod", scaled(load.measured))?, churn, now)
 }
 
-/// Decides until all of the pods have a node, or none of those left can have one.
-fn place(core: &mut Core, pods: Vec<PodInfo>, now: &mut Instant) -> anyhow::Result<Measured> {
-    let wanted = pods.len();
-    for pod in pods {
-        core.pod_changed(Arc::new(pod), *now);
-    }
-    let (mut decided, mut slowest, mut turned_down) = (0, Duration::ZERO, 0);
+/// Decides until nobody is left whom anything could help. Time stands still: an idle scheduler waits for no back-off.
+fn place(
+    core: &mut Core,
+    pods: Vec<PodInfo>,
+    churn: Option<(NodeInfo, Arc<PodInfo>)>,
+    now: Instant,
+) -> anyhow::Result<Measured> {
+    let mut measured = Measured { pods: pods.len(), bound: 0, elapsed: Duration::ZERO, slowest: Duration::ZERO };
     let started = Instant::now();
-    while decided < wanted && turned_down < 2 * wanted {
+    pods.into_iter().for_each(|pod| core.pod_changed(Arc::new(pod), now));
+    for turn in 0.. {
+        if let Some((node, pod)) = churn.as_ref().filter(|_| turn % CHURN == 0) {
+            stir(core, node, pod, now);
+        }
         let begun = Instant::now();
-        let effect = core.step(*now);
-        slowest = slowest.max(begun.elapsed());
+        let effect = core.step(now);
+        measured.slowest = measured.slowest.max(begun.elapsed());
         match effect {
             Some(Effect::Bind(binding)) => {
-                decided += 1;
-                confirm(core, &binding, *now);
+                measured.bound += 1;
+                confirm(core, &binding, now);
             }
-            Some(Effect::Report(report)) => {
-                turned_down += 1;
-                report.victims.iter().for_each(|victim| core.pod_deleted(victim, *now));
-            }
-            Some(Effect::Tell(_) | Effect::Consult(_)) => anyhow::bail!("no load has claims, nor extenders"),
-            // Who waits for its back-off need not be waited for.
-            None => *now = core.deadline().context("pods wait for nothing")?.max(*now) + Duration::from_millis(1),
+            Some(Effect::Report(report)) => report.victims.iter().for_each(|victim| core.pod_deleted(victim, now)),
+            Some(_) => anyhow::bail!("no load has claims, nor extenders"),
+            None => break,
         }
     }
-    Ok(Measured { decided: decided.max(turned_down), elapsed: started.elapsed(), slowest })
+    Ok(Measured { elapsed: started.elapsed(), ..measured })
+}
+
+fn stir(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
+    if core.snapshot.node(&node.name).is_some() {
+        core.node_deleted(&node.name);
+        core.pod_deleted(pod, now);
+    } else {
+        core.node_changed(node, now);
+        core.pod_changed(pod.clone(), now);
+    }
 }
 
 /// As the watch would show it.
@@ -128,9 +158,9 @@ fn node(index: usize) -> anyhow::Result<NodeInfo> {
     Ok(NodeInfo::new(&serde_json::from_value(node)?))
 }
 
-fn pods(name: &str, count: usize, make: fn() -> Value) -> anyhow::Result<Vec<PodInfo>> {
+fn pods(name: &str, (count, make): Pods) -> anyhow::Result<Vec<PodInfo>> {
     let pod = |index| {
-        let mut pod = make();
+        let mut pod = make(index);
         pod["metadata"]["name"] = json!(format!("{name}-{index}"));
         pod["metadata"]["uid"] = json!(format!("{name}-{index}"));
         pod["metadata"]["namespace"] = json!("default");
@@ -147,7 +177,8 @@ mod tests {
     fn every_load_can_be_placed() {
         for load in LOADS {
             let measured = measure(load, 50, 1).expect("it runs");
-            assert!(measured.decided > 0, "{}", load.name);
+            let expected = if load.name == "unschedulable" { 0 } else { measured.pods };
+            assert_eq!(measured.bound, expected, "{}", load.name);
         }
     }
 }

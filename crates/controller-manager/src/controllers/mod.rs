@@ -16,6 +16,7 @@ mod cluster_role;
 mod cron_job;
 mod daemon_set;
 mod deployment;
+mod device_taint_eviction;
 mod disruption;
 mod endpoint_slice;
 mod endpoint_slice_mirroring;
@@ -28,6 +29,7 @@ mod node_lifecycle;
 mod pod_gc;
 mod replica_set;
 mod replication_controller;
+mod resource_claim;
 mod resource_quota;
 mod root_ca;
 mod service_account;
@@ -36,6 +38,7 @@ mod service_cidr;
 mod stateful_set;
 mod taint_eviction;
 mod ttl_after_finished;
+mod volume_attacher;
 mod volume_binder;
 mod volume_expander;
 
@@ -211,6 +214,24 @@ pub const TABLE: &[Row] = &[
         "vac-protection-controller",
         "volumeattributesclass-protection-controller",
         in_use::attributes_classes,
+    ),
+    row(
+        ["persistentvolume-attach-detach-controller", "attachdetach"],
+        "attachdetach-controller",
+        "attachdetach-controller",
+        volume_attacher::build,
+    ),
+    row(
+        ["resourceclaim-controller", "resource-claim-controller"],
+        "resource_claim",
+        "resource-claim-controller",
+        resource_claim::build,
+    ),
+    row(
+        ["device-taint-eviction-controller", "device-taint-eviction-controller"],
+        "device-taint-eviction-controller",
+        "device-taint-eviction-controller",
+        device_taint_eviction::build,
     ),
     row(["disruption-controller", "disruption"], "controllermanager", "disruption-controller", disruption::build),
     row(

@@ -15,13 +15,14 @@ type Check = fn(&Api, &Value) -> Vec<String>;
 pub fn missing(world: &World) -> Vec<String> {
     let api = &*world.api.lock();
     let mut found: Vec<String> = Vec::new();
-    let checks: [(&str, &str, Check); 6] = [
+    let checks: [(&str, &str, Check); 7] = [
         ("apps", "deployments", deployment),
         ("apps", "replicasets", replica_set),
         ("apps", "statefulsets", stateful_set),
         ("apps", "daemonsets", daemon_set),
         ("batch", "jobs", job),
         ("", "pods", pod),
+        ("resource.k8s.io", "resourceclaims", crate::devices::left_over),
     ];
     for (group, plural, check) in checks {
         for object in api.store.list(of(group, plural)) {

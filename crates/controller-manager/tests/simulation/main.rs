@@ -18,6 +18,7 @@
 #[allow(unsafe_code)]
 mod chance;
 mod clock;
+mod devices;
 mod dice;
 mod failover;
 mod goals;
@@ -44,11 +45,12 @@ const TO_REST: Duration = Duration::from_secs(30 * 60);
 const AT_REST: Duration = Duration::from_secs(60);
 
 /// What a run of this many seeds must have seen, else it shows nothing.
-const MUST_HAPPEN: [&str; 13] = [
+const MUST_HAPPEN: [&str; 14] = [
     "answers lost",
     "namespaces deleted",
     "nodes lost",
     "pods deleted",
+    "pods given devices",
     "processes killed after a write",
     "requests lost",
     "templates changed",
@@ -64,6 +66,7 @@ async fn live(seed: u64) -> Result<Figures, String> {
     clock::start();
     let world = World::new(seed);
     scenario::found(&world);
+    devices::publish(&world, &NODES, &[scenario::NAMESPACE, scenario::SHORT_LIVED]);
     let nodes = kubelet::Nodes::new(&world, &NODES);
     let kubelets = [tokio::spawn(nodes.clone().beat()), tokio::spawn(nodes.clone().run())];
     let daemons = [Daemon::keep(&world, world::controllers), Daemon::keep(&world, world::schedulers)];
@@ -77,6 +80,8 @@ async fn live(seed: u64) -> Result<Figures, String> {
             .expect("standard error is open");
     }
     history::broken(&world.api.lock())?;
+    let bound = devices::bound(&world.api.lock())?;
+    (0..bound).for_each(|_| world.count("pods given devices"));
     rested.map_err(|missing| format!("does not come to rest:\n  {}", missing.join("\n  ")))?;
     world.count("came to rest");
     stays(&world).await?;

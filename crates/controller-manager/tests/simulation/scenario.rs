@@ -11,7 +11,7 @@ use crate::rules::{Patch, of};
 use crate::world::World;
 
 pub const NAMESPACE: &str = "work";
-const SHORT_LIVED: &str = "short-lived";
+pub const SHORT_LIVED: &str = "short-lived";
 
 type Make = fn(&World) -> (&'static str, &'static str, Value);
 
@@ -32,7 +32,11 @@ pub fn found(world: &World) {
 pub async fn play(world: &Arc<World>, nodes: &Arc<Nodes>) {
     let mut made: Vec<(usize, String)> = Vec::new();
     for _ in 0..world.dice.within(2..5) {
-        let (group, plural, object) = world.dice.pick(WORKLOADS).expect("there are some")(world);
+        let (group, plural, mut object) = world.dice.pick(WORKLOADS).expect("there are some")(world);
+        // The pods of a DaemonSet cannot share what one node has.
+        if made.is_empty() && plural != "daemonsets" && world.dice.percent(40) {
+            crate::devices::claim(world, &mut object);
+        }
         let kind = of(group, plural);
         let mut api = world.api.lock();
         if let Ok(object) = api.create(kind, NAMESPACE, object.clone()) {

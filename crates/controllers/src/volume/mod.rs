@@ -3,6 +3,7 @@
 //! Binding takes three writes, each of which leads to the next plan: the volume names the claim, the claim names the volume,
 //! and the claim's status says so. Who loses a race for a volume loses at the first of them.
 
+pub mod attach;
 pub mod claim;
 pub mod expand;
 pub mod provision;

@@ -214,3 +214,39 @@ fn the_same_seed_makes_the_same_choices() {
     };
     assert_eq!(run(), run());
 }
+
+/// A pod for two fifths of a node, with a claim that has this status.
+fn claiming(rig: &mut Rig, name: &str, status: Value) -> Arc<PodInfo> {
+    let claim = json!({"metadata": {"namespace": "default", "name": "c", "uid": "c"}, "spec": {}, "status": status});
+    let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
+    rig.core.device_claim_changed(&("default".into(), "c".into()), Some(claim), rig.now);
+    let spec = json!({"resourceClaims": [{"name": "c", "resourceClaimName": "c"}],
+        "containers": [{"name": "c", "resources": {"requests": {"cpu": "400m"}}}]});
+    let pod = json!({"metadata": {"namespace": "default", "name": name, "uid": name}, "spec": spec});
+    let pod = Arc::new(PodInfo::new(&serde_json::from_value(pod).expect("a pod")));
+    rig.pod(&pod);
+    pod
+}
+
+#[test]
+fn a_pod_is_not_tried_while_its_claim_is_being_released() {
+    let mut rig = Rig::new(&["a"]);
+    claiming(&mut rig, "p", json!({"allocation": {"nodeSelector": {"nodeSelectorTerms": []}}}));
+    assert!(rig.report().release.is_some());
+    rig.node("b", json!({}));
+    assert!(rig.step().is_none());
+}
+
+#[test]
+fn pods_that_share_a_claim_write_it_in_turn_and_room_that_was_kept_comes_free() {
+    let mut rig = Rig::new(&["a"]);
+    let pods = ["p", "q", "r"].map(|name| claiming(&mut rig, name, json!({"allocation": {}})));
+    let steps = [rig.step(), rig.step()].map(|effect| match effect {
+        Some(Effect::Claim(mut claiming)) => claiming.steps.remove(0),
+        other => panic!("expected steps: {other:?}"),
+    });
+    assert!(matches!(steps, [Step::Reserve(_), Step::Await(_)]), "{steps:?}");
+    assert!(rig.report().message.contains("Insufficient cpu"));
+    rig.core.pod_deleted(&pods[1], rig.now);
+    assert!(matches!(rig.step(), Some(Effect::Claim(claiming)) if claiming.pod.uid == pods[2].uid));
+}

@@ -48,10 +48,10 @@ const NAME: &str = "DefaultPreemption";
 
 /// What making room on one node would cost.
 #[derive(Debug)]
-pub(crate) struct Room {
-    node: Arc<str>,
+pub struct Room {
+    pub node: Arc<str>,
     /// The most important first.
-    victims: Vec<Arc<PodInfo>>,
+    pub victims: Vec<Arc<PodInfo>>,
     regret: Regret,
 }
 
@@ -60,13 +60,18 @@ pub(crate) struct Room {
 type Regret = (usize, i32, i64, usize, Reverse<Option<Timestamp>>);
 
 impl Room {
-    /// Victims come with the most important first.
-    fn new(node: Arc<str>, victims: Vec<Arc<PodInfo>>, violations: usize) -> Self {
+    /// `violations`: of how many victims the eviction breaks a budget.
+    pub fn new(node: Arc<str>, mut victims: Vec<Arc<PodInfo>>, violations: usize) -> Self {
+        victims.sort_by(more_important_first);
         let highest = victims.first().map_or(i32::MIN, |v| v.priority);
         // Shifted so that more victims of negative priority still cost more.
         let sum = victims.iter().map(|v| i64::from(v.priority) + i64::from(i32::MAX) + 1).sum();
         let earliest = victims.iter().filter(|v| v.priority == highest).map(|v| v.started).min().flatten();
         Room { node, regret: (violations, highest, sum, victims.len(), Reverse(earliest)), victims }
+    }
+
+    pub fn violations(&self) -> usize {
+        self.regret.0
     }
 }
 
@@ -95,11 +100,12 @@ impl DefaultPreemption {
             return PostFilter { message: message.into(), ..PostFilter::default() };
         }
         let nodes = helpful_nodes(attempt);
-        let (candidates, diagnosis) = self.dry_run(attempt, &nodes);
-        match best(candidates) {
+        let (rooms, diagnosis) = self.dry_run(attempt, &nodes);
+        match best(&rooms) {
             Some(room) => PostFilter {
                 nomination: Nomination::Set(room.node.clone()),
                 victims: room.victims.clone(),
+                rooms,
                 ..PostFilter::default()
             },
             None => PostFilter { message: diagnosis.message(), nomination: Nomination::Clear, ..PostFilter::default() },
@@ -107,21 +113,21 @@ impl DefaultPreemption {
     }
 
     /// Tries nodes from a seeded start until there are enough candidates to choose from.
-    fn dry_run(&self, attempt: &mut Attempt<'_>, nodes: &[usize]) -> (Vec<Arc<Room>>, Diagnosis) {
+    fn dry_run(&self, attempt: &mut Attempt<'_>, nodes: &[u32]) -> (Vec<Arc<Room>>, Diagnosis) {
         let unhelpful = Rejection::unresolvable("Preemption is not helpful for scheduling");
-        let all_nodes = attempt.diagnosis.all_nodes;
-        let mut diagnosis = Diagnosis { all_nodes, absent: Some(unhelpful), ..Diagnosis::default() };
+        let mut diagnosis = Diagnosis::new(attempt.diagnosis.all_nodes);
+        diagnosis.absent = Some(unhelpful);
         let share = nodes.len() * self.min_candidate_nodes_percentage / 100;
         let enough = share.max(self.min_candidate_nodes_absolute).min(nodes.len());
         let start = if nodes.is_empty() { 0 } else { mix(attempt.seed) as usize % nodes.len() };
         let (mut candidates, mut harmless) = (Vec::new(), false);
         for at in nodes[start..].iter().chain(&nodes[..start]) {
-            match attempt.room(*at, select_victims) {
+            match attempt.room(*at as usize, select_victims) {
                 Ok(room) => {
-                    harmless |= room.regret.0 == 0;
+                    harmless |= room.violations() == 0;
                     candidates.push(room);
                 }
-                Err(rejection) => diagnosis.reject(*at, NAME, rejection),
+                Err(rejection) => diagnosis.reject(*at as usize, NAME, &rejection),
             }
             if harmless && candidates.len() >= enough {
                 break;
@@ -146,11 +152,11 @@ fn ineligible(attempt: &Attempt<'_>) -> Option<&'static str> {
 }
 
 /// The places of the nodes that were turned down for something eviction can change.
-fn helpful_nodes(attempt: &Attempt<'_>) -> Vec<usize> {
+fn helpful_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
     if let Some(rejection) = &attempt.diagnosis.pre_filter {
-        return if rejection.resolvable { attempt.cycle.snapshot.in_order().collect() } else { Vec::new() };
+        return if rejection.resolvable { attempt.cycle.snapshot.in_order().to_vec() } else { Vec::new() };
     }
-    attempt.diagnosis.nodes.iter().filter(|d| d.rejection.resolvable).map(|d| d.at).collect()
+    attempt.diagnosis.resolvable()
 }
 
 /// The fewest victims that make the pod fit on the node.
@@ -185,7 +191,6 @@ fn spare(attempt: &mut Attempt<'_>, node: &mut NodeInfo, potential: &[Arc<PodInf
             victims.push(pod);
         }
     }
-    victims.sort_by(more_important_first);
     (victims, violations)
 }
 
@@ -224,8 +229,9 @@ fn split_by_budget(pods: &[Arc<PodInfo>], snapshot: &Snapshot) -> (Vec<Arc<PodIn
     })
 }
 
-fn best(candidates: Vec<Arc<Room>>) -> Option<Arc<Room>> {
-    candidates.into_iter().reduce(|best, other| if other.regret < best.regret { other } else { best })
+/// Of equals the first.
+pub fn best(rooms: &[Arc<Room>]) -> Option<Arc<Room>> {
+    rooms.iter().min_by_key(|room| &room.regret).cloned()
 }
 
 #[cfg(test)]

@@ -77,8 +77,9 @@ impl<'a> Neighbours<'a> {
 
     fn new(cycle: Cycle<'a>) -> Self {
         let mut counts = Self::with(cycle, Counts::default());
-        for node in cycle.snapshot.nodes() {
-            if counts.near.is_empty() && counts.far.is_empty() {
+        let asks_nothing = counts.near.is_empty() && counts.far.is_empty();
+        for node in cycle.snapshot.among(asks_nothing.then(|| cycle.snapshot.census().with_affinity())) {
+            if asks_nothing {
                 node.anti_affinity_pods.iter().for_each(|p| counts.count_hostile(p, node, 1));
             } else {
                 node.pods.iter().for_each(|p| counts.count(p, node, 1));
@@ -176,7 +177,7 @@ impl Plugin for InterPodAffinity {
             return None;
         }
         let mut sums = TopologySums::default();
-        for node in cycle.snapshot.nodes() {
+        for node in cycle.snapshot.among((!prefers).then(|| cycle.snapshot.census().with_affinity())) {
             let others = if prefers { &node.pods } else { &node.affinity_pods };
             others.iter().for_each(|other| self.weigh(cycle, other, node, 1, &mut sums));
         }

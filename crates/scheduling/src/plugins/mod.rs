@@ -1,9 +1,11 @@
 //! The table of plugins. Adding one is a file here and a row below.
 
-pub(crate) mod default_preemption;
+pub mod default_preemption;
+pub mod dynamic_resources;
 mod image_locality;
 mod inter_pod_affinity;
 mod node_affinity;
+mod node_declared_features;
 mod node_name;
 mod node_ports;
 mod node_resources_balanced_allocation;
@@ -58,6 +60,8 @@ pub const TABLE: &[Row] = &[
     Row { name: "VolumeZone", points: &[Filter], weight: 0, build: |_| Ok(Box::new(volume_zone::VolumeZone)) },
     Row { name: "PodTopologySpread", points: &[Filter, Score], weight: 2, build: pod_topology_spread::build },
     Row { name: "InterPodAffinity", points: &[Filter, Score], weight: 2, build: inter_pod_affinity::build },
+    Row { name: "DynamicResources", points: &[PreEnqueue, Filter, PostFilter, Score], weight: 2, build: dynamic_resources::build },
+    Row { name: "NodeDeclaredFeatures", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_declared_features::NodeDeclaredFeatures)) },
     Row { name: "DefaultPreemption", points: &[PostFilter], weight: 0, build: default_preemption::build },
     Row { name: "NodeResourcesBalancedAllocation", points: &[Score], weight: 1, build: node_resources_balanced_allocation::build },
     Row { name: "ImageLocality", points: &[Score], weight: 1, build: |_| Ok(Box::new(image_locality::ImageLocality)) },
@@ -65,6 +69,11 @@ pub const TABLE: &[Row] = &[
 
 /// What upstream calls plugins and is here part of the scheduler itself: a configuration may name them.
 const BUILT_IN: &[&str] = &["PrioritySort", "DefaultBinder"];
+
+/// Whether a pod that comes to a node, or changes there without giving room back, can make one fit that this plugin turned down.
+pub fn heeds_neighbours(name: &str) -> bool {
+    matches!(name, "InterPodAffinity" | "PodTopologySpread")
+}
 
 pub fn is_known(name: &str) -> bool {
     TABLE.iter().any(|row| row.name == name) || BUILT_IN.contains(&name)

@@ -103,6 +103,10 @@ impl Filter for Required<'_> {
 }
 
 impl Score for Preferred<'_> {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn score(&self, node: &NodeInfo) -> i64 {
         let liked = self.0.iter().filter(|(_, term)| term.matches(&node.name, &node.labels));
         liked.map(|(weight, _)| weight).sum()

@@ -51,6 +51,10 @@ impl Plugin for NodeResourcesBalancedAllocation {
 }
 
 impl Score for Balance<'_> {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn score(&self, node: &NodeInfo) -> i64 {
         let usages = usages(self.resources, node, &node.requested, &self.pod.requests.exact);
         let fractions: Vec<f64> = usages.map(|u| (u.requested as f64 / u.allocatable as f64).min(1.0)).collect();

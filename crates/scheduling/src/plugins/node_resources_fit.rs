@@ -163,6 +163,10 @@ fn ignored(args: &Args, name: &str) -> bool {
 }
 
 impl Score for Fullness<'_> {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn score(&self, node: &NodeInfo) -> i64 {
         let strategy = &self.plugin.args.scoring_strategy;
         let (mut sum, mut weights) = (0, 0);
@@ -236,7 +240,7 @@ mod tests {
             assert_eq!(got, [expected.map(String::from)], "{requests}");
             let decision = crate::schedule(&crate::Profile::default(), &snapshot, &pod, 0);
             if let crate::Outcome::Unfit(diagnosis, _) = decision.outcome {
-                assert_eq!(diagnosis.nodes[0].rejection.resolvable, resolvable, "{requests}");
+                assert_eq!(!diagnosis.resolvable().is_empty(), resolvable, "{requests}");
             }
         };
         check(json!({}), None, true);

@@ -45,6 +45,10 @@ impl Filter for Tolerations<'_> {
 }
 
 impl Score for Preferences<'_> {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn score(&self, node: &NodeInfo) -> i64 {
         let discouraging = node.taints.iter().filter(|taint| !taint.effect.forbids());
         discouraging.filter(|taint| !self.0.iter().any(|t| t.tolerates(taint))).count() as i64

@@ -1,12 +1,19 @@
-//! Expressions that select devices (KEP-4381): the type of `device`, and what one evaluation may cost.
+//! Expressions that select devices (KEP-4381): the type of `device`, its value, and what one evaluation may cost.
 
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
 
+use api::k8s_openapi::api::resource::v1::{Device, DeviceAttribute};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
+use kube_cel::cel::Value as Cel;
+use kube_cel::cel::objects::{Key, Map};
 use serde_json::{Value, json};
 
 use super::types::QUANTITY;
-use super::{Misfit, Models, Scope, Wanted, source};
+use super::{
+    Budget, CompileError, EvaluationError, Expression, Misfit, Models, Scope, Variables, Wanted, calls, quantity,
+    source,
+};
 use crate::custom::structural;
 
 const MAX_COST: u64 = 1_000_000;
@@ -31,6 +38,61 @@ pub fn admit(text: &str) -> Result<bool, Misfit> {
     Ok(source::parse(text).is_ok_and(|tree| structural::cost(&tree, "device", &DEVICE) <= MAX_COST))
 }
 
+/// A device as selectors see it.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    device: Cel,
+    by_domain: Vec<Map>,
+}
+
+impl Subject {
+    pub fn new(driver: &str, device: &Device) -> Self {
+        let attributes = device.attributes.iter().flatten().map(|(name, value)| (name, attribute(value)));
+        let capacity = device.capacity.iter().flatten();
+        let capacity = capacity.map(|(name, of)| (name, quantity::value(of.value.0.parse().unwrap_or_default())));
+        let (attributes, capacity) = (by_domain(driver, attributes), by_domain(driver, capacity));
+        let fields = [
+            ("driver", driver.into()),
+            ("allowMultipleAllocations", device.allow_multiple_allocations.unwrap_or(false).into()),
+            ("attributes", Cel::Map(attributes.clone())),
+            ("capacity", Cel::Map(capacity.clone())),
+        ];
+        Self { device: Cel::Map(map(fields)), by_domain: vec![attributes, capacity] }
+    }
+
+    /// A domain that the device has nothing of is empty; a name that is missing there is an error.
+    pub fn is_selected_by(&self, selector: &Expression) -> Result<bool, EvaluationError> {
+        let mut variables = Variables { lenient: self.by_domain.clone(), ..Variables::default() };
+        variables.bind_value("device", self.device.clone());
+        selector.holds(&variables)
+    }
+}
+
+pub fn compile(text: &str) -> Result<Expression, CompileError> {
+    Expression::compile(text, Scope { device: true, ..Scope::default() })
+}
+
+fn attribute(of: &DeviceAttribute) -> Cel {
+    let version = |text: &str| calls::call("semver", false, &[text.into()], &mut Budget::after(0)).ok();
+    let plain = || of.bool.map(Cel::Bool).or(of.int.map(Cel::Int)).or(of.string.as_deref().map(Cel::from));
+    of.version.as_deref().and_then(version).or_else(plain).unwrap_or(Cel::Null)
+}
+
+/// A name without a domain is in the driver's.
+fn by_domain<'a>(driver: &'a str, values: impl Iterator<Item = (&'a String, Cel)>) -> Map {
+    let mut domains: BTreeMap<&str, Vec<(&str, Cel)>> = BTreeMap::new();
+    for (name, value) in values {
+        let (domain, name) = name.split_once('/').unwrap_or((driver, name));
+        domains.entry(domain).or_default().push((name, value));
+    }
+    map(domains.into_iter().map(|(domain, members)| (domain, Cel::Map(map(members)))))
+}
+
+fn map<'a>(members: impl IntoIterator<Item = (&'a str, Cel)>) -> Map {
+    let members = members.into_iter().map(|(name, value)| (Key::String(Arc::new(name.to_owned())), value));
+    Map { map: Arc::new(members.collect()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,5 +112,21 @@ mod tests {
             assert!(admit(text).is_err(), "{text}");
         }
         assert_eq!(admit(&("device.attributes.all(a, ".repeat(5) + "true)))))")), Ok(false));
+    }
+
+    #[test]
+    fn what_a_selector_sees() {
+        let attributes = json!({"model": {"string": "x"}, "b.io/v": {"version": "1.2.0"}, "numa": {"int": 1}});
+        let device = json!({"name": "d", "attributes": attributes, "capacity": {"memory": {"value": "8Gi"}}});
+        let subject = Subject::new("a.io", &serde_json::from_value(device).expect("a device"));
+        let check = |text: &str, expected: Result<bool, &str>| {
+            let answer = subject.is_selected_by(&compile(text).expect("a selector"));
+            assert_eq!(answer.as_ref().copied().map_err(EvaluationError::cause), expected, "{text}");
+        };
+        check("device.driver == 'a.io' && device.attributes['a.io'].model == 'x'", Ok(true));
+        check("device.attributes['b.io'].v.isGreaterThan(semver('1.1.9'))", Ok(true));
+        check("device.capacity['a.io'].memory.compareTo(quantity('16Gi')) >= 0", Ok(false));
+        check("has(device.attributes['c.io'].model) || 'c.io' in device.attributes", Ok(false));
+        check("device.attributes['c.io'].model == 'x'", Err("no such key: model"));
     }
 }

@@ -45,13 +45,26 @@ impl<'a> Walk<'a> {
             Expr::Select(select) => {
                 self.budget.spend(select.field.len(), 1)?;
                 let of = self.value(&select.operand)?;
-                Operators { with: self.with, budget: self.budget }.select(&of, &select.field, select.test)
+                let outcome =
+                    Operators { with: self.with, budget: self.budget }.select(&of, &select.field, select.test);
+                self.or_empty(&of, outcome)
             }
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
             Expr::List(list) => self.list(list).and_then(|made| self.written_out(made, 2)),
             Expr::Map(map) => self.map(map).and_then(|made| self.written_out(made, 6)),
             Expr::Struct(_) | Expr::Unspecified => Err(NoSuchOverload),
+        }
+    }
+
+    fn or_empty(&self, of: &Value, found: ResolveResult) -> ResolveResult {
+        match (of, &found) {
+            (Value::Map(of), Err(ExecutionError::NoSuchKey(_)))
+                if self.with.lenient.iter().any(|map| Arc::ptr_eq(&map.map, &of.map)) =>
+            {
+                Ok(super::map(HashMap::new()))
+            }
+            _ => found,
         }
     }
 
@@ -116,7 +129,8 @@ impl<'a> Walk<'a> {
             operands.push(self.value(operand)?);
         }
         if operators::is_one(&call.func_name) {
-            return Operators { with: self.with, budget: self.budget }.apply(&call.func_name, &operands);
+            let outcome = Operators { with: self.with, budget: self.budget }.apply(&call.func_name, &operands);
+            return self.or_empty(&operands[0], outcome);
         }
         calls::call(&call.func_name, call.target.is_some(), &operands, self.budget)
     }

@@ -55,7 +55,7 @@ fn binary(name: &str, a: Quantity, b: Quantity) -> Option<Value> {
     })
 }
 
-fn value(quantity: Quantity) -> Value {
+pub(super) fn value(quantity: Quantity) -> Value {
     Value::Opaque(Arc::new(Amount(quantity)))
 }
 

@@ -5,6 +5,7 @@ mod bad_input;
 mod clients;
 mod customs;
 mod deployments;
+mod devices;
 mod down;
 mod namespaces;
 mod nodes;
@@ -70,6 +71,8 @@ cases![
     workloads::stateful_sets_are_ordered,
     storage::a_stateful_set_keeps_its_data,
     storage::an_image_is_a_volume,
+    devices::a_device_goes_from_one_pod_to_the_next,
+    devices::a_volume_is_attached_for_as_long_as_it_is_used,
     workloads::an_autoscaler_follows_the_load,
     workloads::daemon_sets_cover_the_nodes,
     workloads::jobs_complete_and_cron_jobs_start_them,

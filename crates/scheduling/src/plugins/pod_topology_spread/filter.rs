@@ -1,7 +1,7 @@
 //! DoNotSchedule: no domain may exceed the emptiest by more than maxSkew.
 
 use std::any::Any;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use super::has_all_keys;
 use crate::framework::{Cycle, Filter, Kept, Rejection};
@@ -19,8 +19,10 @@ pub struct Domains<'a> {
 
 #[derive(Default)]
 struct Counts {
-    counts: HashMap<Box<str>, i64>,
+    counts: BTreeMap<Box<str>, i64>,
     min: i64,
+    /// 1 if the pod is a member itself.
+    own: i64,
 }
 
 impl Counts {
@@ -40,7 +42,9 @@ impl Counts {
 
 impl<'a> Domains<'a> {
     pub fn new(cycle: Cycle<'a>, constraints: Vec<SpreadConstraint>) -> Self {
-        let mut domains: Vec<Counts> = constraints.iter().map(|_| Counts::default()).collect();
+        let counts =
+            |of: &SpreadConstraint| Counts { own: of.selector.matches(&cycle.pod.labels).into(), ..Counts::default() };
+        let mut domains: Vec<Counts> = constraints.iter().map(counts).collect();
         for node in cycle.snapshot.nodes().iter().filter(|n| has_all_keys(&constraints, &n.labels)) {
             for (constraint, domain) in constraints.iter().zip(&mut domains) {
                 if let Some(value) = node.labels.get(&constraint.topology_key)
@@ -91,11 +95,10 @@ impl Filter for Domains<'_> {
                 let text = "node(s) didn't match pod topology spread constraints (missing required label)";
                 return Err(Rejection::unresolvable(text));
             };
-            let own = i64::from(constraint.selector.matches(&self.cycle.pod.labels));
             let too_few = (domain.counts.len() as i64) < constraint.min_domains;
             let least = if too_few { 0 } else { domain.min };
             let here = domain.counts.get(value).copied().unwrap_or(0);
-            if here + own - least > constraint.max_skew {
+            if here + domain.own - least > constraint.max_skew {
                 return Err(Rejection::unschedulable("node(s) didn't match pod topology spread constraints"));
             }
         }

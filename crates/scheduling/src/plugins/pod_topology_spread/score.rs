@@ -1,10 +1,11 @@
 //! ScheduleAnyway: the fewer members of the group in a node's domains, the better.
 
 use std::any::Any;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::has_all_keys;
+use crate::census::Hosts;
 use crate::framework::{Cycle, Kept, MAX_NODE_SCORE, Score};
 use crate::node::{HOSTNAME_LABEL, NodeInfo};
 use crate::pod::{PodInfo, SpreadConstraint};
@@ -22,7 +23,7 @@ impl Members {
     pub fn new(cycle: Cycle<'_>, constraints: Vec<SpreadConstraint>, strict: bool) -> Self {
         let counts = constraints.iter().map(|_| HashMap::new()).collect();
         let mut members = Members { constraints, strict, counts };
-        for node in cycle.snapshot.nodes() {
+        for node in cycle.snapshot.among(members.hosts(cycle)) {
             members.add(cycle.pod, node, |constraint| constraint.count(cycle.pod, node));
         }
         members
@@ -41,6 +42,13 @@ impl Members {
             members.add(cycle.pod, &cycle.snapshot.nodes()[moved.at], one);
         }
         Some(members)
+    }
+
+    /// Where they all are, if the constraints agree on who they are, as the default ones do.
+    fn hosts<'a>(&self, cycle: Cycle<'a>) -> Option<&'a Hosts> {
+        let selector = &self.constraints.first()?.selector;
+        let agree = self.constraints.iter().all(|constraint| constraint.selector == *selector);
+        cycle.snapshot.census().selected(&cycle.pod.namespace, selector).filter(|_| agree)
     }
 
     fn qualifies(&self, node: &NodeInfo) -> bool {
@@ -68,6 +76,7 @@ impl Members {
 pub struct Spread<'a> {
     cycle: Cycle<'a>,
     members: Members,
+    hosts: Option<&'a Hosts>,
     /// One for each constraint. Grows with the number of domains, so that few large domains do not drown many small ones.
     weights: Vec<f64>,
     /// Feasible nodes that lack a topology key; they score zero.
@@ -79,12 +88,18 @@ impl<'a> Spread<'a> {
         let (scored, ignored): (Vec<&NodeInfo>, Vec<&NodeInfo>) = feasible.iter().partition(|n| members.qualifies(n));
         let weight = |constraint: &SpreadConstraint| {
             let values = scored.iter().map(|n| n.labels.get(&constraint.topology_key).unwrap_or_default());
-            let domains = || values.collect::<HashSet<_>>().len();
+            let domains = || values.collect::<BTreeSet<_>>().len();
             let size = if is_hostname(constraint) { scored.len() } else { domains() };
             ((size + 2) as f64).ln()
         };
         let weights = members.constraints.iter().map(weight).collect();
-        Spread { cycle, members, weights, ignored: ignored.into_iter().map(|n| n.name.clone()).collect() }
+        Spread {
+            cycle,
+            hosts: members.hosts(cycle),
+            members,
+            weights,
+            ignored: ignored.into_iter().map(|n| n.name.clone()).collect(),
+        }
     }
 }
 
@@ -102,6 +117,7 @@ impl Score for Spread<'_> {
         for ((constraint, counts), weight) in constraints.iter().zip(counts).zip(&self.weights) {
             let Some(value) = node.labels.get(&constraint.topology_key) else { continue };
             let count = match is_hostname(constraint) {
+                true if self.hosts.is_some_and(|hosts| !hosts.contains_key(&*node.name)) => 0,
                 true => constraint.count(self.cycle.pod, node),
                 false => counts.get(value).copied().unwrap_or(0),
             };

@@ -1,0 +1,85 @@
+//! Claims for devices (KEP-4381), as far as the scheduler and the controllers must read them alike.
+
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
+use k8s_openapi::api::resource::v1::{
+    AllocationResult, DeviceRequestAllocationResult, DeviceTaint, DeviceToleration, ResourceClaim,
+    ResourceClaimConsumerReference,
+};
+
+/// The scheduler's, on a claim that it allocates: the controller takes the devices back before the claim goes.
+pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
+/// On a claim that was made from a template: the entry of its pod's `resourceClaims`.
+pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
+/// Of one claim.
+pub const MAX_CONSUMERS: usize = 256;
+/// Of one claim.
+pub const MAX_DEVICES: usize = 32;
+
+/// Which claim an entry of a pod's `resourceClaims` stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Named<'a> {
+    /// One that anybody in the namespace may use.
+    Shared(&'a str),
+    /// One that was made for this pod, and is owned by it.
+    Own(&'a str),
+    /// It is still to be made from its template.
+    NotYet,
+    /// The pod's status says that it does without.
+    Unneeded,
+}
+
+pub fn entries(pod: &Pod) -> impl Iterator<Item = (&PodResourceClaim, Named<'_>)> {
+    let entries = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+    entries.map(|entry| {
+        let mut made = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
+        let named = match (&entry.resource_claim_name, made.find(|made| made.name == entry.name)) {
+            (Some(name), _) => Named::Shared(name),
+            (None, Some(made)) => made.resource_claim_name.as_deref().map_or(Named::Unneeded, Named::Own),
+            (None, None) => Named::NotYet,
+        };
+        (entry, named)
+    })
+}
+
+/// The names of the claims that a pod has so far.
+pub fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
+    entries(pod).filter_map(|(_, named)| match named {
+        Named::Shared(name) | Named::Own(name) => Some(name),
+        Named::NotYet | Named::Unneeded => None,
+    })
+}
+
+pub fn allocation(claim: &ResourceClaim) -> Option<&AllocationResult> {
+    claim.status.as_ref()?.allocation.as_ref()
+}
+
+pub fn results(allocation: &AllocationResult) -> &[DeviceRequestAllocationResult] {
+    allocation.devices.as_ref().and_then(|devices| devices.results.as_deref()).unwrap_or_default()
+}
+
+pub fn consumers(claim: &ResourceClaim) -> &[ResourceClaimConsumerReference] {
+    claim.status.as_ref().and_then(|status| status.reserved_for.as_deref()).unwrap_or_default()
+}
+
+pub fn is_reserved_for(claim: &ResourceClaim, uid: &str) -> bool {
+    consumers(claim).iter().any(|consumer| consumer.uid == uid)
+}
+
+pub fn is_pod(consumer: &ResourceClaimConsumerReference) -> bool {
+    consumer.resource == "pods" && consumer.api_group.as_deref().is_none_or(str::is_empty)
+}
+
+pub fn reserve(claim: &mut ResourceClaim, pod: &str, uid: &str) {
+    let consumer =
+        ResourceClaimConsumerReference { api_group: None, resource: "pods".into(), name: pod.into(), uid: uid.into() };
+    claim.status.get_or_insert_default().reserved_for.get_or_insert_default().push(consumer);
+}
+
+pub fn tolerates(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {
+    let is_any_or =
+        |given: &Option<String>, is: &str| given.as_deref().is_none_or(|given| given.is_empty() || given == is);
+    let value = |of: &Option<String>| of.clone().unwrap_or_default();
+    is_any_or(&toleration.effect, &taint.effect)
+        && is_any_or(&toleration.key, &taint.key)
+        && (toleration.operator.as_deref() == Some("Exists") || value(&toleration.value) == value(&taint.value))
+}

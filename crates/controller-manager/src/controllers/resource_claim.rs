@@ -1,0 +1,89 @@
+//! Woken by pods with claims, by claims and by templates. Pods and claims share the queue; a pod's key has a prefix.
+
+use api::devices::{claims_of, consumers, entries};
+use client::{Change, Key};
+use controllers::meta::Meta;
+use controllers::resource_claim::{self, ForClaim, ForPod, is_done};
+use controllers::{Failure, Plan, pods};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::ResourceClaim;
+
+use super::{Built, Setup, built};
+use crate::index::Index;
+use crate::informers::Caches;
+use crate::work::{Controller, owner_key};
+
+/// No name has a colon.
+const POD: &str = "pod:";
+
+struct Shell {
+    caches: Caches,
+    owned: Index<ResourceClaim>,
+    /// Pods that have claims, by namespace.
+    users: Index<Pod>,
+}
+
+fn pod_key(namespace: &str, name: &str) -> Key {
+    Key::new(namespace, &format!("{POD}{name}"))
+}
+
+pub fn build(setup: &mut Setup) -> Built {
+    let work = setup.work("resource_claim");
+    let owned = Index::follow(&mut setup.informers.device_claims, |claim| Some(claim.controller()?.uid.clone()));
+    let users = Index::follow(&mut setup.informers.pods, |pod| entries(pod).next().map(|_| pod.namespace().to_owned()));
+    let (waker, made) = (work.clone(), owned.clone());
+    setup.informers.pods.on_change(move |change| {
+        let pod = change.object();
+        if entries(pod).next().is_some() {
+            waker.add(pod_key(pod.namespace(), pod.name()));
+            claims_of(pod).for_each(|claim| waker.add(Key::new(pod.namespace(), claim)));
+            made.get(pod.uid()).iter().for_each(|claim| waker.add(Key::of(claim.as_ref())));
+        }
+    });
+    work.on_self(&mut setup.informers.device_claims);
+    let (waker, waiting) = (work.clone(), users.clone());
+    setup.informers.device_claims.on_change(move |change| {
+        let claim = change.object();
+        match owner_key::<Pod, ResourceClaim>(claim) {
+            Some(owner) => waker.add(pod_key(&owner.namespace, &owner.name)),
+            None if matches!(change, Change::Deleted(_)) => {}
+            None => {
+                let is_new = |pod: &Pod| consumers(claim).iter().all(|consumer| consumer.uid != pod.uid());
+                let mut pods = waiting.get(claim.namespace());
+                pods.retain(|pod| {
+                    !pods::node_name(pod).is_empty() && claims_of(pod).any(|name| name == claim.name()) && is_new(pod)
+                });
+                pods.iter().for_each(|pod| waker.add(pod_key(pod.namespace(), pod.name())));
+            }
+        }
+    });
+    let (waker, waiting) = (work.clone(), users.clone());
+    setup.informers.claim_templates.on_change(move |change| {
+        waiting.get(change.object().namespace()).iter().for_each(|pod| waker.add(pod_key(pod.namespace(), pod.name())));
+    });
+    built(work, 16, Shell { caches: setup.caches.clone(), owned, users })
+}
+
+impl Controller for Shell {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
+        let beside = |name: &str| Key::new(&key.namespace, name);
+        let (pod, claim) = (
+            |name: &str| self.caches.pods.get(&beside(name)),
+            |name: &str| self.caches.device_claims.get(&beside(name)),
+        );
+        if let Some(name) = key.name.strip_prefix(POD) {
+            let Some(pod) = pod(name) else { return Plan::default() };
+            let template = |name: &str| self.caches.claim_templates.get(&beside(name));
+            return resource_claim::pod(
+                &pod,
+                &ForPod { owned: &self.owned.get(pod.uid()), claim: &claim, template: &template },
+            );
+        }
+        let Some(claim) = claim(&key.name) else { return Plan::default() };
+        let waits =
+            |pod: &Pod| pods::node_name(pod).is_empty() && !is_done(pod) && claims_of(pod).any(|name| name == key.name);
+        let is_awaited = || self.users.get(&key.namespace).iter().any(|pod| waits(pod));
+        resource_claim::claim(&claim, &ForClaim { pod: &pod, is_awaited: &is_awaited })
+    }
+}

@@ -1,0 +1,143 @@
+//! Woken by all that says where a volume is needed or is. Nodes and volumes share the queue, in namespaces of their own.
+//! A volume goes by its unique name, so that two PersistentVolumes of one disk cannot take it to two nodes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use api::volumes::{claim_ref, volume_name};
+use client::Key;
+use controllers::meta::Meta;
+use controllers::volume::attach::{self, Cluster, Observed, Unneeded, unique_name, volumes_of};
+use controllers::{Failure, Plan, in_use, pods};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use parking_lot::Mutex;
+
+use super::{Built, Setup, built};
+use crate::index::Index;
+use crate::informers::{Caches, Feed, Object};
+use crate::work::{Controller, Work};
+
+const NODES: &str = "nodes";
+const VOLUMES: &str = "volumes";
+
+#[derive(Clone)]
+struct Known {
+    caches: Caches,
+    pods_by_node: Index<Pod>,
+    /// Pods that have claims, by namespace.
+    users: Index<Pod>,
+    by_node: Index<VolumeAttachment>,
+    by_volume: Index<VolumeAttachment>,
+    /// By their unique names.
+    twins: Index<PersistentVolume>,
+    work: Work,
+}
+
+struct Shell {
+    known: Known,
+    unneeded: Mutex<HashMap<String, Unneeded>>,
+}
+
+pub fn build(setup: &mut Setup) -> Built {
+    let (work, feeds) = (setup.work("attachdetach"), &mut *setup.informers);
+    let known = Known {
+        caches: setup.caches.clone(),
+        pods_by_node: setup.indexes.pods_by_node.clone(),
+        users: Index::follow(&mut feeds.pods, |pod| in_use::claims(pod).next().map(|_| pod.namespace().to_owned())),
+        by_node: Index::follow(&mut feeds.attachments, |of| Some(of.spec.node_name.clone())),
+        by_volume: Index::follow(&mut feeds.attachments, |of| of.spec.source.persistent_volume_name.clone()),
+        twins: Index::follow(&mut feeds.volumes, unique_name),
+        work: work.clone(),
+    };
+    let named = |name: &str| vec![name.to_owned()];
+    known.follow(&mut feeds.pods, |known, pod| volumes_of(pod, known));
+    known.follow(&mut feeds.claims, move |_, claim| named(volume_name(claim)));
+    known.follow(&mut feeds.volumes, move |_, volume| named(volume.name()));
+    known.follow(&mut feeds.drivers, |known, _| {
+        known.caches.volumes.list().iter().map(|of| of.name().to_owned()).collect()
+    });
+    known.follow(&mut feeds.attachments, |known, of| {
+        known.work.add(Key::new(NODES, &of.spec.node_name));
+        Vec::from_iter(of.spec.source.persistent_volume_name.clone())
+    });
+    known.follow(&mut feeds.nodes, |known, node| {
+        known.work.add(Key::new(NODES, node.name()));
+        let attached = known.by_node.get(node.name());
+        let attached = attached.iter().filter_map(|of| of.spec.source.persistent_volume_name.clone());
+        attached.chain(known.pods_on(node.name()).iter().flat_map(|pod| volumes_of(pod, known))).collect()
+    });
+    built(work, 4, Shell { known, unneeded: Mutex::default() })
+}
+
+impl Known {
+    /// A change wakes the volumes that it is about, and the nodes that have them.
+    fn follow<K: Object>(
+        &self,
+        feed: &mut Feed<K>,
+        volumes: impl Fn(&Known, &K) -> Vec<String> + Send + Sync + 'static,
+    ) {
+        let known = self.clone();
+        feed.on_change(move |change| {
+            for volume in volumes(&known, change.object()).iter().filter(|name| !name.is_empty()) {
+                let name = known.volume(volume).and_then(|volume| unique_name(&volume));
+                name.iter().for_each(|name| known.work.add(Key::new(VOLUMES, name)));
+                known.by_volume.get(volume).iter().for_each(|of| known.work.add(Key::new(NODES, &of.spec.node_name)));
+            }
+        });
+    }
+}
+
+impl Cluster for Known {
+    fn node(&self, name: &str) -> Option<Arc<Node>> {
+        self.caches.nodes.get(&Key::new("", name))
+    }
+
+    fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
+        self.pods_by_node.get(node)
+    }
+
+    fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
+        self.caches.claims.get(&Key::new(namespace, name))
+    }
+
+    fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
+        self.caches.volumes.get(&Key::new("", name))
+    }
+
+    fn driver(&self, name: &str) -> Option<Arc<CSIDriver>> {
+        self.caches.drivers.get(&Key::new("", name))
+    }
+}
+
+impl Controller for Shell {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        let (known, name) = (&self.known, &key.name);
+        if key.namespace == NODES {
+            return known
+                .node(name)
+                .map(|node| attach::node(&node, &known.by_node.get(name), known))
+                .unwrap_or_default();
+        }
+        let mut unneeded = self.unneeded.lock().remove(name).unwrap_or_default();
+        let twins = known.twins.get(name);
+        let Some(volume) = twins.iter().min_by_key(|volume| volume.name()) else { return Plan::default() };
+        let (mut users, mut attachments) = (Vec::new(), Vec::new());
+        for twin in &twins {
+            let namespace = claim_ref(twin).and_then(|claim| claim.namespace.as_deref()).unwrap_or_default();
+            let uses = |pod: &Arc<Pod>| volumes_of(pod, known).iter().any(|used| used == twin.name());
+            users.extend(
+                known.users.get(namespace).into_iter().filter(|pod| !pods::node_name(pod).is_empty() && uses(pod)),
+            );
+            attachments.extend(known.by_volume.get(twin.name()));
+        }
+        users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
+        let observed = Observed { volume, attachments: &attachments, users: &users };
+        let plan = attach::volume(&observed, known, &mut unneeded, now);
+        if !unneeded.is_empty() {
+            self.unneeded.lock().insert(name.clone(), unneeded);
+        }
+        plan
+    }
+}

@@ -1,0 +1,89 @@
+//! Devices: the nodes have them, the pods of some workloads claim them, and none is ever given twice.
+
+use std::collections::HashMap;
+
+use api::meta;
+use serde_json::{Value, json};
+
+use crate::rules::{Api, of};
+use crate::world::World;
+
+const GROUP: &str = "resource.k8s.io";
+/// On each node. A workload's pods and those that replace them must fit, in two namespaces.
+const DEVICES: usize = 8;
+
+pub fn publish(world: &World, nodes: &[&str], namespaces: &[&str]) {
+    let mut api = world.api.lock();
+    api.create(of(GROUP, "deviceclasses"), "", json!({"metadata": {"name": "gpu"}, "spec": {}})).expect("a class");
+    for node in nodes {
+        let devices = Vec::from_iter((0..DEVICES).map(|n| json!({"name": format!("gpu-{n}")})));
+        let pool = json!({"name": node, "generation": 1, "resourceSliceCount": 1});
+        let spec = json!({"driver": "gpu.example.com", "nodeName": node, "pool": pool, "devices": devices});
+        api.create(of(GROUP, "resourceslices"), "", json!({"metadata": {"name": node}, "spec": spec}))
+            .expect("a slice");
+    }
+    let spec = json!({"devices": {"requests": [{"name": "one", "exactly": {"deviceClassName": "gpu"}}]}});
+    for namespace in namespaces {
+        let template = json!({"metadata": {"name": "own"}, "spec": {"spec": spec}});
+        api.create(of(GROUP, "resourceclaimtemplates"), namespace, template).expect("a template");
+        let shared = json!({"metadata": {"name": "shared"}, "spec": spec});
+        api.create(of(GROUP, "resourceclaims"), namespace, shared).expect("a claim");
+    }
+}
+
+/// Has each pod of a workload claim a device of its own, or all the same one.
+pub fn claim(world: &World, workload: &mut Value) {
+    let entry = match world.dice.percent(60) {
+        true => json!({"name": "gpu", "resourceClaimTemplateName": "own"}),
+        false => json!({"name": "gpu", "resourceClaimName": "shared"}),
+    };
+    workload["spec"]["template"]["spec"]["resourceClaims"] = json!([entry]);
+}
+
+fn device(claim: &Value) -> Option<(&str, &str)> {
+    let result = claim.pointer("/status/allocation/devices/results/0")?;
+    result["pool"].as_str().zip(result["device"].as_str())
+}
+
+fn is_reserved(claim: &Value, pod: &Value) -> bool {
+    claim["status"]["reservedFor"].as_array().into_iter().flatten().any(|consumer| consumer["uid"] == meta::uid(pod))
+}
+
+/// No device was in two claims at once, and no pod got a node before it had a device there. How many did get one.
+pub fn bound(api: &Api) -> Result<usize, String> {
+    let (mut claims, mut bound) = (HashMap::<&str, &Value>::new(), 0);
+    for change in &api.store.log {
+        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        if change.kind == of(GROUP, "resourceclaims") {
+            old.map(|old| claims.remove(meta::uid(old)));
+            let Some(new) = new else { continue };
+            if device(new).is_some() && claims.values().any(|other| device(other) == device(new)) {
+                return Err(format!("at revision {}: {:?} is given twice", change.revision, device(new)));
+            }
+            claims.insert(meta::uid(new), new);
+        }
+        let Some((old, pod)) = old.zip(new).filter(|(_, new)| new["spec"]["resourceClaims"].is_array()) else {
+            continue;
+        };
+        if let Some(node) = pod["spec"]["nodeName"].as_str().filter(|_| old["spec"]["nodeName"].is_null()) {
+            bound += 1;
+            if !claims.values().any(|claim| is_reserved(claim, pod) && device(claim).is_some_and(|of| of.0 == node)) {
+                return Err(format!("at revision {}: {} has no device on {node}", change.revision, meta::name(pod)));
+            }
+        }
+    }
+    Ok(bound)
+}
+
+/// At rest a claim has its device exactly if a pod that has not ended uses it.
+pub fn left_over(api: &Api, claim: &Value) -> Vec<String> {
+    let runs = |pod: &Value| !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let users = api.store.list(of("", "pods")).filter(|pod| runs(pod) && is_reserved(claim, pod)).count();
+    let listed = claim["status"]["reservedFor"].as_array().map_or(0, Vec::len);
+    let is_used = users > 0;
+    let is_right = users == listed
+        && device(claim).is_some() == is_used
+        && meta::finalizers(claim).is_empty() != is_used
+        && (is_used || meta::controller(claim).is_none());
+    Vec::from_iter((!is_right).then(|| format!("{users} pods use it: {claim}")))
+}

@@ -1,0 +1,97 @@
+//! Drives pods off devices with NoExecute taints, at once or when the toleration in their claim runs out (KEP-5055).
+
+use std::sync::Arc;
+
+use api::devices::{allocation, consumers, is_pod, results, tolerates};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice};
+
+use crate::meta::{Meta, after_seconds};
+use crate::plan::{Op, Plan, normal, reference};
+use crate::pods;
+
+pub struct Observed<'a> {
+    /// By driver and pool.
+    pub slices: &'a dyn Fn(&str, &str) -> Vec<Arc<ResourceSlice>>,
+    /// Of the claim's namespace.
+    pub pod: &'a dyn Fn(&str) -> Option<Arc<Pod>>,
+}
+
+pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let devices = allocation(claim).map(results).unwrap_or_default();
+    let Some(due) = devices.iter().filter_map(|device| due(device, observed, now)).min() else { return plan };
+    if due > now {
+        plan.requeue_at(due, now);
+        return plan;
+    }
+    let users = consumers(claim).iter().filter(|consumer| is_pod(consumer));
+    let users = users.filter_map(|consumer| (observed.pod)(&consumer.name).filter(|pod| pod.uid() == consumer.uid));
+    for pod in users.filter(|pod| pods::is_active(pod) && !pods::node_name(pod).is_empty()) {
+        let message = "Device Taint manager: deleting due to NoExecute taint";
+        plan.push(pods::disruption(&pod, "DeletionByDeviceTaintManager", message, now));
+        let event = normal(&reference(&*pod), "DeviceTaintManagerEviction", "Marking for deletion");
+        plan.push(Op::delete(&*pod).on_success(event));
+    }
+    plan
+}
+
+pub fn drives_out(slice: &ResourceSlice) -> bool {
+    let mut taints = slice.spec.devices.iter().flatten().flat_map(|device| device.taints.iter().flatten());
+    taints.any(|taint| taint.effect == "NoExecute")
+}
+
+/// When the users of a device have to leave, if ever.
+fn due(of: &DeviceRequestAllocationResult, observed: &Observed, now: Timestamp) -> Option<Timestamp> {
+    let slices = (observed.slices)(&of.driver, &of.pool);
+    let newest = slices.iter().map(|slice| slice.spec.pool.generation).max()?;
+    let current = slices.iter().filter(|slice| slice.spec.pool.generation == newest);
+    let device =
+        current.flat_map(|slice| slice.spec.devices.iter().flatten()).find(|device| device.name == of.device)?;
+    let until = |taint: &DeviceTaint| {
+        let tolerations = of.tolerations.iter().flatten().filter(|toleration| tolerates(toleration, taint));
+        let seconds: Vec<i64> = tolerations.map(|toleration| toleration.toleration_seconds).collect::<Option<_>>()?;
+        let since = taint.time_added.as_ref().map_or(now, |time| time.0);
+        Some(after_seconds(since, seconds.into_iter().min().unwrap_or(0).max(0)))
+    };
+    device.taints.iter().flatten().filter(|taint| taint.effect == "NoExecute").filter_map(until).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{at, object, pod, writes};
+
+    /// At second 110, of a taint of second 100: whether the pod goes, and in how many seconds to look again.
+    fn check(effect: &str, tolerations: Value, expected: (bool, Option<u64>)) {
+        let taint = json!({"key": "k", "effect": effect, "timeAdded": "1970-01-01T00:01:40Z"});
+        let pool = json!({"name": "p", "generation": 1, "resourceSliceCount": 1});
+        let slice = json!({"spec": {"driver": "d", "pool": pool, "devices": [{"name": "x", "taints": [taint]}]}});
+        let result = json!({"request": "r", "driver": "d", "pool": "p", "device": "x", "tolerations": tolerations});
+        let users = json!([{"resource": "pods", "name": "a", "uid": "uid-a"}, {"resource": "pods", "name": "b", "uid": "earlier"}]);
+        let claim = object(
+            json!({"spec": {}, "status": {"allocation": {"devices": {"results": [result]}}, "reservedFor": users}}),
+        );
+        let (slices, pod) = (
+            |_: &str, _: &str| vec![Arc::new(object(slice.clone()))],
+            |name: &str| Some(pod(name, "o", json!({}), "Running", true)),
+        );
+        let plan = plan(&claim, &Observed { slices: &slices, pod: &pod }, at(110));
+        assert_eq!(writes(&plan), Vec::from_iter(expected.0.then_some("delete pods/a")));
+        assert_eq!(plan.requeue_after.map(|after| after.as_secs()), expected.1);
+    }
+
+    #[test]
+    fn a_pod_stays_as_long_as_its_claim_tolerates() {
+        let tolerated = |seconds: Value| json!([{"key": "k", "operator": "Exists", "tolerationSeconds": seconds}]);
+        check("NoSchedule", json!([]), (false, None));
+        check("NoExecute", json!([]), (true, None));
+        check("NoExecute", json!([{"key": "other", "operator": "Exists"}]), (true, None));
+        check("NoExecute", tolerated(Value::Null), (false, None));
+        check("NoExecute", tolerated(json!(30)), (false, Some(20)));
+        check("NoExecute", tolerated(json!(10)), (true, None));
+    }
+}

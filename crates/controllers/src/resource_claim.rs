@@ -1,0 +1,163 @@
+//! ResourceClaims over the life of their pods: made from templates, kept for those who use them, and taken back when the
+//! last has ended. https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
+
+use std::sync::Arc;
+
+use api::devices::{self, FINALIZER, Named, POD_CLAIM_NAME, allocation, consumers, is_pod, is_reserved_for};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::json;
+
+use crate::meta::{Meta, controller_reference};
+use crate::plan::{Guard, Kind, Op, PatchType, Plan, Target, reference, warning};
+use crate::pods;
+
+const FAILED: &str = "FailedResourceClaimCreation";
+/// What a generated name has before its random end.
+const MAX_PREFIX: usize = 57;
+
+/// Of a pod's namespace.
+pub struct ForPod<'a> {
+    /// The claims that the pod owns.
+    pub owned: &'a [Arc<ResourceClaim>],
+    pub claim: &'a dyn Fn(&str) -> Option<Arc<ResourceClaim>>,
+    pub template: &'a dyn Fn(&str) -> Option<Arc<ResourceClaimTemplate>>,
+}
+
+/// Of a claim's namespace.
+pub struct ForClaim<'a> {
+    pub pod: &'a dyn Fn(&str) -> Option<Arc<Pod>>,
+    /// Whether a pod that names the claim is still to get a node.
+    pub is_awaited: &'a dyn Fn() -> bool,
+}
+
+/// It will not run, or not again.
+pub fn is_done(pod: &Pod) -> bool {
+    pods::is_terminal(pod) || (pod.deleting() && pods::node_name(pod).is_empty())
+}
+
+/// A claim is made first and named in the pod's status when it is seen, so none is made twice.
+pub fn pod(pod: &Pod, observed: &ForPod) -> Plan {
+    let (mut plan, mut made) = (Plan::default(), Vec::new());
+    for (entry, named) in devices::entries(pod).filter(|_| !pod.deleting() && !is_done(pod)) {
+        let found = observed.owned.iter().filter(|claim| claim.annotation(POD_CLAIM_NAME) == Some(&entry.name));
+        let wanted = entry.resource_claim_template_name.as_deref().unwrap_or_default();
+        match (named, found.min_by_key(|claim| claim.name())) {
+            (Named::Unneeded, _) => {}
+            (Named::Shared(name), _) => {
+                plan.ops.extend((observed.claim)(name).and_then(|claim| reservation(pod, &claim)))
+            }
+            (Named::Own(name), _) if observed.owned.iter().any(|claim| claim.name() == name) => {
+                plan.ops.extend((observed.claim)(name).and_then(|claim| reservation(pod, &claim)));
+            }
+            (_, Some(claim)) => made.push(json!({"name": entry.name, "resourceClaimName": claim.name()})),
+            (_, None) => match (observed.template)(wanted) {
+                Some(template) => plan.push(creation(pod, &entry.name, &template, named)),
+                None => {
+                    let message =
+                        format!("PodResourceClaim {}: resource claim template {wanted:?}: not found", entry.name);
+                    plan.events.push(warning(&reference(pod), FAILED, message));
+                }
+            },
+        }
+    }
+    if !made.is_empty() {
+        let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"resourceClaimStatuses": made}});
+        plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
+    }
+    plan
+}
+
+/// For a pod that came to its node past the scheduler.
+fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
+    let is_due = !pods::node_name(pod).is_empty() && allocation(claim).is_some() && !is_reserved_for(claim, pod.uid());
+    is_due.then(|| {
+        let mut claim = claim.clone();
+        devices::reserve(&mut claim, pod.name(), pod.uid());
+        Op::update_status(&claim)
+    })
+}
+
+fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Named<'_>) -> Op {
+    let given = template.spec.metadata.clone().unwrap_or_default();
+    let mut annotations = given.annotations.unwrap_or_default();
+    annotations.insert(POD_CLAIM_NAME.to_owned(), entry.to_owned());
+    let metadata = ObjectMeta {
+        generate_name: Some(prefix(pod.name(), entry)),
+        namespace: pod.metadata.namespace.clone(),
+        labels: given.labels,
+        annotations: Some(annotations),
+        owner_references: Some(vec![controller_reference(pod)]),
+        ..ObjectMeta::default()
+    };
+    let op = Op::create(&ResourceClaim { metadata, spec: template.spec.spec.clone(), status: None });
+    let op = op.on_failure(warning(&reference(pod), FAILED, format!("PodResourceClaim {entry}: {{error}}")));
+    match named {
+        // Somebody has removed the one that it had, or the cache has not seen it yet.
+        Named::Own(name) => {
+            op.guarded(Guard::Absent { target: beside::<ResourceClaim>(pod, name), uid: String::new() })
+        }
+        _ => op.guarded(Guard::Alive { target: Target::of(pod), uid: pod.uid().to_owned() }),
+    }
+}
+
+/// Long names are cut in proportion, so that something of both is left.
+fn prefix(pod: &str, entry: &str) -> String {
+    let whole = (pod.len() + entry.len() + 2).max(MAX_PREFIX);
+    let cut = |name: &str| name[..name.len() * MAX_PREFIX / whole].trim_end_matches('.').to_owned();
+    format!("{}-{}-", cut(pod), cut(entry))
+}
+
+fn beside<K: k8s_openapi::Resource>(other: &impl Meta, name: &str) -> Target {
+    Target { kind: Kind::of::<K>(), namespace: Some(other.namespace().to_owned()), name: name.to_owned() }
+}
+
+/// One write at a time; its event brings the next.
+pub fn claim(claim: &ResourceClaim, observed: &ForClaim) -> Plan {
+    let mut plan = Plan::default();
+    plan.ops.extend(without_the_ended(claim, observed).or_else(|| when_unused(claim, observed)));
+    plan
+}
+
+fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
+    let seen = |consumer: &ResourceClaimConsumerReference| {
+        (observed.pod)(&consumer.name).filter(|pod| pod.uid() == consumer.uid)
+    };
+    let of_pods = || consumers(claim).iter().filter(|consumer| is_pod(consumer));
+    let mut ended: Vec<_> = of_pods().filter(|consumer| seen(consumer).is_some_and(|pod| is_done(&pod))).collect();
+    // The cache of pods may lag behind that of claims: who is not in it is looked for before it loses its devices.
+    let unseen = of_pods().find(|consumer| ended.is_empty() && seen(consumer).is_none());
+    ended.extend(unseen);
+    ended.first()?;
+    let mut next = claim.clone();
+    let status = next.status.get_or_insert_default();
+    status.reserved_for.get_or_insert_default().retain(|consumer| !ended.contains(&consumer));
+    // Without the finalizer it was not the scheduler that allocated it.
+    if consumers(claim).len() == ended.len() && claim.has_finalizer(FINALIZER) {
+        status.allocation = None;
+    }
+    let guard = unseen.map(|gone| Guard::Absent { target: beside::<Pod>(claim, &gone.name), uid: gone.uid.clone() });
+    Some(Op { guard, ..Op::update_status(&next) })
+}
+
+fn when_unused(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
+    if !consumers(claim).is_empty() {
+        return None;
+    }
+    let (is_held, is_allocated) = (claim.has_finalizer(FINALIZER), allocation(claim).is_some());
+    if is_held && is_allocated && claim.deleting() {
+        return Some(Op::update_status(&ResourceClaim { status: None, ..claim.clone() }));
+    }
+    // The scheduler writes the finalizer first and the allocation then.
+    if is_held && !is_allocated && (claim.deleting() || !(observed.is_awaited)()) {
+        let others = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER);
+        return Some(Op::set_finalizers(claim, &others.cloned().collect::<Vec<_>>()));
+    }
+    let owner = claim.controller().filter(|owner| owner.kind == "Pod" && owner.api_version == "v1")?;
+    let has_ended = (observed.pod)(&owner.name).is_some_and(|pod| pod.uid() == owner.uid && is_done(&pod));
+    (has_ended && !claim.deleting() && claim.annotation(POD_CLAIM_NAME).is_some()).then(|| Op::delete(claim))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,204 @@
+//! Attaches the volumes of CSI drivers to the nodes whose pods need them, by VolumeAttachments, and tells the kubelets.
+//! https://kubernetes-csi.github.io/docs/external-attacher.html
+//!
+//! A kubelet mounts only what its node's `volumesAttached` lists, and says so in `volumesInUse` before. So a volume leaves
+//! that list first, by a write that holds only if it is still not in use, and is detached after that.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use api::volumes::{claim_of, is_bound, volume_name};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::json;
+
+use crate::meta::{Meta, after_seconds};
+use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
+use crate::pods;
+
+/// A kubelet that leaves attaching to this controller says so.
+const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+/// By this taint somebody vouches that the node is off.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// How long a node that is not ready is waited for to unmount.
+const UNMOUNT_SECONDS: i64 = 6 * 60;
+const FAILED: &str = "FailedAttachVolume";
+
+/// What is looked up.
+pub trait Cluster {
+    fn node(&self, name: &str) -> Option<Arc<Node>>;
+    fn pods_on(&self, node: &str) -> Vec<Arc<Pod>>;
+    fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>>;
+    fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>>;
+    fn driver(&self, name: &str) -> Option<Arc<CSIDriver>>;
+}
+
+/// By the name of an attachment: since when no pod needs it. Kept by the caller.
+pub type Unneeded = HashMap<String, Timestamp>;
+
+/// The names of the volumes that a pod needs on its node.
+pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let claims = volumes.filter_map(|volume| cluster.claim(pod.namespace(), &claim_of(pod, volume)?));
+    claims.filter(|claim| is_bound(claim)).map(|claim| volume_name(&claim).to_owned()).collect()
+}
+
+fn csi(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
+    volume.spec.as_ref()?.csi.as_ref()
+}
+
+/// As a node's status calls it; several PersistentVolumes may be one volume.
+pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
+    csi(volume).map(|csi| format!("kubernetes.io/csi/{}^{}", csi.driver, csi.volume_handle))
+}
+
+/// The volumes that the pods of a node need attached, by their unique names, with these pods.
+fn needed(node: &str, cluster: &impl Cluster) -> BTreeMap<String, Vec<Arc<Pod>>> {
+    let mut needed: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
+    let pods = cluster.pods_on(node);
+    let attaches = |volume: &Arc<PersistentVolume>| {
+        let driver = csi(volume).and_then(|csi| cluster.driver(&csi.driver));
+        driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
+    };
+    for pod in pods.iter().filter(|pod| !pods::is_terminal(pod)) {
+        let volumes = volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).filter(attaches);
+        volumes
+            .filter_map(|volume| unique_name(&volume))
+            .for_each(|name| needed.entry(name).or_default().push(pod.clone()));
+    }
+    needed
+}
+
+fn is_in_use(node: &Node, name: &str) -> bool {
+    node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).any(|used| used == name)
+}
+
+fn listed(node: &Node) -> impl Iterator<Item = &str> {
+    node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).map(|volume| &*volume.name)
+}
+
+/// Keeps `volumesAttached` of a node, given its attachments. What other plugins have there stays.
+pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl Cluster) -> Plan {
+    let mut plan = Plan::default();
+    if node.annotation(MANAGED).is_none() || (attachments.is_empty() && listed(node).next().is_none()) {
+        return plan;
+    }
+    let needed = needed(node.name(), cluster);
+    let mut wanted: Vec<_> = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).collect();
+    let volume_of = |of: &VolumeAttachment| cluster.volume(of.spec.source.persistent_volume_name.as_deref()?);
+    // An attachment whose PersistentVolume has gone may be that of anything which is mounted.
+    let is_unsure = attachments.iter().any(|of| volume_of(of).is_none());
+    wanted.retain(|of| !of.name.starts_with("kubernetes.io/csi/") || (is_unsure && is_in_use(node, &of.name)));
+    let mut wanted: BTreeMap<String, &str> =
+        wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
+    for attachment in
+        attachments.iter().filter(|of| !of.deleting() && of.status.as_ref().is_some_and(|status| status.attached))
+    {
+        let volume = volume_of(attachment);
+        let Some((name, volume)) = volume.and_then(|volume| Some((unique_name(&volume)?, volume))) else { continue };
+        let is_listed = listed(node).any(|listed| listed == name);
+        let message = format!("AttachVolume.Attach succeeded for volume {:?} ", volume.name());
+        let told = needed.get(&name).into_iter().flatten().filter(|_| !is_listed);
+        plan.events.extend(told.map(|pod| normal(&reference(&**pod), "SuccessfulAttachVolume", &message)));
+        if needed.contains_key(&name) || (is_listed && is_in_use(node, &name)) {
+            wanted.insert(name, "");
+        }
+    }
+    if listed(node).count() != wanted.len() || !listed(node).all(|name| wanted.contains_key(name)) {
+        let list = Vec::from_iter(wanted.iter().map(|(name, path)| json!({"name": name, "devicePath": path})));
+        let patch = json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "status": {"volumesAttached": list}});
+        plan.push(Op::patch_status(Target::of(node), PatchType::Merge, patch));
+    }
+    plan
+}
+
+/// A volume, where it is attached, and the pods that name its claim: by any PersistentVolume with its unique name.
+pub struct Observed<'a> {
+    pub volume: &'a PersistentVolume,
+    pub attachments: &'a [Arc<VolumeAttachment>],
+    pub users: &'a [Arc<Pod>],
+}
+
+pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
+    let (mut plan, Observed { volume, attachments, users }) = (Plan::default(), observed);
+    let Some((csi, name)) = csi(volume).zip(unique_name(volume)) else { return plan };
+    let is_needed_on = |node: &str| needed(node, cluster).contains_key(&name);
+    let mut waiting = Unneeded::new();
+    for attachment in attachments.iter().filter(|of| !of.deleting() && !is_needed_on(&of.spec.node_name)) {
+        let since = unneeded.get(attachment.name()).copied().unwrap_or(now);
+        waiting.insert(attachment.name().to_owned(), since);
+        // A Node may be deleted while its kubelet runs on.
+        match cluster
+            .node(&attachment.spec.node_name)
+            .map_or(Some(after_seconds(since, UNMOUNT_SECONDS)), |node| detached_at(&node, &name, since, now))
+        {
+            Some(at) if at <= now => plan.push(Op::delete(&**attachment)),
+            Some(at) => plan.requeue_at(at, now),
+            None => {}
+        }
+    }
+    *unneeded = waiting;
+    let mut nodes: Vec<&str> = attachments.iter().map(|attachment| &*attachment.spec.node_name).collect();
+    let modes = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
+    let is_shared = modes.into_iter().any(|mode| mode.ends_with("Many"));
+    let is_served =
+        |name: &str| cluster.node(name).is_some_and(|node| node.annotation(MANAGED).is_some()) && is_needed_on(name);
+    for pod in users.iter().filter(|pod| !pods::is_terminal(pod) && is_served(pods::node_name(pod))) {
+        let (node, about) = (pods::node_name(pod), reference(&**pod));
+        if !nodes.contains(&node) && (is_shared || nodes.is_empty()) {
+            plan.push(Op::create(&attachment(volume, csi, node)).or_exists());
+            nodes.push(node);
+        } else if !nodes.contains(&node) {
+            let why = "Volume is already exclusively attached to one node and can't be attached to another";
+            plan.events.push(warning(
+                &about,
+                FAILED,
+                format!("Multi-Attach error for volume {:?} {why}", volume.name()),
+            ));
+        }
+        let own = attachments.iter().find(|attachment| attachment.spec.node_name == node);
+        if let Some(why) = own.and_then(|own| own.status.as_ref()?.attach_error.as_ref()?.message.as_ref()) {
+            plan.events.push(warning(
+                &about,
+                FAILED,
+                format!("AttachVolume.Attach failed for volume {:?} : {why}", volume.name()),
+            ));
+        }
+    }
+    plan
+}
+
+/// When a volume that nobody needs `since` may be taken from a node; `None`: when the node has changed.
+fn detached_at(node: &Node, name: &str, since: Timestamp, now: Timestamp) -> Option<Timestamp> {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    if node.annotation(MANAGED).is_none() {
+        None
+    } else if taints.any(|taint| taint.key == OUT_OF_SERVICE) {
+        Some(now)
+    } else if !is_in_use(node, name) {
+        listed(node).all(|listed| listed != name).then_some(now)
+    } else {
+        let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        (!is_ready).then(|| after_seconds(since, UNMOUNT_SECONDS))
+    }
+}
+
+/// Kubelets and attachers work out its name for themselves.
+fn attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {
+    let hash =
+        ring::digest::digest(&ring::digest::SHA256, format!("{}{}{node}", csi.volume_handle, csi.driver).as_bytes());
+    let hex: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let source =
+        VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
+    VolumeAttachment {
+        metadata: ObjectMeta { name: Some(format!("csi-{hex}")), ..ObjectMeta::default() },
+        spec: VolumeAttachmentSpec { attacher: csi.driver.clone(), node_name: node.to_owned(), source },
+        status: None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

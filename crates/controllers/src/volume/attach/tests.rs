@@ -1,0 +1,122 @@
+use serde_json::Value;
+
+use super::*;
+use crate::plan::Verb;
+use crate::testing::{at, object, said, writes};
+
+const UNIQUE: &str = "kubernetes.io/csi/d^h";
+/// SHA-256 of `hda`.
+const ON_A: &str = "csi-c7e15073db8a31851603fca8ebbbef87d485d00357b279084c86b1900878603f";
+
+/// One volume; nodes that are all alike; a pod on each of `pods`.
+struct World {
+    node: Value,
+    pods: &'static [&'static str],
+    mode: &'static str,
+    attach_required: bool,
+}
+
+fn world(pods: &'static [&'static str], status: Value) -> World {
+    World {
+        node: json!({"metadata": {"annotations": {MANAGED: "true"}}, "status": status}),
+        pods,
+        mode: "ReadWriteOnce",
+        attach_required: true,
+    }
+}
+
+fn status(is_listed: bool, is_in_use: bool, ready: &str) -> Value {
+    let listed = Vec::from_iter(is_listed.then(|| json!({"name": UNIQUE, "devicePath": ""})));
+    json!({"volumesAttached": listed, "volumesInUse": Vec::from_iter(is_in_use.then_some(UNIQUE)), "conditions": [{"type": "Ready", "status": ready}]})
+}
+
+impl Cluster for World {
+    fn node(&self, name: &str) -> Option<Arc<Node>> {
+        let mut node = self.node.clone();
+        node["metadata"]["name"] = name.into();
+        (name != "gone").then(|| Arc::new(object(node)))
+    }
+
+    fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
+        let pod = json!({"spec": {"containers": [], "nodeName": node, "volumes": volumes}});
+        Vec::from_iter(self.pods.contains(&node).then(|| Arc::new(object(pod))))
+    }
+
+    fn claim(&self, _: &str, _: &str) -> Option<Arc<PersistentVolumeClaim>> {
+        Some(Arc::new(object(
+            json!({"metadata": {"annotations": {api::volumes::BOUND: "yes"}}, "spec": {"volumeName": "v"}}),
+        )))
+    }
+
+    fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
+        let spec = json!({"accessModes": [self.mode], "csi": {"driver": "d", "volumeHandle": "h"}});
+        Some(Arc::new(object(json!({"metadata": {"name": name}, "spec": spec}))))
+    }
+
+    fn driver(&self, _: &str) -> Option<Arc<CSIDriver>> {
+        Some(Arc::new(object(json!({"spec": {"attachRequired": self.attach_required}}))))
+    }
+}
+
+impl World {
+    fn attached(&self, node: &str, attached: bool) -> Arc<VolumeAttachment> {
+        let volume = self.volume("v").expect("there");
+        let status = Some(object(json!({"attached": attached})));
+        Arc::new(VolumeAttachment { status, ..attachment(&volume, csi(&volume).expect("it is"), node) })
+    }
+
+    /// At second 400, with what is attached unneeded since `since`.
+    fn plan(&self, attached_to: &[&str], since: i64) -> Plan {
+        let attachments = Vec::from_iter(attached_to.iter().map(|node| self.attached(node, true)));
+        let users = Vec::from_iter(self.pods.iter().flat_map(|node| self.pods_on(node)));
+        let mut unneeded = attachments.iter().map(|of| (of.name().to_owned(), at(since))).collect();
+        let observed = Observed { volume: &self.volume("v").expect("there"), attachments: &attachments, users: &users };
+        volume(&observed, self, &mut unneeded, at(400))
+    }
+
+    /// The list that node `a` gets, if another.
+    fn list(&self, attached: bool) -> Option<usize> {
+        let plan = node(&self.node("a").expect("there"), &[self.attached("a", attached)], self);
+        let Verb::Patch { patch, .. } = &plan.ops.first()?.verb else { panic!("it is a patch") };
+        patch["status"]["volumesAttached"].as_array().map(Vec::len)
+    }
+}
+
+#[test]
+fn a_volume_goes_to_as_many_nodes_as_its_modes_allow() {
+    let once = world(&["a", "b"], json!({}));
+    let first = once.plan(&[], 0);
+    assert_eq!(writes(&first), [format!("create volumeattachments/{ON_A}")]);
+    assert!(said(&first)[0].starts_with("FailedAttachVolume: Multi-Attach error for volume \"v\""));
+    assert!(once.plan(&["a"], 0).ops.is_empty());
+    assert_eq!(World { mode: "ReadWriteMany", ..world(once.pods, json!({})) }.plan(&[], 0).ops.len(), 2);
+    assert!(World { attach_required: false, ..world(once.pods, json!({})) }.plan(&[], 0).is_empty());
+    assert!(World { node: json!({}), ..once }.plan(&[], 0).is_empty());
+}
+
+#[test]
+fn a_node_lists_what_is_attached_while_it_is_needed_or_mounted() {
+    assert_eq!(world(&["a"], status(false, false, "True")).list(false), None);
+    assert_eq!(world(&["a"], status(false, false, "True")).list(true), Some(1));
+    assert_eq!(world(&["a"], status(true, false, "True")).list(true), None);
+    assert_eq!(world(&[], status(true, true, "True")).list(true), None);
+    assert_eq!(world(&[], status(true, false, "True")).list(true), Some(0));
+    assert_eq!(world(&[], status(false, true, "True")).list(true), None, "it is not listed again on its way out");
+}
+
+#[test]
+fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
+    let goes = |world: &World, since: i64| world.plan(&["a"], since).ops.iter().any(Op::is_delete);
+    assert!(!goes(&world(&["a"], status(false, false, "True")), 0));
+    assert!(!goes(&world(&[], status(true, false, "True")), 0), "the kubelet could still mount it");
+    assert!(goes(&world(&[], status(false, false, "True")), 400));
+    assert!(!goes(&world(&[], status(true, true, "True")), 0));
+    let mut silent = world(&[], status(true, true, "Unknown"));
+    assert!(goes(&silent, 40) && !goes(&silent, 41));
+    assert_eq!(silent.plan(&["a"], 41).requeue_after.map(|after| after.as_secs()), Some(1));
+    let leaves_gone = |world: &World, since: i64| world.plan(&["gone"], since).ops.iter().any(Op::is_delete);
+    assert!(leaves_gone(&silent, 40) && !leaves_gone(&silent, 41) && !leaves_gone(&world(&["gone"], json!({})), 0));
+    silent.node["spec"] = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
+    assert!(goes(&silent, 400));
+}

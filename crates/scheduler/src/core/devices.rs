@@ -1,0 +1,90 @@
+//! A pod whose claims have to be written before it can be bound. Its node is kept for it meanwhile.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use k8s_openapi::api::resource::v1::ResourceClaim;
+use scheduling::devices::{Devices, Step};
+use scheduling::plugins::dynamic_resources::NAME;
+use scheduling::snapshot::Key;
+use scheduling::{Event, PodInfo};
+
+use super::Core;
+use crate::queue::Failure;
+
+/// What is to be done about the claims of a pod.
+#[derive(Debug)]
+pub struct Claiming {
+    pub pod: Arc<PodInfo>,
+    pub steps: Vec<Step>,
+}
+
+/// What came of a step: the claim as it is afterwards, if that is known, and what went wrong.
+#[derive(Debug, Default)]
+pub struct Claimed {
+    pub claim: Option<Arc<ResourceClaim>>,
+    pub error: Option<String>,
+}
+
+impl Claiming {
+    fn only_waits(&self) -> bool {
+        self.steps.iter().all(|step| matches!(step, Step::Await(_)))
+    }
+}
+
+impl Core {
+    pub(super) fn claim(&mut self, pod: Arc<PodInfo>, node: &str, steps: Vec<Step>, now: Instant) -> Claiming {
+        self.snapshot.nominate(node, pod.clone());
+        for step in &steps {
+            // Who shares the claim waits for this write, which its own would only conflict with.
+            let assumed = match step {
+                Step::Allocate(_, allocation) => Some(allocation.clone()),
+                Step::Reserve(claim) => api::devices::allocation(claim).cloned().map(Arc::new),
+                Step::Await(_) | Step::Release(_) => continue,
+            };
+            self.snapshot.devices.assume(&key(step.claim()), step.claim().metadata.uid.as_deref(), assumed);
+        }
+        let claiming = Claiming { pod, steps };
+        if claiming.only_waits() {
+            self.queue.fail(&claiming.pod.uid, Failure::Unschedulable(vec![NAME]), now);
+        }
+        claiming
+    }
+
+    /// The writes are over, one outcome for each step. The pod looks again: at once if they went through.
+    pub fn claimed(&mut self, claiming: &Claiming, outcomes: Vec<Claimed>, now: Instant) {
+        let uid = &claiming.pod.uid;
+        match outcomes.iter().any(|outcome| outcome.error.is_some()) {
+            _ if claiming.only_waits() => {}
+            true => drop(self.queue.fail(uid, Failure::Error, now)),
+            false => self.queue.resume(uid, now),
+        }
+        for (step, Claimed { claim, .. }) in claiming.steps.iter().zip(outcomes) {
+            let (key, devices) = (key(step.claim()), &mut self.snapshot.devices);
+            let freed = match (step, claim) {
+                (Step::Allocate(of, _) | Step::Reserve(of), claim) => {
+                    devices.hear(&key, claim) | devices.assume(&key, of.metadata.uid.as_deref(), None)
+                }
+                (_, None) => continue,
+                (_, claim) => devices.hear(&key, claim),
+            };
+            self.wake(Event::DeviceClaimChanged { namespace: &key.0, name: &key.1, freed }, now);
+        }
+    }
+
+    pub fn device_claim_changed(&mut self, key: &Key, claim: Option<Arc<ResourceClaim>>, now: Instant) {
+        let freed = self.snapshot.devices.set_claim(key, claim);
+        self.wake(Event::DeviceClaimChanged { namespace: &key.0, name: &key.1, freed }, now);
+    }
+
+    /// Slices or classes.
+    pub fn devices_changed(&mut self, change: impl FnOnce(&mut Devices), now: Instant) {
+        change(&mut self.snapshot.devices);
+        self.wake(Event::DevicesChanged, now);
+    }
+}
+
+fn key(claim: &ResourceClaim) -> Key {
+    let text = |field: &Option<String>| field.as_deref().unwrap_or_default().into();
+    (text(&claim.metadata.namespace), text(&claim.metadata.name))
+}

@@ -1,0 +1,83 @@
+//! `preemptVerb`: each extender is shown the victims on each node, and says which of that it agrees to.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
+use kube::api::ListParams;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{ExtenderConfig, Extenders, post};
+use crate::core::{Plea, Victims};
+
+#[derive(Deserialize)]
+struct Answer {
+    #[serde(rename = "NodeNameToMetaVictims", alias = "nodeNameToMetaVictims")]
+    nodes: Option<BTreeMap<String, OnNode>>,
+}
+
+#[derive(Deserialize)]
+struct OnNode {
+    #[serde(rename = "Pods", alias = "pods")]
+    pods: Option<Vec<Victim>>,
+    #[serde(default, rename = "NumPDBViolations", alias = "numPDBViolations")]
+    violations: usize,
+}
+
+#[derive(Deserialize)]
+struct Victim {
+    #[serde(rename = "UID", alias = "uid")]
+    uid: String,
+}
+
+impl Extenders {
+    pub async fn plead(&self, plea: &Plea) -> anyhow::Result<Victims> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &plea.pod.namespace);
+        let pod = pods.get(&plea.pod.name).await.context("cannot read the pod")?;
+        let mut victims = Victims::new();
+        for room in &plea.rooms {
+            let uids = room.victims.iter().map(|victim| victim.uid.to_string()).collect();
+            victims.insert(room.node.to_string(), (uids, room.violations()));
+        }
+        for (config, client) in self.all.iter().filter(|(config, _)| config.preempts_for(&plea.pod)) {
+            let body = self.shown(config, &pod, &victims).await?;
+            match post(config, client, &config.preempt_verb, &body).await.and_then(granted) {
+                Ok(granted) => victims = granted,
+                Err(error) if config.ignorable => tracing::warn!(extender = config.url_prefix, %error, "ignored"),
+                Err(error) => return Err(error),
+            }
+            if victims.is_empty() {
+                break;
+            }
+        }
+        Ok(victims)
+    }
+
+    /// Whole pods are not kept here: for an extender without a cache of its own they are read.
+    async fn shown(&self, config: &ExtenderConfig, pod: &Pod, victims: &Victims) -> anyhow::Result<Value> {
+        let mut nodes = Map::new();
+        for (node, (uids, violations)) in victims {
+            let pods = if config.node_cache_capable {
+                uids.iter().map(|uid| json!({"UID": uid})).collect()
+            } else {
+                let there = ListParams::default().match_any().fields(&format!("spec.nodeName={node}"));
+                let mut there =
+                    Api::<Pod>::all(self.client.clone()).list(&there).await.context("cannot read the victims")?;
+                there.items.retain(|pod| pod.metadata.uid.as_ref().is_some_and(|uid| uids.contains(uid)));
+                json!(there.items)
+            };
+            nodes.insert(node.clone(), json!({"Pods": pods, "NumPDBViolations": violations}));
+        }
+        let mut body = json!({"Pod": pod, "NodeNameToVictims": null, "NodeNameToMetaVictims": null});
+        body[if config.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" }] = nodes.into();
+        Ok(body)
+    }
+}
+
+fn granted(answer: Value) -> anyhow::Result<Victims> {
+    let nodes = serde_json::from_value::<Answer>(answer)?.nodes.into_iter().flatten();
+    let uids = |on: OnNode| (on.pods.into_iter().flatten().map(|victim| victim.uid).collect(), on.violations);
+    Ok(nodes.map(|(node, on)| (node, uids(on))).collect())
+}

@@ -1,0 +1,123 @@
+//! Writes to ResourceClaims. Each is of the version that was decided on, so two writers cannot both win.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::devices::{FINALIZER, reserve};
+use jiff::Timestamp;
+use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::Api;
+use kube::api::{Patch, PatchParams, PostParams};
+use scheduling::PodInfo;
+use scheduling::devices::Step;
+use serde_json::json;
+
+use super::{Writer, words};
+use crate::core::{Claimed, Claiming, Report};
+
+/// An API server that starts anew is back after so many reads.
+const READS: usize = 30;
+const READ_AGAIN: Duration = Duration::from_secs(1);
+
+impl Writer {
+    /// One outcome for each step. After a failure the others are not tried.
+    pub async fn claim(&self, Claiming { pod, steps }: &Claiming) -> Vec<Claimed> {
+        let mut outcomes: Vec<Claimed> = Vec::new();
+        for step in steps {
+            let is_over = outcomes.iter().any(|outcome| outcome.error.is_some());
+            outcomes.push(if is_over { Claimed::default() } else { self.take_step(pod, step).await });
+        }
+        if let Some(error) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) {
+            let message = format!("running PreBind plugin \"DynamicResources\": {error}");
+            self.report(&Report::new(pod.clone(), "SchedulerError", message)).await;
+        }
+        outcomes
+    }
+
+    async fn take_step(&self, pod: &PodInfo, step: &Step) -> Claimed {
+        let claims = Api::<ResourceClaim>::namespaced(self.client.clone(), &pod.namespace);
+        let (claim, name) = (ResourceClaim::clone(step.claim()), name(step.claim()));
+        let written = match step {
+            Step::Allocate(_, allocation) => self.allocate(&claims, claim, allocation, pod).await,
+            Step::Reserve(_) => self.put_status(&claims, reserved(claim, pod)).await,
+            Step::Await(_) => return Claimed::default(),
+            Step::Release(_) => self.put_status(&claims, released(claim, pod)).await,
+        };
+        let Err(error) = written else { return Claimed { claim: written.ok().map(Arc::new), error: None } };
+        tracing::debug!(pod = pod.key(), claim = name, %error, "a claim was not written");
+        let claim = read_back(&claims, name).await.map(Arc::new);
+        let has_changed =
+            claim.as_ref().is_some_and(|now| now.metadata.resource_version != step.claim().metadata.resource_version);
+        let is_stale = has_changed && matches!(&error, kube::Error::Api(status) if status.code == 409);
+        Claimed { claim, error: (!is_stale).then(|| words(&error)) }
+    }
+
+    async fn allocate(
+        &self,
+        claims: &Api<ResourceClaim>,
+        mut claim: ResourceClaim,
+        allocation: &AllocationResult,
+        pod: &PodInfo,
+    ) -> kube::Result<ResourceClaim> {
+        let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
+        if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
+            finalizers.push(FINALIZER.to_owned());
+            let patch =
+                json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": finalizers}});
+            self.turn().await;
+            claim = claims.patch(name(&claim), &PatchParams::default(), &Patch::Merge(patch)).await?;
+        }
+        let allocation = AllocationResult { allocation_timestamp: Some(Time(Timestamp::now())), ..allocation.clone() };
+        claim.status.get_or_insert_default().allocation = Some(allocation);
+        self.put_status(claims, reserved(claim, pod)).await
+    }
+
+    async fn put_status(&self, claims: &Api<ResourceClaim>, claim: ResourceClaim) -> kube::Result<ResourceClaim> {
+        self.turn().await;
+        claims.replace_status(name(&claim), &PostParams::default(), &claim).await
+    }
+}
+
+fn name(claim: &ResourceClaim) -> &str {
+    claim.metadata.name.as_deref().unwrap_or_default()
+}
+
+fn reserved(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
+    reserve(&mut claim, &pod.name, &pod.uid);
+    claim
+}
+
+fn released(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
+    let consumers = claim.status.get_or_insert_default().reserved_for.get_or_insert_default();
+    consumers.retain(|consumer| *consumer.uid != *pod.uid);
+    if consumers.is_empty() {
+        claim.status = None;
+    }
+    claim
+}
+
+/// The write that failed may have gone through all the same, and its devices must not be given to another before that is known.
+async fn read_back(claims: &Api<ResourceClaim>, name: &str) -> Option<ResourceClaim> {
+    for _ in 0..READS {
+        match claims.get_opt(name).await {
+            Ok(claim) => return claim,
+            Err(_) => tokio::time::sleep(READ_AGAIN).await,
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_pod_to_let_go_gives_the_devices_back() {
+        let claim = serde_json::from_value(json!({"spec": {}, "status": {"allocation": {}}})).expect("a claim");
+        let [p, q] = ["p", "q"].map(|uid| PodInfo { uid: uid.into(), ..PodInfo::default() });
+        let left = released(reserved(reserved(claim, &p), &q), &p);
+        assert!(api::devices::allocation(&left).is_some() && api::devices::consumers(&left).len() == 1);
+        assert_eq!(released(left, &q).status, None);
+    }
+}

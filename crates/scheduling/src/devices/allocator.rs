@@ -1,0 +1,266 @@
+//! Finds devices on one node for all claims of a pod together, by trying and taking back.
+//!
+//! Requests are met in their order, alternatives too, and devices by the names of their pools; the first set that does for
+//! all is the answer. The search ends after a number of steps, not of seconds, so that a decision can be replayed.
+
+use api::devices::MAX_DEVICES;
+use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
+use k8s_openapi::api::resource::v1::{
+    AllocationResult, Device, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceRequestAllocationResult,
+};
+
+use super::Devices;
+use super::ask::{Ask, Class, Wanted};
+use super::capacity::{self, Amounts};
+use super::pool::{Current, Offer, PoolId};
+use crate::node::NodeInfo;
+use crate::schedule::mix;
+
+/// Devices that are tried for one pod on one node: some milliseconds.
+const MAX_STEPS: usize = 20_000;
+/// Of a request.
+const MAX_ALTERNATIVES: i64 = 8;
+
+/// What was found.
+pub(crate) struct Found<'a> {
+    wanted: &'a [Wanted<'a>],
+    picks: Vec<Pick<'a>>,
+    /// The higher, the earlier the alternatives that were met.
+    pub preference: i64,
+}
+
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    id: &'a PoolId,
+    pool: &'a Current,
+    offer: &'a Offer,
+}
+
+/// A device, and what a request would take of it.
+type Choice<'a> = (Candidate<'a>, Amounts);
+
+/// An alternative that is being tried, and which claim it is of.
+#[derive(Clone, Copy)]
+struct Try<'a> {
+    claim: usize,
+    ask: &'a Ask,
+    class: &'a Class,
+}
+
+struct Pick<'a> {
+    of: Try<'a>,
+    device: Candidate<'a>,
+    amounts: Amounts,
+}
+
+struct Search<'a> {
+    devices: &'a Devices,
+    /// All requests of all claims.
+    requests: Vec<(usize, &'a [(&'a Ask, &'a Class)])>,
+    candidates: Vec<Candidate<'a>>,
+    /// No pool of the node is still being published: only then is it known what "all" are.
+    is_settled: bool,
+    found: Found<'a>,
+    steps: usize,
+}
+
+/// `Ok(None)`: there is no such set of devices. An error is a selector's, or that the search was given up.
+pub(crate) fn allocate<'a>(
+    devices: &'a Devices,
+    wanted: &'a [Wanted<'a>],
+    node: &NodeInfo,
+) -> Result<Option<Found<'a>>, String> {
+    let (mut candidates, mut is_settled) = (Vec::new(), true);
+    for (id, pool) in devices.pools_near(node) {
+        let pool = pool.current();
+        let mut near = pool.offers.iter().filter(|offer| offer.reaches(node)).peekable();
+        is_settled &= pool.is_whole || near.peek().is_none();
+        candidates.extend(near.filter(|_| pool.is_whole).map(|offer| Candidate { id, pool, offer }));
+    }
+    // Those that must be prepared before the pod can be bound come last.
+    candidates.sort_by_key(|candidate| candidate.offer.device().binding_conditions.is_some());
+    let requests = wanted.iter().enumerate().flat_map(|(at, of)| of.requests.iter().map(move |asks| (at, &asks[..])));
+    let found = Found { wanted, picks: Vec::new(), preference: 0 };
+    let mut search = Search { devices, requests: requests.collect(), candidates, is_settled, found, steps: 0 };
+    Ok(search.meet(0)?.then_some(search.found))
+}
+
+impl<'a> Search<'a> {
+    /// Whether this request and all after it can be met. If not, nothing has been picked.
+    fn meet(&mut self, request: usize) -> Result<bool, String> {
+        let Some(&(claim, asks)) = self.requests.get(request) else { return Ok(true) };
+        for (&(ask, class), preference) in asks.iter().zip((0..=MAX_ALTERNATIVES).rev()) {
+            let of = Try { claim, ask, class };
+            let selected = self.selected(of)?;
+            let count = ask.count.unwrap_or(if self.is_settled { selected.len() } else { 0 });
+            let has = self.found.picks.iter().filter(|pick| pick.of.claim == claim).count();
+            if (1..=MAX_DEVICES - has).contains(&count) && self.pick(request, of, &Vec::from_iter(&selected), count)? {
+                self.found.preference += if asks.len() > 1 { preference } else { 0 };
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// With what each would give. Who asks for a number is not shown those that others have.
+    fn selected(&mut self, of: Try<'a>) -> Result<Vec<Choice<'a>>, String> {
+        self.spend(self.candidates.len())?;
+        let mut selected = Vec::new();
+        for &candidate in &self.candidates {
+            let is_gone = !of.ask.is_admin
+                && !candidate.offer.is_shared()
+                && self.is_used(candidate.id, candidate.offer.device());
+            if !(is_gone && of.ask.count.is_some()) && of.ask.selects(of.class, candidate.offer)? {
+                let amounts = capacity::consumed(&of.ask.capacity, candidate.offer.device());
+                selected.extend(amounts.map(|amounts| (candidate, amounts)));
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Takes `left` of these, each set of them once and not in every order, and goes on to the next request.
+    fn pick(&mut self, request: usize, of: Try<'a>, from: &[&Choice<'a>], left: usize) -> Result<bool, String> {
+        if left == 0 {
+            return self.meet(request + 1);
+        }
+        self.spend(from.len())?;
+        // What cannot be had beside the picks so far is left out first: sets are not tried in which too few can follow.
+        let is_open = |(device, amounts): &&&Choice<'a>| {
+            of.ask.tolerates(device.offer) && self.is_free(of, *device, amounts) && self.agrees(of, device.offer)
+        };
+        let open: Vec<&Choice<'a>> = from.iter().filter(is_open).copied().collect();
+        for (at, (device, amounts)) in open.iter().enumerate().take((open.len() + 1).saturating_sub(left)) {
+            self.found.picks.push(Pick { of, device: *device, amounts: amounts.clone() });
+            if self.pick(request, of, &open[at + 1..], left - 1)? {
+                return Ok(true);
+            }
+            self.found.picks.pop();
+        }
+        Ok(false)
+    }
+
+    fn spend(&mut self, steps: usize) -> Result<(), String> {
+        self.steps += steps;
+        let most = MAX_STEPS + self.candidates.len() * self.requests.len();
+        if self.steps > most { Err("timed out trying to allocate devices".to_owned()) } else { Ok(()) }
+    }
+
+    fn picks_of(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &Pick<'a>> + Clone {
+        let picks = self.found.picks.iter();
+        picks.filter(move |pick| pick.device.id == pool && pick.device.offer.device().name == device.name)
+    }
+
+    fn is_used(&self, pool: &PoolId, device: &Device) -> bool {
+        !self.devices.shares(pool, &device.name).is_empty()
+            || self.picks_of(pool, device).any(|pick| !pick.of.ask.is_admin)
+    }
+
+    fn is_free(&self, of: Try<'_>, Candidate { id, pool, offer }: Candidate<'_>, amounts: &Amounts) -> bool {
+        let device = offer.device();
+        let picks = self.picks_of(id, device);
+        if !offer.is_shared() && picks.clone().any(|pick| pick.of.claim == of.claim) {
+            return false;
+        }
+        if of.ask.is_admin {
+            return true;
+        }
+        if !self.is_used(id, device) {
+            return capacity::counters_allow(pool, device, |other| self.is_used(id, other));
+        }
+        let shares = self.devices.shares(id, &device.name);
+        let picked = picks.filter(|pick| !pick.of.ask.is_admin).map(|pick| &pick.amounts);
+        let all = shares.iter().flat_map(|share| &share.amounts).chain(picked).chain([amounts]);
+        offer.is_shared() && shares.iter().all(|share| share.amounts.is_some()) && capacity::holds(device, all)
+    }
+
+    /// With the constraints of its claim, given what that has so far.
+    fn agrees(&self, of: Try<'_>, offer: &Offer) -> bool {
+        let constraints =
+            self.found.wanted[of.claim].claim.spec.devices.iter().flat_map(|of| of.constraints.iter().flatten());
+        constraints.filter(|constraint| of.ask.is_among(&constraint.requests)).all(|constraint| {
+            let name = constraint.match_attribute.as_ref().or(constraint.distinct_attribute.as_ref());
+            let Some((name, own)) = name.and_then(|name| Some((name, offer.attribute(name)?))) else { return false };
+            let picks = self.found.picks.iter();
+            let mut others =
+                picks.filter(|pick| pick.of.claim == of.claim && pick.of.ask.is_among(&constraint.requests));
+            others.all(|pick| (pick.device.offer.attribute(name) == Some(own)) == constraint.match_attribute.is_some())
+        })
+    }
+}
+
+impl Found<'_> {
+    /// What the status of one of the wanted claims is to say.
+    pub fn allocation(&self, claim: usize, node: &str, seed: u64) -> AllocationResult {
+        let picks: Vec<&Pick<'_>> = self.picks.iter().filter(|pick| pick.of.claim == claim).collect();
+        let results = picks.iter().zip(1..).map(|(pick, nth)| pick.result(mix(seed) ^ mix((claim as u64) << 8 | nth)));
+        let mut config = Vec::new();
+        for alike in picks.chunk_by(|a, b| a.of.ask.name == b.of.ask.name) {
+            let Try { ask, class, .. } = alike[0].of;
+            config.extend(class.config.iter().map(|given| DeviceAllocationConfiguration {
+                source: "FromClass".into(),
+                requests: Some(vec![ask.name.clone()]),
+                opaque: given.opaque.clone(),
+            }));
+        }
+        let own = self.wanted[claim].claim.spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
+        let own = own
+            .filter(|given| given.requests.is_none() || picks.iter().any(|pick| pick.of.ask.is_among(&given.requests)));
+        config.extend(own.map(|given| DeviceAllocationConfiguration {
+            source: "FromClaim".into(),
+            requests: given.requests.clone(),
+            opaque: given.opaque.clone(),
+        }));
+        let devices = DeviceAllocationResult { results: Some(results.collect()), config: Some(config) };
+        AllocationResult { devices: Some(devices), node_selector: reach(&picks, node), allocation_timestamp: None }
+    }
+}
+
+impl Pick<'_> {
+    fn result(&self, seed: u64) -> DeviceRequestAllocationResult {
+        let (ask, device, is_shared) = (self.of.ask, self.device.offer.device(), self.device.offer.is_shared());
+        let amounts = self.amounts.iter().map(|(name, amount)| (name.clone(), (*amount).into()));
+        DeviceRequestAllocationResult {
+            request: ask.name.clone(),
+            driver: self.device.id.driver.to_string(),
+            pool: self.device.id.name.to_string(),
+            device: device.name.clone(),
+            admin_access: ask.is_admin.then_some(true),
+            tolerations: ask.tolerations.clone(),
+            binding_conditions: device.binding_conditions.clone(),
+            binding_failure_conditions: device.binding_failure_conditions.clone(),
+            share_id: is_shared.then(|| uuid(seed)),
+            consumed_capacity: is_shared.then(|| amounts.collect()),
+        }
+    }
+}
+
+/// Of version 4.
+fn uuid(seed: u64) -> String {
+    let hex = format!("{:016x}{:016x}", mix(seed), mix(!seed));
+    format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
+}
+
+/// The nodes that can use all of these devices; `None`: every one. A device's selector has a single term.
+fn reach(picks: &[&Pick<'_>], node: &str) -> Option<NodeSelector> {
+    let offers = || picks.iter().map(|pick| pick.device.offer);
+    let mut all = NodeSelectorTerm::default();
+    if offers().any(|offer| offer.node_name().is_some() || offer.device().binds_to_node == Some(true)) {
+        let values = Some(vec![node.to_owned()]);
+        all.match_fields =
+            Some(vec![NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values }]);
+        return Some(NodeSelector { node_selector_terms: vec![all] });
+    }
+    for term in offers().filter_map(Offer::node_selector).flat_map(|selector| &selector.node_selector_terms) {
+        for (into, from) in
+            [(&mut all.match_expressions, &term.match_expressions), (&mut all.match_fields, &term.match_fields)]
+        {
+            for requirement in from.iter().flatten() {
+                let into = into.get_or_insert_default();
+                if !into.contains(requirement) {
+                    into.push(requirement.clone());
+                }
+            }
+        }
+    }
+    (all != NodeSelectorTerm::default()).then(|| NodeSelector { node_selector_terms: vec![all] })
+}

@@ -1,0 +1,134 @@
+//! What claims and classes ask of a device, with their selectors compiled.
+
+use api::devices::tolerates;
+use k8s_openapi::api::resource::v1::{
+    DeviceClass, DeviceClassConfiguration, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceToleration,
+    ResourceClaim,
+};
+use schema::cel::{Expression, device};
+
+use super::capacity::{self, Amounts};
+use super::pool::Offer;
+use super::{Claim, Devices};
+
+#[derive(Debug)]
+pub(super) struct Class {
+    selectors: Result<Vec<Expression>, String>,
+    pub config: Vec<DeviceClassConfiguration>,
+}
+
+impl Class {
+    pub fn new(class: &DeviceClass) -> Self {
+        Self { selectors: compiled(&class.spec.selectors), config: class.spec.config.clone().unwrap_or_default() }
+    }
+}
+
+/// A request, or one of its alternatives.
+#[derive(Debug)]
+pub(super) struct Ask {
+    /// `request`, or `request/alternative`.
+    pub name: String,
+    class: String,
+    selectors: Vec<Expression>,
+    /// `None`: all that it selects.
+    pub count: Option<usize>,
+    pub is_admin: bool,
+    pub tolerations: Option<Vec<DeviceToleration>>,
+    pub capacity: Amounts,
+}
+
+/// A claim without devices, and for each of its requests what would do, the most wanted first.
+pub(crate) struct Wanted<'a> {
+    pub claim: &'a ResourceClaim,
+    pub(super) requests: Vec<Vec<(&'a Ask, &'a Class)>>,
+}
+
+impl<'a> Wanted<'a> {
+    pub fn new(claim: &'a Claim, devices: &'a Devices) -> Result<Self, String> {
+        let requests = || claim.object.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+        let asks = claim.asks.get_or_init(|| requests().map(alternatives).collect());
+        let with_class = |ask: &'a Ask| match devices.classes.get(&*ask.class) {
+            Some(class) => Ok((ask, &**class)),
+            None => Err(format!("request {}: device class {} does not exist", ask.name, ask.class)),
+        };
+        let requests = asks.as_ref()?.iter().map(|asks| asks.iter().map(with_class).collect());
+        Ok(Self { claim: &claim.object, requests: requests.collect::<Result<_, _>>()? })
+    }
+
+    pub fn has_alternatives(&self) -> bool {
+        self.requests.iter().any(|asks| asks.len() > 1)
+    }
+}
+
+fn alternatives(request: &DeviceRequest) -> Result<Vec<Ask>, String> {
+    let Some(exact) = request.exactly.clone() else {
+        let one = |one: &DeviceSubRequest| Ask::new(format!("{}/{}", request.name, one.name), one.clone(), false);
+        return request.first_available.iter().flatten().map(one).collect();
+    };
+    let only = DeviceSubRequest {
+        name: String::new(),
+        allocation_mode: exact.allocation_mode,
+        capacity: exact.capacity,
+        count: exact.count,
+        device_class_name: exact.device_class_name,
+        selectors: exact.selectors,
+        tolerations: exact.tolerations,
+    };
+    Ok(vec![Ask::new(request.name.clone(), only, exact.admin_access == Some(true))?])
+}
+
+fn compiled(selectors: &Option<Vec<DeviceSelector>>) -> Result<Vec<Expression>, String> {
+    let compile = |selector: &DeviceSelector| match &selector.cel {
+        Some(cel) => device::compile(&cel.expression).map_err(|error| error.to_string()),
+        None => Err("a selector is of an unknown kind".to_owned()),
+    };
+    selectors.iter().flatten().map(compile).collect()
+}
+
+impl Ask {
+    fn new(name: String, request: DeviceSubRequest, is_admin: bool) -> Result<Self, String> {
+        let count = match request.allocation_mode.as_deref() {
+            Some("All") => None,
+            None | Some("ExactCount") => Some(usize::try_from(request.count.unwrap_or(1)).unwrap_or(usize::MAX)),
+            Some(other) => return Err(format!("request {name}: unsupported count mode {other}")),
+        };
+        Ok(Self {
+            selectors: compiled(&request.selectors).map_err(|why| format!("request {name}: {why}"))?,
+            capacity: capacity::read(request.capacity.as_ref().and_then(|capacity| capacity.requests.as_ref())),
+            class: request.device_class_name,
+            tolerations: request.tolerations,
+            name,
+            count,
+            is_admin,
+        })
+    }
+
+    /// The class is asked first: a request's selector may count on attributes that only its devices have.
+    pub fn selects(&self, class: &Class, offer: &Offer) -> Result<bool, String> {
+        let of_class = class.selectors.as_ref().map_err(|why| format!("class {}: {why}", self.class))?;
+        for (whose, name, selectors) in [("class", &self.class, of_class), ("request", &self.name, &self.selectors)] {
+            for (at, selector) in selectors.iter().enumerate() {
+                let failed = |cause: &str| format!("{whose} {name}: selector #{at}: CEL runtime error: {cause}");
+                if !offer.subject().is_selected_by(selector).map_err(|error| failed(error.cause()))? {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    pub fn tolerates(&self, offer: &Offer) -> bool {
+        let mut taints = offer.device().taints.iter().flatten();
+        taints.all(|taint| {
+            !matches!(&*taint.effect, "NoSchedule" | "NoExecute")
+                || self.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint))
+        })
+    }
+
+    /// Whether a list of names of requests means this one; an empty one means all.
+    pub fn is_among(&self, names: &Option<Vec<String>>) -> bool {
+        let request = self.name.split('/').next();
+        let names = names.as_deref().unwrap_or_default();
+        names.is_empty() || names.iter().any(|name| *name == self.name || Some(&**name) == request)
+    }
+}

@@ -1,0 +1,182 @@
+//! Devices that drivers publish, the claims for them, and who has which (KEP-4381).
+//!
+//! Invariants: `taken` follows from the allocations of `claims`, the assumed ones included; `near` counts the slices of
+//! `pools`. An allocation is assumed from the decision until its write has been answered.
+
+mod allocator;
+mod ask;
+mod capacity;
+mod pool;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
+
+use api::devices::{allocation, results};
+use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
+
+use crate::node::NodeInfo;
+use crate::snapshot::Key;
+pub(crate) use allocator::allocate;
+pub(crate) use ask::Wanted;
+use ask::{Ask, Class};
+use capacity::Amounts;
+use pool::{Pool, PoolId};
+pub use schema::cel::STACK_BYTES;
+pub(crate) use steps::{Needs, release_deleted};
+pub use steps::{Step, steps};
+
+/// Under this name are the pools that are not of one node.
+const ANYWHERE: &str = "";
+
+#[derive(Clone, Debug, Default)]
+pub struct Devices {
+    claims: HashMap<Key, Claim>,
+    classes: HashMap<Box<str>, Arc<Class>>,
+    pools: HashMap<PoolId, Pool>,
+    /// By node: its pools, and how many of their slices name it.
+    near: HashMap<Box<str>, BTreeMap<PoolId, usize>>,
+    taken: HashMap<PoolId, HashMap<Box<str>, Vec<Share>>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Claim {
+    pub object: Arc<ResourceClaim>,
+    assumed: Option<Arc<AllocationResult>>,
+    /// For each request its alternatives; compiled when a pod first needs them.
+    asks: Arc<OnceLock<Result<Vec<Vec<Ask>>, String>>>,
+}
+
+/// What one claim has of a device.
+#[derive(Clone, Debug)]
+struct Share {
+    claim: Key,
+    /// `None`: all of it.
+    amounts: Option<Amounts>,
+}
+
+impl Claim {
+    pub fn allocation(&self) -> Option<&AllocationResult> {
+        allocation(&self.object).or(self.assumed.as_deref())
+    }
+}
+
+impl Devices {
+    pub(crate) fn claim(&self, namespace: &str, name: &str) -> Option<&Claim> {
+        self.claims.get(&(namespace.into(), name.into()))
+    }
+
+    /// A claim as it was seen; one that is older than the known one is passed over. Whether devices became free.
+    pub fn set_claim(&mut self, key: &Key, seen: Option<Arc<ResourceClaim>>) -> bool {
+        let known = self.claims.get(key).zip(seen.as_ref());
+        let known = known.filter(|(known, seen)| known.object.metadata.uid == seen.metadata.uid);
+        let next = match known {
+            Some((known, seen)) if version(seen) < version(&known.object) => return false,
+            Some((known, seen)) => Some(Claim { object: seen.clone(), ..known.clone() }),
+            None => seen.map(|object| Claim { object, assumed: None, asks: Arc::default() }),
+        };
+        self.replace(key, next)
+    }
+
+    /// Counts on an allocation while its claim is being written, or no longer does. Whether devices became free.
+    pub fn assume(&mut self, key: &Key, uid: Option<&str>, assumed: Option<Arc<AllocationResult>>) -> bool {
+        let known = self.claims.get(key).filter(|known| known.object.metadata.uid.as_deref() == uid);
+        let Some(known) = known else { return false };
+        self.replace(key, Some(Claim { assumed, ..known.clone() }))
+    }
+
+    /// As [`Devices::set_claim`], for the answer to a write: the watch may have seen the claim go meanwhile.
+    pub fn hear(&mut self, key: &Key, answer: Option<Arc<ResourceClaim>>) -> bool {
+        let is_known = |answer: &Arc<ResourceClaim>| {
+            self.claims.get(key).is_some_and(|known| known.object.metadata.uid == answer.metadata.uid)
+        };
+        answer.filter(is_known).is_some_and(|answer| self.set_claim(key, Some(answer)))
+    }
+
+    fn replace(&mut self, key: &Key, next: Option<Claim>) -> bool {
+        let before = self.claims.remove(key);
+        let (had, has) = (before.as_ref().and_then(Claim::allocation), next.as_ref().and_then(Claim::allocation));
+        had.into_iter().for_each(|had| self.give_back(key, had));
+        has.into_iter().for_each(|has| self.take(key, has));
+        let freed = had.is_some() && had.map(results) != has.map(results);
+        self.claims.extend(next.map(|next| (key.clone(), next)));
+        freed
+    }
+
+    /// Who only watches over a device takes nothing from others.
+    fn take(&mut self, claim: &Key, allocation: &AllocationResult) {
+        for result in results(allocation).iter().filter(|result| result.admin_access != Some(true)) {
+            let amounts = result.share_id.as_ref().map(|_| capacity::read(result.consumed_capacity.as_ref()));
+            let pool = self.taken.entry(PoolId::new(&result.driver, &result.pool)).or_default();
+            pool.entry(result.device.as_str().into()).or_default().push(Share { claim: claim.clone(), amounts });
+        }
+    }
+
+    fn give_back(&mut self, claim: &Key, allocation: &AllocationResult) {
+        for result in results(allocation) {
+            let id = PoolId::new(&result.driver, &result.pool);
+            let Some(pool) = self.taken.get_mut(&id) else { continue };
+            let Some(shares) = pool.get_mut(&*result.device) else { continue };
+            shares.retain(|share| share.claim != *claim);
+            if shares.is_empty() {
+                pool.remove(&*result.device);
+            }
+            if pool.is_empty() {
+                self.taken.remove(&id);
+            }
+        }
+    }
+
+    fn shares(&self, pool: &PoolId, device: &str) -> &[Share] {
+        self.taken.get(pool).and_then(|pool| pool.get(device)).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn set_class(&mut self, name: &str, class: Option<&DeviceClass>) {
+        match class {
+            Some(class) => drop(self.classes.insert(name.into(), Arc::new(Class::new(class)))),
+            None => drop(self.classes.remove(name)),
+        }
+    }
+
+    /// A slice as it was, and as it is.
+    pub fn set_slice(&mut self, old: Option<&ResourceSlice>, new: Option<&Arc<ResourceSlice>>) {
+        if let Some(old) = old {
+            let id = PoolId::of(old);
+            let Some(pool) = self.pools.get_mut(&id) else { return self.set_slice(None, new) };
+            pool.remove(old);
+            if pool.is_empty() {
+                self.pools.remove(&id);
+            }
+            self.count(old, false);
+        }
+        if let Some(new) = new {
+            self.pools.entry(PoolId::of(new)).or_default().insert(new.clone());
+            self.count(new, true);
+        }
+    }
+
+    fn count(&mut self, slice: &ResourceSlice, is_there: bool) {
+        let (node, id) = (slice.spec.node_name.as_deref().unwrap_or(ANYWHERE), PoolId::of(slice));
+        let pools = self.near.entry(node.into()).or_default();
+        let slices = pools.entry(id.clone()).or_default();
+        *slices = if is_there { *slices + 1 } else { slices.saturating_sub(1) };
+        if *slices == 0 {
+            pools.remove(&id);
+        }
+        if pools.is_empty() {
+            self.near.remove(node);
+        }
+    }
+
+    /// The pools that may have something for a node, in the order of their names.
+    fn pools_near(&self, node: &NodeInfo) -> BTreeMap<&PoolId, &Pool> {
+        let ids = [&*node.name, ANYWHERE].into_iter().filter_map(|name| self.near.get(name)).flat_map(BTreeMap::keys);
+        ids.filter_map(|id| self.pools.get_key_value(id)).collect()
+    }
+}
+
+fn version(claim: &ResourceClaim) -> u64 {
+    claim.metadata.resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or_default()
+}

@@ -1,0 +1,183 @@
+//! What a pod's claims need: of a node, and in writes before the pod can be bound to it.
+//!
+//! A pod is bound once all of its claims are seen to be allocated, reserved for it and prepared. Each write before that
+//! leaves a state from which any scheduler can go on.
+
+use std::sync::Arc;
+
+use api::devices::{MAX_CONSUMERS, consumers, is_reserved_for, results, tolerates};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
+
+use super::{Claim, Devices, PoolId, Wanted, allocate};
+use crate::node::NodeInfo;
+use crate::pod::{DeviceClaim, PodInfo};
+use crate::selector::NodeTerm;
+
+/// How long a driver may take to prepare devices; upstream's default. It is looked at whenever the pod is tried.
+const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+
+/// What is still to be done about one claim.
+#[derive(Clone, Debug)]
+pub enum Step {
+    /// It gets these devices, and is reserved for the pod.
+    Allocate(Arc<ResourceClaim>, Arc<AllocationResult>),
+    /// It has its devices.
+    Reserve(Arc<ResourceClaim>),
+    /// It is being written, or a driver prepares its devices (KEP-5007).
+    Await(Arc<ResourceClaim>),
+    /// The pod lets go of it, for with its devices it can run nowhere. The last to do so gives them back.
+    Release(Arc<ResourceClaim>),
+}
+
+impl Step {
+    pub fn claim(&self) -> &Arc<ResourceClaim> {
+        let (Self::Allocate(claim, _) | Self::Reserve(claim) | Self::Await(claim) | Self::Release(claim)) = self;
+        claim
+    }
+}
+
+/// The claims of a pod.
+pub(crate) struct Needs<'a> {
+    pub devices: &'a Devices,
+    pub allocated: Vec<Allocated<'a>>,
+    pub wanted: Vec<Wanted<'a>>,
+    /// One for each of `wanted`.
+    unallocated: Vec<&'a Claim>,
+}
+
+pub(crate) struct Allocated<'a> {
+    claim: &'a Claim,
+    /// `None`: every node can use its devices.
+    terms: Option<Vec<NodeTerm>>,
+}
+
+impl<'a> Needs<'a> {
+    /// The error says why the pod can run nowhere for now.
+    pub fn new(devices: &'a Devices, pod: &PodInfo) -> Result<Self, String> {
+        let mut needs = Needs { devices, allocated: Vec::new(), wanted: Vec::new(), unallocated: Vec::new() };
+        for (at, named) in pod.device_claims.iter().enumerate() {
+            let claim = find(devices, pod, named)?;
+            if pod.device_claims[..at].iter().any(|earlier| earlier.name == named.name) {
+                continue;
+            }
+            match claim.allocation() {
+                Some(allocation) => {
+                    needs.allocated.push(Allocated { claim, terms: terms(devices, pod, claim, allocation) })
+                }
+                None => {
+                    needs.wanted.push(Wanted::new(claim, devices)?);
+                    needs.unallocated.push(claim);
+                }
+            }
+        }
+        Ok(needs)
+    }
+}
+
+fn find<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<&'a Claim, String> {
+    let name = named.name.as_deref().ok_or_else(|| format!("pod {:?}: ResourceClaim not created yet", pod.key()))?;
+    let claim = devices.claim(&pod.namespace, name);
+    let claim = claim.ok_or_else(|| format!("could not find ResourceClaim \"{}/{name}\"", pod.namespace))?;
+    let object = &claim.object;
+    let mut owners = object.metadata.owner_references.iter().flatten();
+    if object.metadata.deletion_timestamp.is_some() {
+        Err(format!("resourceclaim {name:?} is being deleted"))
+    } else if named.is_own && !owners.any(|owner| owner.controller == Some(true) && *owner.uid == *pod.uid) {
+        let namespace = &pod.namespace;
+        Err(format!("ResourceClaim {namespace}/{name} was not created for pod {} (pod is not owner)", pod.key()))
+    } else if consumers(object).len() >= MAX_CONSUMERS && !is_reserved_for(object, &pod.uid) {
+        Err("resourceclaim in use".to_owned())
+    } else {
+        Ok(claim)
+    }
+}
+
+/// No node can use a device that could not be prepared, and no further pod one that drives its users out.
+fn terms(devices: &Devices, pod: &PodInfo, claim: &Claim, allocation: &AllocationResult) -> Option<Vec<NodeTerm>> {
+    let is_spoiled = |result: &DeviceRequestAllocationResult| {
+        result.binding_failure_conditions.iter().flatten().any(|condition| holds(&claim.object, result, condition))
+            || (!is_reserved_for(&claim.object, &pod.uid) && drives_out(devices, result))
+    };
+    if results(allocation).iter().any(is_spoiled) {
+        return Some(Vec::new());
+    }
+    Some(allocation.node_selector.as_ref()?.node_selector_terms.iter().map(NodeTerm::new).collect())
+}
+
+fn drives_out(devices: &Devices, result: &DeviceRequestAllocationResult) -> bool {
+    let pool = devices.pools.get(&PoolId::new(&result.driver, &result.pool));
+    let device =
+        pool.into_iter().flat_map(|pool| &pool.current().offers).find(|offer| offer.device().name == result.device);
+    let taints = device.into_iter().flat_map(|offer| offer.device().taints.iter().flatten());
+    let mut taints = taints.filter(|taint| taint.effect == "NoExecute");
+    taints.any(|taint| !result.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
+}
+
+/// Whether a driver reports this condition of a device as true.
+fn holds(claim: &ResourceClaim, of: &DeviceRequestAllocationResult, condition: &str) -> bool {
+    let reports = claim.status.iter().flat_map(|status| status.devices.iter().flatten());
+    let reports =
+        reports.filter(|report| (&report.driver, &report.pool, &report.device) == (&of.driver, &of.pool, &of.device));
+    reports
+        .flat_map(|report| report.conditions.iter().flatten())
+        .any(|said| said.type_ == condition && said.status == "True")
+}
+
+impl Allocated<'_> {
+    pub fn reaches(&self, node: &NodeInfo) -> bool {
+        self.terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
+    }
+
+    pub fn release(&self, pod: &PodInfo) -> Option<Step> {
+        release(self.claim, pod)
+    }
+
+    fn step(&self, pod: &PodInfo, now: Timestamp) -> Option<Step> {
+        let (claim, allocation) = (&self.claim.object, self.claim.allocation()?);
+        let is_prepared = results(allocation)
+            .iter()
+            .all(|result| result.binding_conditions.iter().flatten().all(|condition| holds(claim, result, condition)));
+        let is_late =
+            allocation.allocation_timestamp.as_ref().is_some_and(|at| now.duration_since(at.0) >= BINDING_TIMEOUT);
+        let wait = || Step::Await(claim.clone());
+        match (is_reserved_for(claim, &pod.uid), is_prepared) {
+            (true, true) => None,
+            (_, false) if is_late => Some(self.release(pod).unwrap_or_else(wait)),
+            (false, _) if self.claim.assumed.is_none() => Some(Step::Reserve(claim.clone())),
+            _ => Some(wait()),
+        }
+    }
+}
+
+/// Unless it is only others who hold it, or it is being written.
+fn release(claim: &Claim, pod: &PodInfo) -> Option<Step> {
+    let has_a_say = consumers(&claim.object).is_empty() || is_reserved_for(&claim.object, &pod.uid);
+    (has_a_say && claim.assumed.is_none()).then(|| Step::Release(claim.object.clone()))
+}
+
+/// For a claim that is being deleted, and that the pod holds although it will never use it.
+pub(crate) fn release_deleted(devices: &Devices, pod: &PodInfo) -> Option<Step> {
+    let claims = pod.device_claims.iter().filter_map(|named| devices.claim(&pod.namespace, named.name.as_deref()?));
+    let held = claims.filter(|claim| is_reserved_for(&claim.object, &pod.uid));
+    held.filter(|claim| claim.object.metadata.deletion_timestamp.is_some()).find_map(|claim| release(claim, pod))
+}
+
+/// For a node that the filters have let through; none when the pod can be bound. An error: it does not fit there.
+pub fn steps(
+    devices: &Devices,
+    pod: &PodInfo,
+    node: &NodeInfo,
+    seed: u64,
+    now: Timestamp,
+) -> Result<Vec<Step>, String> {
+    if pod.device_claims.is_empty() {
+        return Ok(Vec::new());
+    }
+    let needs = Needs::new(devices, pod)?;
+    let found = allocate(devices, &needs.wanted, node)?.ok_or("cannot allocate all claims")?;
+    let new = needs.unallocated.iter().enumerate();
+    let new =
+        new.map(|(at, claim)| Step::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into()));
+    Ok(new.chain(needs.allocated.iter().filter_map(|allocated| allocated.step(pod, now))).collect())
+}

@@ -1,0 +1,290 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::testing::{cluster, labelled, pod, scores, verdicts};
+use crate::{Outcome, PodInfo, Profile, Snapshot, schedule};
+
+const NONE: &str = "cannot allocate all claims";
+
+/// Nodes `a` and `b`, and the class `gpu` of the driver `d.io`.
+struct Rig(Snapshot);
+
+fn typed<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).expect("the right shape")
+}
+
+fn key(name: &str) -> Key {
+    ("default".into(), name.into())
+}
+
+fn gpu(name: &str, numa: i64) -> Value {
+    json!({"name": name, "attributes": {"numa": {"int": numa}}})
+}
+
+fn with(mut object: Value, more: Value) -> Value {
+    object.as_object_mut().expect("an object").extend(typed::<serde_json::Map<_, _>>(more));
+    object
+}
+
+fn ask(name: &str, more: Value) -> Value {
+    json!({"name": name, "exactly": with(json!({"deviceClassName": "gpu"}), more)})
+}
+
+fn only(more: Value) -> Value {
+    json!({"requests": [ask("r", more)]})
+}
+
+fn selects(expression: &str) -> Value {
+    json!({"selectors": [{"cel": {"expression": expression}}]})
+}
+
+fn user(claim: &str) -> PodInfo {
+    pod("p", json!({"spec": {"resourceClaims": [{"name": "c", "resourceClaimName": claim}]}}))
+}
+
+impl Rig {
+    /// With these devices on `a`.
+    fn new(devices: Value) -> Self {
+        let mut rig = Rig(cluster([labelled("a", json!({"rack": "1"})), labelled("b", json!({}))], []));
+        let config = json!({"config": [{"opaque": {"driver": "d.io", "parameters": {}}}]});
+        let class = json!({"spec": with(selects("device.driver == 'd.io'"), config)});
+        rig.0.devices.set_class("gpu", Some(&typed(class)));
+        rig.slice("a", json!({"nodeName": "a", "devices": devices}));
+        rig
+    }
+
+    fn slice(&mut self, name: &str, spec: Value) -> Arc<ResourceSlice> {
+        let plain = json!({"driver": "d.io", "pool": {"name": name, "generation": 1, "resourceSliceCount": 1}});
+        let slice = Arc::new(typed(json!({"metadata": {"name": name}, "spec": with(plain, spec)})));
+        self.0.devices.set_slice(None, Some(&slice));
+        slice
+    }
+
+    fn claim(&mut self, name: &str, devices: Value, status: Value) -> bool {
+        let metadata = json!({"namespace": "default", "name": name, "uid": name});
+        let claim = json!({"metadata": metadata, "spec": {"devices": devices}, "status": status});
+        self.0.devices.set_claim(&key(name), Some(Arc::new(typed(claim))))
+    }
+
+    fn steps(&self, claim: &str) -> Result<Vec<Step>, String> {
+        steps(&self.0.devices, &user(claim), &self.0.nodes()[0], 1, "2026-01-01T00:10:00Z".parse().expect("a time"))
+    }
+
+    /// A new claim gets its devices on `a`, and keeps them.
+    fn allocate(&mut self, devices: Value) -> Result<Arc<AllocationResult>, String> {
+        let name = format!("claim-{}", self.0.devices.claims.len());
+        self.claim(&name, devices, Value::Null);
+        let Step::Allocate(_, allocation) = self.steps(&name)?.remove(0) else { panic!("it has no devices yet") };
+        self.0.devices.assume(&key(&name), Some(&name), Some(allocation.clone()));
+        Ok(allocation)
+    }
+
+    #[track_caller]
+    fn check(&mut self, devices: Value, expected: &str) {
+        let told = |result: &_| {
+            let k8s_openapi::api::resource::v1::DeviceRequestAllocationResult { request, device, .. } = result;
+            let amounts = result.consumed_capacity.iter().flatten().map(|(_, amount)| format!(":{}", amount.0));
+            format!("{request}={device}{}", amounts.collect::<String>())
+        };
+        let got =
+            self.allocate(devices).map(|allocation| Vec::from_iter(results(&allocation).iter().map(told)).join(" "));
+        assert_eq!(got.unwrap_or_else(|why| why), expected);
+    }
+
+    fn fits(&self, claim: &str) -> Vec<bool> {
+        verdicts("DynamicResources", Value::Null, &self.0, &user(claim)).iter().map(Option::is_none).collect()
+    }
+}
+
+#[test]
+fn a_device_is_given_once_and_again_when_it_is_back() {
+    let mut rig = Rig::new(json!([gpu("x", 0), gpu("y", 1), gpu("z", 1)]));
+    rig.check(only(selects("device.attributes['d.io'].numa == 1")), "r=y");
+    rig.check(only(json!({"allocationMode": "All"})), NONE);
+    rig.check(only(json!({"allocationMode": "All", "adminAccess": true})), "r=x r=y r=z");
+    rig.check(only(json!({"count": 3})), NONE);
+    rig.check(only(json!({"count": 2})), "r=x r=z");
+    rig.check(only(json!({})), NONE);
+    assert!(rig.0.devices.set_claim(&key("claim-0"), None));
+    rig.check(only(json!({})), "r=y");
+}
+
+#[test]
+fn what_is_wrong_with_a_claim_is_said() {
+    let mut rig = Rig::new(json!([gpu("x", 0)]));
+    rig.check(only(json!({"deviceClassName": "tpu"})), "request r: device class tpu does not exist");
+    let failed = "request r: selector #0: CEL runtime error: no such key: model";
+    rig.check(only(selects("device.attributes['d.io'].model == 'a'")), failed);
+    rig.check(only(with(selects("false"), json!({"allocationMode": "All"}))), NONE);
+    assert_eq!(rig.steps("none").expect_err("it is missing"), "could not find ResourceClaim \"default/none\"");
+}
+
+#[test]
+fn a_first_choice_is_taken_back_for_a_constraint() {
+    let pair = |constraint: Value| json!({"requests": [ask("r", json!({})), ask("s", json!({}))], "constraints": [constraint]});
+    let rig = || Rig::new(json!([gpu("w", 0), {"name": "x"}, gpu("y", 1), gpu("z", 1)]));
+    rig().check(pair(json!({"matchAttribute": "d.io/numa"})), "r=y s=z");
+    rig().check(pair(json!({"distinctAttribute": "d.io/numa"})), "r=w s=y");
+    rig().check(pair(json!({"matchAttribute": "d.io/numa", "requests": ["r"]})), "r=w s=x");
+    rig().check(pair(json!({"matchAttribute": "e.io/numa"})), NONE);
+}
+
+#[test]
+fn alternatives_are_tried_in_order_and_the_better_node_scores_higher() {
+    let alternatives =
+        json!([{"name": "two", "deviceClassName": "gpu", "count": 2}, {"name": "one", "deviceClassName": "gpu"}]);
+    let config = |request: &str| json!({"requests": [request], "opaque": {"driver": "d.io", "parameters": {}}});
+    let claim =
+        json!({"requests": [{"name": "r", "firstAvailable": alternatives}], "config": [config("r/two"), config("r")]});
+    let mut rig = Rig::new(json!([gpu("x", 0)]));
+    rig.slice("b", json!({"nodeName": "b", "devices": [gpu("x", 0), gpu("y", 0)]}));
+    rig.claim("c", claim.clone(), Value::Null);
+    assert_eq!(scores("DynamicResources", Value::Null, &rig.0, &user("c")), Some(vec![87, 100]));
+    let allocation = json!(*rig.allocate(claim).expect("one is there"));
+    assert_eq!(allocation["devices"]["results"][0]["request"], "r/one");
+    let config = allocation["devices"]["config"].as_array().expect("a list").iter();
+    let config = Vec::from_iter(config.map(|one| json!([one["source"], one["requests"][0]])));
+    assert_eq!(config, [json!(["FromClass", "r/one"]), json!(["FromClaim", "r"])]);
+}
+
+#[test]
+fn taints_must_be_tolerated() {
+    let tainted = |name: &str, effect: &str| json!({"name": name, "taints": [{"key": "k", "effect": effect}]});
+    let mut rig = Rig::new(json!([tainted("x", "NoSchedule"), tainted("y", "None")]));
+    rig.check(only(json!({})), "r=y");
+    rig.check(only(json!({"tolerations": [{"key": "other", "operator": "Exists"}]})), NONE);
+    rig.check(only(json!({"tolerations": [{"key": "k", "operator": "Exists"}]})), "r=x");
+}
+
+#[test]
+fn partitions_share_the_counters_of_their_pool() {
+    let part = |name: &str, memory: &str| json!({"name": name, "consumesCounters": [{"counterSet": "card", "counters": {"memory": {"value": memory}}}]});
+    let pool = json!({"name": "p", "generation": 2, "resourceSliceCount": 2});
+    let mut rig = Rig::new(json!([]));
+    rig.slice(
+        "old",
+        json!({"nodeName": "a", "pool": with(pool.clone(), json!({"generation": 1})), "devices": [gpu("old", 0)]}),
+    );
+    rig.slice(
+        "parts",
+        json!({"nodeName": "a", "pool": pool, "devices": [part("whole", "8"), part("left", "4"), part("right", "4")]}),
+    );
+    rig.check(only(json!({})), NONE);
+    let counters = json!([{"name": "card", "counters": {"memory": {"value": "8"}}}]);
+    rig.slice("counters", json!({"nodeName": "a", "pool": pool, "sharedCounters": counters}));
+    rig.check(only(json!({"count": 2})), "r=left r=right");
+    rig.check(only(json!({})), NONE);
+}
+
+#[test]
+fn capacity_is_shared_in_the_amounts_of_its_policy() {
+    let policy = json!({"default": "1", "validRange": {"min": "1", "step": "3", "max": "7"}});
+    let link = json!({"name": "x", "allowMultipleAllocations": true, "capacity": {"band": {"value": "10", "requestPolicy": policy}}});
+    let band = |amount: &str| only(json!({"capacity": {"requests": {"band": amount}}}));
+    let mut rig = Rig::new(json!([link]));
+    rig.check(band("8"), NONE);
+    rig.check(band("2"), "r=x:4");
+    rig.check(band("5"), NONE);
+    rig.check(band("4"), "r=x:4");
+    rig.check(only(json!({"capacity": {"requests": {"other": "1"}}})), NONE);
+    rig.check(json!({"requests": [ask("r", json!({})), ask("s", json!({}))]}), "r=x:1 s=x:1");
+    rig.check(only(json!({})), NONE);
+}
+
+#[test]
+fn an_allocation_reaches_as_far_as_its_devices() {
+    let rack = json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": "rack", "operator": "Exists"}]}]});
+    let mut rig = Rig::new(json!([gpu("x", 0)]));
+    rig.slice("b-rack", json!({"nodeSelector": rack, "devices": [gpu("y", 0)]}));
+    let everywhere = rig.slice("c-all", json!({"allNodes": true, "devices": [gpu("z", 0), gpu("zz", 0)]}));
+    let mut reach = || json!(rig.allocate(only(json!({}))).expect("one is free").node_selector);
+    assert_eq!(reach()["nodeSelectorTerms"][0]["matchFields"][0]["values"], json!(["a"]));
+    assert_eq!((reach(), reach()), (rack, Value::Null));
+    assert_eq!((rig.fits("claim-1"), rig.fits("claim-2")), (vec![true, false], vec![true, true]));
+    rig.0.devices.set_slice(Some(&everywhere), None);
+    rig.check(only(json!({})), NONE);
+}
+
+#[test]
+fn a_search_without_end_is_given_up() {
+    let mut rig = Rig::new((0..31).map(|n| gpu(&format!("x{n}"), 0)).collect());
+    let halves = json!({"requests": [ask("r", json!({"count": 16})), ask("s", json!({"count": 16}))]});
+    rig.check(halves, "timed out trying to allocate devices");
+}
+
+#[test]
+fn a_pod_is_bound_when_its_claim_is_written_reserved_and_prepared() {
+    let conditions = json!({"bindingConditions": ["Attached"], "bindingFailureConditions": ["Broken"]});
+    let mut rig = Rig::new(json!([with(gpu("x", 0), conditions)]));
+    let allocation = json!(*rig.allocate(only(json!({}))).expect("one is free"));
+    assert!(matches!(rig.steps("claim-0").as_deref(), Ok([Step::Await(_)])));
+    assert!(!rig.claim("claim-0", only(json!({})), json!({"allocation": allocation})));
+    assert!(!rig.0.devices.assume(&key("claim-0"), Some("claim-0"), None));
+    assert!(matches!(rig.steps("claim-0").as_deref(), Ok([Step::Reserve(_)])));
+    let mut report = |condition: &str, consumer: &str| {
+        let said = json!({"type": condition, "status": "True", "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        let devices = json!([{"driver": "d.io", "pool": "a", "device": "x", "conditions": [said]}]);
+        let reserved = json!([{"resource": "pods", "name": consumer, "uid": consumer}]);
+        rig.claim(
+            "claim-0",
+            only(json!({})),
+            json!({"allocation": allocation, "reservedFor": reserved, "devices": devices}),
+        );
+        let outcome = schedule(&Profile::default(), &rig.0, &user("claim-0"), 1).outcome;
+        (rig.steps("claim-0").expect("it has its devices").len(), outcome)
+    };
+    assert!(matches!(report("Other", "p"), (1, Outcome::Bind(_))));
+    assert!(matches!(report("Attached", "p"), (0, Outcome::Bind(_))));
+    assert!(matches!(report("Broken", "p").1, Outcome::Unfit(_, post) if post.release.is_some()));
+    assert!(matches!(report("Broken", "other").1, Outcome::Unfit(_, post) if post.release.is_none()));
+}
+
+#[test]
+fn a_watch_that_lags_does_not_undo_an_answer() {
+    let mut rig = Rig::new(json!([gpu("x", 0)]));
+    let allocation = json!(*rig.allocate(only(json!({}))).expect("one is free"));
+    let at = |version: &str, status: Value| {
+        Some(Arc::new(typed(
+            json!({"metadata": {"uid": "claim-0", "resourceVersion": version}, "spec": {}, "status": status}),
+        )))
+    };
+    rig.0.devices.hear(&key("claim-0"), at("9", json!({"allocation": allocation})));
+    rig.0.devices.assume(&key("claim-0"), Some("claim-0"), None);
+    assert!(!rig.0.devices.set_claim(&key("claim-0"), at("8", Value::Null)));
+    rig.check(only(json!({})), NONE);
+    assert!(rig.0.devices.set_claim(&key("claim-0"), at("10", Value::Null)));
+    assert!(rig.0.devices.taken.is_empty());
+}
+
+#[test]
+fn sets_that_cannot_be_filled_are_not_gone_through() {
+    let mut rig = Rig::new((0..43).map(|n| gpu(&format!("x{n}"), i64::from(n > 10))).collect());
+    let alike = with(only(json!({"count": 12})), json!({"constraints": [{"matchAttribute": "d.io/numa"}]}));
+    assert_eq!(results(&rig.allocate(alike).expect("there are 32"))[0].device, "x11");
+}
+
+#[test]
+fn each_pod_lets_go_of_devices_that_are_not_prepared_in_time() {
+    let step = |since: &str, consumers: &[&str]| {
+        let result = json!({"request": "r", "driver": "d.io", "pool": "a", "device": "x", "bindingConditions": ["On"]});
+        let allocation = json!({"allocationTimestamp": since, "devices": {"results": [result]}});
+        let reserved: Value =
+            consumers.iter().map(|uid| json!({"resource": "pods", "name": uid, "uid": uid})).collect();
+        let mut rig = Rig::new(json!([]));
+        rig.claim("c", only(json!({})), json!({"allocation": allocation, "reservedFor": reserved}));
+        rig.steps("c").expect("it has its devices").remove(0)
+    };
+    assert!(matches!(step("2026-01-01T00:00:01Z", &["p"]), Step::Await(_)));
+    assert!(matches!(step("2026-01-01T00:00:00Z", &["p", "q"]), Step::Release(_)));
+    assert!(matches!(step("2026-01-01T00:00:00Z", &["q"]), Step::Await(_)), "it does not take hold again");
+}
+
+#[test]
+fn a_pod_lets_go_of_a_claim_that_is_deleted() {
+    let status = json!({"allocation": {}, "reservedFor": [{"resource": "pods", "name": "p", "uid": "p"}]});
+    let going = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "spec": {}, "status": status});
+    let mut rig = Rig::new(json!([]));
+    rig.0.devices.set_claim(&key("c"), Some(Arc::new(typed(going))));
+    let outcome = schedule(&Profile::default(), &rig.0, &user("c"), 1).outcome;
+    assert!(matches!(outcome, Outcome::Unfit(_, post) if post.release.is_some()));
+}

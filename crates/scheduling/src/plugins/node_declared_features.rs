@@ -1,0 +1,56 @@
+//! NodeDeclaredFeatures: a pod does not go to a kubelet that would pass over a part of its spec (KEP-5328).
+
+use crate::event::Event;
+use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::node::NodeInfo;
+use crate::pod::PodInfo;
+
+pub struct NodeDeclaredFeatures;
+
+struct Needed<'a>(&'a [&'static str]);
+
+impl Plugin for NodeDeclaredFeatures {
+    fn name(&self) -> &'static str {
+        "NodeDeclaredFeatures"
+    }
+
+    fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
+        let features = &cycle.pod.features;
+        if features.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Needed(features))) }
+    }
+
+    fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
+        event.node_changed(|node| &node.features)
+    }
+}
+
+impl Filter for Needed<'_> {
+    fn is_local(&self) -> bool {
+        true
+    }
+
+    fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
+        if self.0.iter().all(|needed| node.features.iter().any(|declared| declared == needed)) {
+            return Ok(());
+        }
+        Err(Rejection::unresolvable("node(s) didn't match Pod's required features"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::testing::{cluster, node, pod, verdicts};
+
+    #[test]
+    fn only_a_kubelet_that_says_so_restarts_all_containers() {
+        let able = json!({"status": {"declaredFeatures": ["RestartAllContainersOnContainerExits"]}});
+        let snapshot = cluster([node("old", json!({})), node("new", able)], []);
+        let fits = |action: &str| {
+            let ruled = pod("p", json!({"spec": {"containers": [{"restartPolicyRules": [{"action": action}]}]}}));
+            Vec::from_iter(verdicts("NodeDeclaredFeatures", Value::Null, &snapshot, &ruled).iter().map(Option::is_none))
+        };
+        assert_eq!((fits("Restart"), fits("RestartAllContainers")), (vec![true, true], vec![false, true]));
+    }
+}
