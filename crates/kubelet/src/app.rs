@@ -20,7 +20,7 @@ use crate::config::Settings;
 use crate::context::Context;
 use crate::events::Events;
 use crate::images::Images;
-use crate::node::{capacity, evictor, image_gc, lease, register, shutdown};
+use crate::node::{capacity, evictor, image_gc, kernel, lease, register, shutdown};
 use crate::objects::Objects;
 use crate::plugins::device_plugin;
 use crate::plugins::watcher::Watcher;
@@ -42,11 +42,13 @@ pub struct App {
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     std::fs::create_dir_all(settings.pods_dir())
         .with_context(|| format!("cannot make {}", settings.pods_dir().display()))?;
+    if settings.config.protect_kernel_defaults {
+        kernel::check()?;
+    }
     let machine = capacity::machine(&settings)?;
-    let cgroups = Cgroups::new(&settings.config.cgroup_root, settings.config.cgroups_per_qos);
-    let milli = |name: &str| machine.enforced.get(name).map_or(0, podsync::quantity::milli);
-    cgroups.setup(milli("cpu"), milli("memory") / 1000).context("cannot set up the pods' cgroups")?;
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?;
+    let milli = |name: &str| machine.enforced.get(name).map_or(0, podsync::quantity::milli);
+    let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
     let api = settings.kubeconfig.as_deref().map(|path| client::connect(path, "kubelet")).transpose()?;
     let recorder = api.clone().map(|api| Recorder::new(api, "kubelet", Some(&settings.node_name)));
     let events = Events::new(recorder);

@@ -8,13 +8,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::{self, Thresholds};
 use podsync::shutdown::{self, Period};
 use serde::{Deserialize, Serialize};
 
+use crate::cgroups::Driver;
 use crate::flags::Flags;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
@@ -35,7 +36,8 @@ pub struct KubeletConfiguration {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub static_pod_path: Option<PathBuf>,
     pub cgroup_root: String,
-    pub cgroup_driver: String,
+    /// Counts only with a runtime that does not tell its own.
+    pub cgroup_driver: Driver,
     #[serde(rename = "cgroupsPerQOS")]
     pub cgroups_per_qos: bool,
     pub container_runtime_endpoint: String,
@@ -49,6 +51,10 @@ pub struct KubeletConfiguration {
     pub authentication: Authentication,
     pub authorization: Authorization,
     pub max_pods: u32,
+    /// None unless it is above zero.
+    pub pod_pids_limit: i64,
+    pub seccomp_default: bool,
+    pub protect_kernel_defaults: bool,
     #[serde(with = "go_duration")]
     pub node_status_update_frequency: Duration,
     #[serde(with = "go_duration")]
@@ -168,7 +174,7 @@ impl Default for KubeletConfiguration {
             cluster_domain: String::new(),
             static_pod_path: None,
             cgroup_root: "/".into(),
-            cgroup_driver: "cgroupfs".into(),
+            cgroup_driver: Driver::Cgroupfs,
             cgroups_per_qos: true,
             container_runtime_endpoint: "unix:///run/containerd/containerd.sock".into(),
             pod_logs_dir: PathBuf::from("/var/log/pods"),
@@ -178,6 +184,9 @@ impl Default for KubeletConfiguration {
             authentication: Authentication::default(),
             authorization: Authorization::default(),
             max_pods: 110,
+            pod_pids_limit: -1,
+            seccomp_default: false,
+            protect_kernel_defaults: false,
             node_status_update_frequency: Duration::from_secs(10),
             node_status_report_frequency: Duration::from_secs(300),
             node_lease_duration_seconds: 40,
@@ -320,13 +329,6 @@ impl Settings {
 }
 
 fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
-    match config.cgroup_driver.as_str() {
-        "cgroupfs" => {}
-        "systemd" => {
-            bail!("cgroupDriver: systemd is not supported; configure the runtime and the kubelet for cgroupfs")
-        }
-        other => bail!("cgroupDriver: {other:?}: must be cgroupfs"),
-    }
     ensure!(config.cgroup_root.starts_with('/'), "cgroupRoot: {:?} is not absolute", config.cgroup_root);
     ensure!(
         config.authorization.mode == "Webhook",
@@ -470,7 +472,7 @@ mod tests {
         check("evictionHard: {disk.available: 1Gi}\n", Err("evictionHard: unsupported eviction signal disk.available"));
         check("clusterDns: [10.96.0.10]\n", Err("clusterDns"));
         check("authorization: {mode: AlwaysAllow}\n", Err("never open"));
-        check("cgroupDriver: systemd\n", Err("cgroupDriver"));
+        check("cgroupDriver: none\n", Err("systemd"));
         check("nodeStatusUpdateFrequency: soon\n", Err("soon"));
     }
 

@@ -1,9 +1,10 @@
 //! What containerd tells of itself and its images beyond CRI, in the `info` of verbose answers. Of another runtime that does
 //! not, the defaults hold.
 
-use cri::v1::{ImageSpec, ImageStatusRequest, StatusRequest};
+use cri::v1::{CgroupDriver, ImageSpec, ImageStatusRequest, RuntimeConfigRequest, StatusRequest};
 use serde_json::Value;
 
+use crate::cgroups::Driver;
 use crate::context::Context;
 
 /// What layers are kept in unless the configuration says otherwise.
@@ -28,6 +29,23 @@ fn read(config: &Value) -> Facts {
         snapshotter: text(&config["containerd"]["snapshotter"]).unwrap_or_else(|| SNAPSHOTTER.to_owned()),
         sandbox_image: text(&config["sandboxImage"]),
     }
+}
+
+/// `None` of a runtime that does not tell. CRI has a question for it, which containerd answers from 2.0 on.
+pub async fn cgroup_driver(cri: &cri::Client) -> cri::Result<Option<Driver>> {
+    let is_systemd = match cri.runtime_config(RuntimeConfigRequest {}).await {
+        Ok(answer) => answer.linux.map(|linux| linux.cgroup_driver() == CgroupDriver::Systemd),
+        Err(error) if error.is_unimplemented() => {
+            uses_systemd(&parsed(cri.status(StatusRequest { verbose: true }).await?.info.get("config")))
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(is_systemd.map(|is_systemd| if is_systemd { Driver::Systemd } else { Driver::Cgroupfs }))
+}
+
+fn uses_systemd(config: &Value) -> Option<bool> {
+    let own = &config["containerd"];
+    Some(own["runtimes"].get(own["defaultRuntimeName"].as_str()?)?["options"]["SystemdCgroup"] == true)
 }
 
 fn parsed(text: Option<&String>) -> Value {
@@ -55,5 +73,12 @@ mod tests {
         let sandbox_image = Some("registry.k8s.io/pause:3.10".to_owned());
         assert_eq!(read(&told), Facts { snapshotter: "native".into(), sandbox_image });
         assert_eq!(read(&Value::Null), Facts { snapshotter: SNAPSHOTTER.into(), sandbox_image: None });
+    }
+
+    #[test]
+    fn the_default_runtime_says_who_keeps_cgroups() {
+        let runtimes = json!({"a": {"options": {"SystemdCgroup": true}}, "b": {"options": null}});
+        let of = |name: &str| uses_systemd(&json!({"containerd": {"defaultRuntimeName": name, "runtimes": runtimes}}));
+        assert_eq!(["a", "b", "c"].map(of), [Some(true), Some(false), None]);
     }
 }

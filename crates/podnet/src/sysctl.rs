@@ -10,6 +10,13 @@ const BRIDGE_NETFILTER: [&str; 2] = ["net/bridge/bridge-nf-call-iptables", "net/
 pub fn apply(ipv6: bool) -> anyhow::Result<()> {
     set("net/ipv4/ip_forward", "1")?;
     if ipv6 {
+        // Who forwards believes no router any more, and would lose that way out.
+        for link in advertised(&std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default()) {
+            let key = format!("net/ipv6/conf/{link}/accept_ra");
+            if std::fs::read_to_string(path(&key)).is_ok_and(|now| now.trim() == "1") {
+                set(&key, "2")?;
+            }
+        }
         set("net/ipv6/conf/all/forwarding", "1")?;
     }
     load_bridge_netfilter();
@@ -17,6 +24,15 @@ pub fn apply(ipv6: bool) -> anyhow::Result<()> {
         set(key, "1").context("is the module br_netfilter loaded?")?;
     }
     Ok(())
+}
+
+/// The links with a default route that the kernel has from a router's advertisement.
+fn advertised(routes: &str) -> impl Iterator<Item = &str> {
+    const RTF_ADDRCONF: u32 = 0x4_0000;
+    routes.lines().filter_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
+        [_, "00", .., flags, link] if u32::from_str_radix(flags, 16).ok()? & RTF_ADDRCONF != 0 => Some(link),
+        _ => None,
+    })
 }
 
 /// A kernel may have it built in, or this host may not be allowed to load it: the setting tells.
@@ -38,4 +54,13 @@ fn set(key: &str, value: &str) -> anyhow::Result<()> {
 
 fn path(key: &str) -> std::path::PathBuf {
     Path::new("/proc/sys").join(key)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_way_out_keeps_its_routers() {
+        let routes = "0 00 0 00 fe80 400 1 0 00450003 eth0\n0 00 0 00 fd00 400 1 0 00000003 eth1\nfd00 40 0 00 0 100 1 0 004c0001 cni0";
+        assert_eq!(Vec::from_iter(super::advertised(routes)), ["eth0"]);
+    }
 }

@@ -14,7 +14,7 @@ fn main() -> std::io::Result<()> {
     std::thread::spawn(leave_on_signal);
     block_signals();
     let port = std::env::var("PORT").ok().and_then(|p| p.parse().ok()).unwrap_or(8080_u16);
-    let listener = TcpListener::bind(("0.0.0.0", port))?;
+    let listener = TcpListener::bind(("::", port)).or_else(|_| TcpListener::bind(("0.0.0.0", port)))?;
     eprintln!("listening on {port}");
     for stream in listener.incoming().flatten() {
         std::thread::spawn(move || {

@@ -36,7 +36,7 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
     let environment = environment(ctx, wanted).await?;
     let expand = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| environment.expand(text)).collect();
     let (command, args) = (expand(&container.command), expand(&container.args));
-    let mounts = mounts(ctx, wanted, &environment)?;
+    let mounts = mounts(ctx, wanted, &environment).await?;
     let limits = resources::container_limits(container);
     let mut config = ContainerConfig {
         metadata: Some(ContainerMetadata { name: container.name.clone(), attempt: wanted.restart_count }),
@@ -69,6 +69,7 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
                 container,
                 wanted.image,
                 &ctx.settings.root_dir,
+                ctx.settings.config.seccomp_default,
                 wanted.target_id,
             )),
         }),
@@ -152,7 +153,7 @@ fn annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<
     all
 }
 
-fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environment) -> Result<Vec<Mount>, String> {
+async fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environment) -> Result<Vec<Mount>, String> {
     let mut mounts = Vec::new();
     for (index, mount) in wanted.container.volume_mounts.iter().flatten().enumerate() {
         let volume = wanted.volumes.path(&mount.name).ok_or_else(|| {
@@ -171,7 +172,7 @@ fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environment) ->
                     container: &wanted.container.name,
                     index,
                 };
-                sub_path::bind(volume, &sub, &target).map_err(|e| {
+                sub_path::bind(volume, &sub, target.path()).await.map_err(|e| {
                     format!(
                         "failed to prepare subPath for volumeMount {:?} of container {:?}: {e}",
                         mount.name, wanted.container.name

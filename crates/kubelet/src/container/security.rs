@@ -109,14 +109,15 @@ pub fn is_privileged(container: &Container) -> bool {
     container.security_context.as_ref().and_then(|c| c.privileged) == Some(true)
 }
 
+fn runtime_default() -> SeccompProfile {
+    SeccompProfile { type_: "RuntimeDefault".into(), localhost_profile: None }
+}
+
 pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     let context = pod_context(pod);
     let all = podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod));
     // The sandbox's own process never needs more than the runtime's default profile.
-    let profile = context
-        .seccomp_profile
-        .clone()
-        .unwrap_or_else(|| SeccompProfile { type_: "RuntimeDefault".into(), localhost_profile: None });
+    let profile = context.seccomp_profile.clone().unwrap_or_else(runtime_default);
     LinuxSandboxSecurityContext {
         namespace_options: Some(namespaces(pod)),
         privileged: all.clone().any(is_privileged),
@@ -136,6 +137,7 @@ pub fn container(
     container: &Container,
     image: &Present,
     root: &Path,
+    seccomp_default: bool,
     target_id: Option<&str>,
 ) -> LinuxContainerSecurityContext {
     let (own, all) = (container.security_context.clone().unwrap_or_default(), pod_context(pod));
@@ -144,7 +146,8 @@ pub fn container(
         Some(uid) => (id(Some(uid)), String::new()),
         None => (None, image.username.clone()),
     };
-    let profile = own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref());
+    let default = seccomp_default.then(runtime_default);
+    let profile = own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref()).or(default.as_ref());
     let unmasked = own.proc_mount.as_deref() == Some("Unmasked");
     let paths = |list: &[&str]| if unmasked { Vec::new() } else { list.iter().map(|p| (*p).to_owned()).collect() };
     let caps = own.capabilities.clone().unwrap_or_default();

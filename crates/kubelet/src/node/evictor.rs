@@ -155,10 +155,15 @@ fn of_container(name: String, stats: &ContainerStats) -> ContainerUsage {
 /// What the files below a directory take of its own disk: what is mounted there is somebody else's.
 fn below(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
+    let Ok(dir) = &dir.canonicalize() else { return 0 };
     let Ok(top) = std::fs::symlink_metadata(dir) else { return 0 };
     let (mut bytes, mut open) = (0, vec![dir.to_owned()]);
+    // Not even looked at: its server may be away.
+    let mounted = crate::volumes::mounts_below(dir).unwrap_or_default();
     while let Some(dir) = open.pop() {
-        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        for entry in
+            std::fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| !mounted.contains(&entry.path()))
+        {
             match entry.metadata() {
                 Ok(found) if found.dev() == top.dev() => {
                     bytes += found.blocks() * 512;

@@ -4,6 +4,7 @@ pub mod capacity;
 mod drivers;
 pub mod evictor;
 pub mod image_gc;
+pub mod kernel;
 pub mod lease;
 pub mod own;
 pub mod pressure;

@@ -244,6 +244,7 @@ impl Registrar {
             }
             Err(error) => seen.not_ready.push(format!("container runtime status check failed: {error}")),
         }
+        seen.not_ready.extend(self.ctx.cgroups.trouble().await);
         let images = self.ctx.cri.list_images(ListImagesRequest::default()).await;
         seen.images = images.map(|list| list.images).unwrap_or_default();
         seen

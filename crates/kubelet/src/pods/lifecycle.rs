@@ -43,6 +43,7 @@ async fn follow_events(ctx: Arc<Context>, pods: Arc<Pods>) {
                     tokio::spawn(settle(ctx.clone(), pods.clone(), event));
                 }
                 tracing::warn!("the runtime's event stream ended");
+                ctx.cgroups.forget_driver().await;
             }
             Err(error) => tracing::debug!(%error, "cannot follow the runtime's events"),
         }
@@ -96,6 +97,9 @@ async fn relist(ctx: Arc<Context>, pods: Arc<Pods>) {
         volumes::claim::sweep(&ctx).await;
         crate::devices::cpus::confine(&ctx).await;
         ctx.cgroups.weigh(&pods.active_except(""));
+        if let Err(error) = ctx.cgroups.settle().await {
+            tracing::warn!(error = format!("{error:#}"), "cannot set up the pods' cgroups");
+        }
         last = now;
     }
 }

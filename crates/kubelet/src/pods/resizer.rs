@@ -16,7 +16,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// containers: it grows before them and shrinks after them.
 pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>, Option<Group>) {
     // Not yet possible where it shrinks, and then no reason to stop.
-    let _ = ctx.cgroups.create_pod(pod);
+    let _ = ctx.cgroups.create_pod(pod).await;
     let mut done = Vec::new();
     let mut failed = false;
     for resize in resizes {
@@ -33,7 +33,7 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
             }
         }
     }
-    let grouped = ctx.cgroups.create_pod(pod);
+    let grouped = ctx.cgroups.create_pod(pod).await;
     if let Err(error) = &grouped {
         tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "cannot resize the pod");
         ctx.events.pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));

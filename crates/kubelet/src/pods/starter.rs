@@ -70,7 +70,7 @@ impl Starter {
         let earlier = self.volumes.as_ref();
         let mut volumes = volumes::setup(&self.ctx, &self.pod, &before, earlier).await.map_err(mount)?;
         Box::pin(crate::devices::prepare(&self.ctx, &self.pod)).await?;
-        self.ctx.cgroups.create_pod(&self.pod).map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
+        self.ctx.cgroups.create_pod(&self.pod).await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
         let isolation = self.isolation().await.map_err(failed)?;
         let (id, ips, attempt) = match (&self.sandbox, self.job.create_sandbox) {

@@ -548,7 +548,7 @@ impl Worker {
         for sandbox in &runtime.sandboxes {
             gone &= remove_sandbox(&self.ctx, &sandbox.id).await;
         }
-        if !(gone && self.ctx.cgroups.remove_pod(&self.entry.uid)) {
+        if !(gone && self.ctx.cgroups.remove_pod(&self.entry.uid).await) {
             return again;
         }
         let logs = crate::container::sandbox::log_dir(&self.ctx, pod);
@@ -563,7 +563,7 @@ impl Worker {
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "cannot remove the pod's volumes yet"),
         }
         self.ctx.tokens.forget(&self.entry.uid);
-        self.ctx.cgroups.remove_pod(&self.entry.uid);
+        self.ctx.cgroups.remove_pod(&self.entry.uid).await;
         crate::devices::cpus::confine(&self.ctx).await;
         self.volumes = None;
         self.released

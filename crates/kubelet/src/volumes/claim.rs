@@ -13,7 +13,7 @@ use podsync::pod as spec;
 
 use super::owner::{Group, hand_over};
 use super::plain::{describe, give, host_path};
-use super::{Place, Result, csi, mounts_below, place};
+use super::{Place, Result, csi, mounts_below, nfs, place};
 use crate::context::Context;
 
 const NOTES: &str = "provisioned";
@@ -46,6 +46,9 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
             &csi::Source::persistent(ctx, pod, volume, (claim, found), of_driver).await?,
         )
         .await;
+    }
+    if let Some(source) = &said.nfs {
+        return Ok((nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await?, None));
     }
     let group = Group::of(pod);
     let path = directory(ctx, &found, group.map(|group| group.id.into()))?;

@@ -16,6 +16,7 @@ use crate::objects::{Kind, Reference};
 pub mod claim;
 pub mod csi;
 pub mod image;
+mod nfs;
 mod owner;
 pub mod plain;
 pub mod projection;
@@ -60,7 +61,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
     for volume in list(pod) {
-        if let Some(place) = claim::standing(volume, &dir) {
+        if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;
         }
@@ -128,6 +129,9 @@ async fn one(
         })
         .await;
     }
+    if let Some(source) = &volume.nfs {
+        return Ok((Box::pin(nfs::setup(volume, source, &[], dir)).await?, None));
+    }
     if let Some(source) = &volume.image {
         return Ok(((image::setup(ctx, pod, volume, source, dir).await?, true), None));
     }
@@ -173,12 +177,14 @@ pub async fn remove(ctx: &Context, uid: &str) -> std::io::Result<()> {
     // These are free for others whatever becomes of the drivers.
     crate::devices::release(&dir).map_err(std::io::Error::other)?;
     // A part of a volume that is still mounted keeps the whole busy.
-    unmount_below(&dir.join(sub_path::FOLDER))?;
+    let parts = dir.join(sub_path::FOLDER);
+    tokio::task::spawn_blocking(move || unmount_below(&parts)).await??;
     let given_back =
         (Box::pin(csi::release(ctx, uid)).await, Box::pin(crate::devices::claims::release(ctx, uid)).await);
     given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
     let images = image::names(&dir);
-    remove_pod_dir(&dir)?;
+    // There may be many files, and a server that is slow to let go.
+    tokio::task::spawn_blocking(move || remove_pod_dir(&dir)).await??;
     image::forget(ctx, uid, &images).await;
     Ok(())
 }

@@ -25,16 +25,20 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         let dir = self.pod_dir.join(FOLDER).join(self.volume);
         dir.join(self.container).join(self.index.to_string())
     }
 }
 
-/// The host path to give the runtime.
-pub fn bind(volume: &Path, sub: &str, target: &Target<'_>) -> io::Result<PathBuf> {
+/// The host path to give the runtime. The volume's server may be away, and then only this pod is to wait.
+pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
+    let (volume, sub) = (volume.to_owned(), sub.to_owned());
+    tokio::task::spawn_blocking(move || mount(&volume, &sub, target)).await?
+}
+
+fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
     let opened = open(volume, sub)?;
-    let target = target.path();
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
     prepare(&target, std::fs::metadata(&source)?.is_dir())?;
     nix::mount::mount(Some(&source), &target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;

@@ -1,0 +1,186 @@
+//! Cgroups as directories, on the v1 hierarchies and on v2. A path is one within a hierarchy.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use podsync::resources::{self, Limits};
+
+const ROOT: &str = "/sys/fs/cgroup";
+/// The v1 controllers pods are accounted and limited by; those not mounted are passed over.
+const CONTROLLERS: [&str; 8] = ["cpu", "cpuacct", "cpuset", "memory", "pids", "blkio", "devices", "freezer"];
+
+#[derive(Debug, Clone)]
+pub enum Hierarchy {
+    Unified,
+    Split(Vec<&'static str>),
+}
+
+impl Hierarchy {
+    pub fn mounted() -> Self {
+        let root = Path::new(ROOT);
+        if root.join("cgroup.controllers").exists() {
+            return Self::Unified;
+        }
+        Self::Split(CONTROLLERS.into_iter().filter(|name| root.join(name).is_dir()).collect())
+    }
+
+    fn dir(&self, controller: &str, path: &str) -> PathBuf {
+        let below = if matches!(self, Self::Unified) { "" } else { controller };
+        Path::new(ROOT).join(below).join(path.trim_start_matches('/'))
+    }
+
+    /// Or changes its limits.
+    pub fn create(&self, path: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
+        match self {
+            Self::Unified => create_unified(ROOT.as_ref(), path, limits)?,
+            Self::Split(controllers) => controllers.iter().try_for_each(|name| {
+                let dir = self.dir(name, path);
+                create_split(name, &self.dir(name, ""), &dir, limits)
+                    .with_context(|| format!("cannot set up {}", dir.display()))
+            })?,
+        }
+        let file = self.dir("pids", path).join("pids.max");
+        let set = pids.map_or(Ok(()), |most| std::fs::write(&file, most.to_string()));
+        set.with_context(|| format!("cannot set {}", file.display()))
+    }
+
+    /// Whether its processes can do with that many bytes.
+    pub fn leaves_room(&self, path: &str, limit: i64) -> anyhow::Result<()> {
+        leaves_room(&self.dir("memory", path), limit)
+    }
+
+    pub fn pids(&self, path: &str) -> u64 {
+        let text = std::fs::read_to_string(self.dir("pids", path).join("pids.current"));
+        text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+    }
+
+    pub fn exists(&self, path: &str) -> bool {
+        self.dirs(path).iter().any(|dir| dir.exists())
+    }
+
+    /// True when nothing is left of it.
+    pub fn remove(&self, path: &str) -> bool {
+        self.dirs(path).iter().filter(|dir| !remove_tree(dir)).count() == 0
+    }
+
+    /// The names of what is in it.
+    pub fn children(&self, path: &str) -> Vec<String> {
+        let entries = self.dirs(path).into_iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    }
+
+    fn dirs(&self, path: &str) -> Vec<PathBuf> {
+        if matches!(self, Self::Unified) {
+            return vec![self.dir("", path)];
+        }
+        // The runtime makes its groups in every hierarchy, whether we set anything there or not.
+        let mounted = std::fs::read_dir(ROOT).into_iter().flatten().flatten().map(|entry| entry.path());
+        mounted
+            .filter(|root| root.is_dir() && !root.is_symlink())
+            .map(|root| root.join(path.trim_start_matches('/')))
+            .collect()
+    }
+}
+
+fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()> {
+    let mut dir = root.to_owned();
+    for part in path.split('/').filter(|part| !part.is_empty()) {
+        // A controller must be handed down at every level before a child can use it.
+        for controller in ["+cpu", "+memory", "+pids", "+cpuset", "+io"] {
+            let _ = std::fs::write(dir.join("cgroup.subtree_control"), controller);
+        }
+        dir.push(part);
+        std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    }
+    let set = |file: &str, value: String| {
+        std::fs::write(dir.join(file), value).with_context(|| format!("cannot set {} of {}", file, dir.display()))
+    };
+    if limits.cpu_shares > 0 {
+        set("cpu.weight", resources::cpu_weight(limits.cpu_shares).to_string())?;
+    }
+    if limits.cpu_quota > 0 {
+        set("cpu.max", format!("{} {}", limits.cpu_quota, limits.cpu_period))?;
+    }
+    if limits.memory_bytes > 0 {
+        leaves_room(&dir, limits.memory_bytes)?;
+        set("memory.max", limits.memory_bytes.to_string())?;
+    }
+    Ok(())
+}
+
+/// Where the first hierarchies refuse a limit below what is used, the unified one kills somebody.
+fn leaves_room(dir: &Path, limit: i64) -> anyhow::Result<()> {
+    let read = |file| std::fs::read_to_string(dir.join(file)).ok();
+    let text = ["memory.current", "memory.usage_in_bytes"].into_iter().find_map(read).unwrap_or_default();
+    let used: i64 = text.trim().parse().unwrap_or(0);
+    anyhow::ensure!(used <= limit, "attempting to set pod memory limit ({limit}) below current usage ({used})");
+    Ok(())
+}
+
+fn create_split(controller: &str, root: &Path, dir: &Path, limits: Limits) -> anyhow::Result<()> {
+    std::fs::create_dir_all(dir)?;
+    match controller {
+        "cpu" => {
+            write_if(limits.cpu_shares, dir, "cpu.shares")?;
+            write_if(limits.cpu_period, dir, "cpu.cfs_period_us")?;
+            write_if(limits.cpu_quota, dir, "cpu.cfs_quota_us")
+        }
+        "memory" => write_if(limits.memory_bytes, dir, "memory.limit_in_bytes"),
+        "cpuset" => inherit_cpuset(root, dir),
+        _ => Ok(()),
+    }
+}
+
+fn write_if(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
+    let path = dir.join(file);
+    // A kernel without that knob (no CFS bandwidth, say) is not a reason to refuse the pod.
+    if value > 0 && path.exists() {
+        std::fs::write(&path, value.to_string()).with_context(|| format!("cannot set {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// An empty cpuset can hold no process: every level takes over its parent's.
+fn inherit_cpuset(root: &Path, dir: &Path) -> anyhow::Result<()> {
+    let mut chain: Vec<&Path> = dir.ancestors().take_while(|d| *d != root).collect();
+    chain.reverse();
+    for level in chain {
+        for file in ["cpuset.cpus", "cpuset.mems"] {
+            let own = std::fs::read_to_string(level.join(file)).unwrap_or_default();
+            let Some(parent) = level.parent().filter(|_| own.trim().is_empty()) else { continue };
+            if let Ok(value) = std::fs::read_to_string(parent.join(file)) {
+                std::fs::write(level.join(file), value.trim())?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Children first; a group that still holds a process stays, and is tried again later.
+fn remove_tree(dir: &Path) -> bool {
+    let Ok(entries) = std::fs::read_dir(dir) else { return true };
+    for entry in entries.flatten().filter(|e| e.file_type().is_ok_and(|t| t.is_dir())) {
+        remove_tree(&entry.path());
+    }
+    match std::fs::remove_dir(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::debug!(%error, dir = %dir.display(), "cgroup stays for now");
+            false
+        }
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_leaves_room() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        assert!(leaves_room(dir.path(), 1).is_ok(), "a group that is new");
+        std::fs::write(dir.path().join("memory.current"), "4096\n").expect("writable");
+        assert!(leaves_room(dir.path(), 4096).is_ok());
+        assert!(leaves_room(dir.path(), 4095).is_err_and(|error| error.to_string().contains("below current usage")));
+    }
+}

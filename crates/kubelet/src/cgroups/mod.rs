@@ -1,0 +1,191 @@
+//! The pods' cgroups: `kubepods`, one group for each quality-of-service class, and one for each pod.
+//!
+//! They are kept as the runtime keeps those of the containers, by cgroupfs or by systemd; the runtime is asked which (KEP-4033).
+//! Groups are found and removed whoever has made them.
+
+mod files;
+mod slices;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use anyhow::Context;
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+use podsync::qos::{self, Qos};
+use podsync::resources::{self, Limits};
+use serde::{Deserialize, Serialize};
+
+use crate::config::KubeletConfiguration;
+use crate::containerd;
+use files::Hierarchy;
+
+const GUARANTEED: &str = "";
+const BURSTABLE: &str = "/burstable";
+const BEST_EFFORT: &str = "/besteffort";
+const CLASSES: [&str; 3] = [GUARANTEED, BURSTABLE, BEST_EFFORT];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Driver {
+    Cgroupfs,
+    Systemd,
+}
+
+impl Driver {
+    fn path(self, of: &str) -> String {
+        if self == Self::Systemd { slices::path(of) } else { of.to_owned() }
+    }
+}
+
+pub struct Cgroups {
+    hierarchy: Hierarchy,
+    cri: cri::Client,
+    /// `cgroupRoot`, without a slash at its end.
+    root: String,
+    per_qos: bool,
+    pod_pids: Option<i64>,
+    /// Of all pods together.
+    allocatable: Limits,
+    /// The configured one, until the runtime has told its own.
+    driver: Mutex<Driver>,
+    trouble: Mutex<Option<String>>,
+    burstable_shares: AtomicI64,
+    /// Those that are in force; `None` until the runtime has been asked, and the groups of the classes are there.
+    weighed: tokio::sync::Mutex<Option<i64>>,
+}
+
+impl Cgroups {
+    pub fn new(config: &KubeletConfiguration, cri: cri::Client, milli_cpu: i64, memory_bytes: i64) -> Self {
+        Self {
+            hierarchy: Hierarchy::mounted(),
+            cri,
+            root: config.cgroup_root.trim_end_matches('/').to_owned(),
+            per_qos: config.cgroups_per_qos,
+            pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
+            allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
+            driver: Mutex::new(config.cgroup_driver),
+            trouble: Mutex::default(),
+            weighed: None.into(),
+            burstable_shares: resources::MIN_SHARES.into(),
+        }
+    }
+
+    fn class(&self, class: &str) -> String {
+        format!("{}/kubepods{class}", self.root)
+    }
+
+    fn of(&self, pod: &Pod) -> String {
+        let class = match qos::class(pod) {
+            Qos::Guaranteed => GUARANTEED,
+            Qos::Burstable => BURSTABLE,
+            Qos::BestEffort => BEST_EFFORT,
+        };
+        format!("{}/pod{}", self.class(class), podsync::pod::uid(pod))
+    }
+
+    /// The path a sandbox is told as its parent.
+    pub fn parent(&self, pod: &Pod) -> String {
+        self.driver.lock().path(&if self.per_qos { self.of(pod) } else { self.root.clone() })
+    }
+
+    /// The runtime has gone, and may come back with another driver.
+    pub async fn forget_driver(&self) {
+        *self.weighed.lock().await = None;
+    }
+
+    /// Burstable pods together weigh what they ask for; with less, Guaranteed ones would leave them nothing of a busy node.
+    /// It counts from the next [`Cgroups::settle`] on.
+    pub fn weigh(&self, pods: &[Arc<Pod>]) {
+        let burstable = pods.iter().filter(|pod| qos::class(pod) == Qos::Burstable);
+        let shares = resources::cpu_shares(burstable.map(|pod| resources::pod_request_milli(pod, "cpu")).sum());
+        self.burstable_shares.store(shares, Ordering::Relaxed);
+    }
+
+    /// Brings the groups that the pods' live in up to date.
+    pub async fn settle(&self) -> anyhow::Result<()> {
+        let settled = self.try_to_settle().await;
+        // A runtime that does not answer is told by itself.
+        let failure = settled.as_ref().err().filter(|error| !error.is::<cri::Error>());
+        *self.trouble.lock() = failure.map(|error| format!("cannot set up the pods' cgroups: {error:#}"));
+        settled
+    }
+
+    /// Why no pod can start, as long as that is so.
+    pub async fn trouble(&self) -> Option<String> {
+        if self.weighed.try_lock().is_ok_and(|weighed| weighed.is_none()) || self.trouble.lock().is_some() {
+            let _ = self.settle().await;
+        }
+        self.trouble.lock().clone()
+    }
+
+    async fn try_to_settle(&self) -> anyhow::Result<()> {
+        let mut weighed = self.weighed.lock().await;
+        let weighing = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
+        if weighed.is_none() {
+            let told = containerd::cgroup_driver(&self.cri).await.context("cannot ask for the cgroup driver")?;
+            told.into_iter().for_each(|told| *self.driver.lock() = told);
+            self.create(&self.class(GUARANTEED), self.allocatable, None).await?;
+            self.create(&self.class(BEST_EFFORT), weighing(resources::MIN_SHARES), None).await?;
+            tracing::info!(driver = ?*self.driver.lock(), "the pods' cgroups are set up");
+        }
+        let shares = self.burstable_shares.load(Ordering::Relaxed);
+        if *weighed != Some(shares) {
+            self.create(&self.class(BURSTABLE), weighing(shares), None).await?;
+            *weighed = Some(shares);
+        }
+        Ok(())
+    }
+
+    /// Or changes its limits.
+    pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
+        self.settle().await?;
+        let (group, limits) = (self.of(pod), resources::pod_limits(pod));
+        // systemd does not tell when the kernel refuses.
+        if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
+            self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
+        }
+        self.create(&group, limits, self.pod_pids).await
+    }
+
+    async fn create(&self, group: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
+        let (driver, is_unified) = (*self.driver.lock(), matches!(self.hierarchy, Hierarchy::Unified));
+        match driver {
+            _ if !self.per_qos => Ok(()),
+            Driver::Cgroupfs => self.hierarchy.create(group, limits, pids),
+            Driver::Systemd => Box::pin(slices::create(&slices::path(group), limits, pids, is_unified)).await,
+        }
+    }
+
+    /// How many processes a pod has.
+    pub fn pids(&self, pod: &Pod) -> u64 {
+        if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }
+    }
+
+    /// Removes a pod's groups, by uid: its class may not be known any more. True when none is left.
+    pub async fn remove_pod(&self, uid: &str) -> bool {
+        let mut gone = true;
+        for group in CLASSES.map(|class| format!("{}/pod{uid}", self.class(class))) {
+            let slice = slices::path(&group);
+            if self.hierarchy.exists(&slice) {
+                // It may be left of a slice that systemd has forgotten, in a hierarchy that is not systemd's.
+                let _ = Box::pin(slices::stop(&slice)).await;
+                gone &= self.hierarchy.remove(&slice);
+            }
+            gone &= self.hierarchy.remove(&group);
+        }
+        gone
+    }
+
+    /// Pods that have a group, by uid.
+    pub fn pods(&self) -> BTreeSet<String> {
+        let in_class = |group: String| {
+            let slices =
+                self.hierarchy.children(&slices::path(&group)).into_iter().filter_map(|name| slices::part(&name));
+            slices.chain(self.hierarchy.children(&group))
+        };
+        let names = CLASSES.into_iter().filter(|_| self.per_qos).flat_map(|class| in_class(self.class(class)));
+        names.filter_map(|name| Some(name.strip_prefix("pod")?.to_owned())).collect()
+    }
+}

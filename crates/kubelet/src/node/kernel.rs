@@ -1,0 +1,35 @@
+//! `protectKernelDefaults`: the settings of the kernel that a kubelet expects. Upstream's changes them unless it is told not
+//! to; this one never does.
+
+use anyhow::ensure;
+
+/// With the least value, and the greatest.
+const EXPECTED: [(&str, i64, i64); 6] = [
+    ("vm/overcommit_memory", 1, 1),
+    ("vm/panic_on_oom", 0, 0),
+    ("kernel/panic", 10, 10),
+    ("kernel/panic_on_oops", 1, 1),
+    ("kernel/keys/root_maxkeys", 1_000_000, i64::MAX),
+    ("kernel/keys/root_maxbytes", 25_000_000, i64::MAX),
+];
+
+pub fn check() -> anyhow::Result<()> {
+    let amiss = amiss(|key| std::fs::read_to_string(format!("/proc/sys/{key}")).ok()?.trim().parse().ok());
+    ensure!(amiss.is_empty(), "protectKernelDefaults: invalid kernel flags; the mend: sysctl -w {}", amiss.join(" "));
+    Ok(())
+}
+
+/// What a kernel does not have is not amiss.
+fn amiss(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
+    let amiss =
+        EXPECTED.iter().filter(|(key, least, most)| read(key).is_some_and(|value| !(*least..=*most).contains(&value)));
+    amiss.map(|(key, least, _)| format!("{}={least}", key.replace('/', "."))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_mend_is_named() {
+        assert_eq!(super::amiss(|key| key.starts_with("vm/").then_some(0)), ["vm.overcommit_memory=1"]);
+    }
+}
