@@ -197,7 +197,7 @@ fn discover(api: &Api, table: &Table, request: &Request, legacy: bool) -> Reply 
         }
     }
     let value = if legacy {
-        discovery::core_versions(&format!("{}:{}", api.config.advertise, api.config.bind.port()))
+        discovery::core_versions(&std::net::SocketAddr::new(api.config.advertise, api.config.bind.port()).to_string())
     } else {
         groups(api, table)
     };

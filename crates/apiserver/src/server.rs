@@ -27,6 +27,7 @@ use crate::config::Config;
 use crate::extensions;
 use crate::flow::{self, Ceiling, Flow, SeatLimits};
 use crate::http::chain::Chain;
+use crate::http::porch::Porch;
 use crate::http::serve;
 use crate::metrics::{Metrics, Objects};
 use crate::network::{Services, kubernetes};
@@ -47,6 +48,7 @@ pub struct Server {
     tls: Arc<ServerConfig>,
     clients: Arc<ClientTrust>,
     front_proxies: Option<FrontProxies>,
+    porch: Porch,
     tasks: JoinSet<()>,
     started: Arc<Checks>,
 }
@@ -120,7 +122,8 @@ impl Server {
         });
         let started = Arc::new(Checks { store: Mutex::new(Some("not reached yet".to_owned())), ..Checks::default() });
         checks(&api, &started);
-        Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, tasks, started })
+        let porch = Porch::new().context("starting a thread")?;
+        Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, porch, tasks, started })
     }
 
     /// Serves on a bound listener until the token is cancelled, then drains.
@@ -128,7 +131,12 @@ impl Server {
         let api = self.api;
         self.tasks.spawn(watch_store(api.clone(), self.started.clone()));
         self.tasks.spawn(start(api.clone(), self.started.clone()));
-        let chain = Arc::new(Chain { api: api.clone(), clients: self.clients, front_proxies: self.front_proxies });
+        let chain = Arc::new(Chain {
+            api: api.clone(),
+            clients: self.clients,
+            front_proxies: self.front_proxies,
+            porch: self.porch,
+        });
         let (stop, grace) = (api.stop.clone(), api.config.grace_period);
         tokio::join!(serve::run(listener, self.tls, chain, stop, grace), kubernetes::leave(&api));
         daemon::notify::stopping();
@@ -164,6 +172,10 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     });
     let caches = api.caches.clone();
     api.health.ready("informer-sync", move || if caches.is_loaded() { Ok(()) } else { Err("not loaded".to_owned()) });
+    if api.config.store.encryption.is_some() {
+        let encryption = api.store.encryption.clone();
+        api.health.ready("kms-providers", move || encryption.health());
+    }
     let stop = api.stop.clone();
     api.health.ready(
         "shutdown",

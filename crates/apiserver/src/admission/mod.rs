@@ -2,6 +2,7 @@
 //! objects they are given.
 
 mod admin_access;
+mod always_pull_images;
 mod certificates;
 mod claim_resize;
 mod claim_status;
@@ -9,7 +10,9 @@ mod custom_warnings;
 mod declared_features;
 mod default_classes;
 mod default_tolerations;
+mod deny_external_ips;
 pub mod dynamic;
+mod event_rate_limit;
 pub mod ledger;
 mod limit_ranger;
 mod mountable_secrets;
@@ -24,6 +27,7 @@ mod privileged;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
+mod settings;
 mod storage_protection;
 mod switches;
 mod taint_nodes;
@@ -43,6 +47,15 @@ use dynamic::Asking;
 use ledger::Charge;
 use switches::Plugin;
 pub use switches::Switches;
+
+type Check = fn(&Attributes<'_>, &Value) -> Result<(), ApiError>;
+
+/// The plugins that are off unless somebody asks for them.
+const OPTIONAL_CHECKS: [(Plugin, Check); 3] = [
+    (Plugin::AlwaysPullImages, always_pull_images::check),
+    (Plugin::EventRateLimit, event_rate_limit::check),
+    (Plugin::DenyServiceExternalIPs, deny_external_ips::check),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -145,6 +158,9 @@ async fn plugins(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), 
     if attributes.is_on(Plugin::TaintNodesByCondition) {
         taint_nodes::admit(attributes, object);
     }
+    if attributes.is_on(Plugin::AlwaysPullImages) {
+        always_pull_images::admit(attributes, object);
+    }
     if attributes.is_on(Plugin::Priority) {
         priority::admit(attributes, object).await?;
     }
@@ -231,6 +247,11 @@ async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiEr
     }
     if attributes.is_on(Plugin::PodResizeValidator) {
         pod_resize::check(attributes, object).await?;
+    }
+    for (plugin, check) in OPTIONAL_CHECKS {
+        if attributes.is_on(plugin) {
+            check(attributes, object)?;
+        }
     }
     admin_access::check(attributes, object).await?;
     claim_status::check(attributes, object)?;

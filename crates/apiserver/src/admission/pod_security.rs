@@ -4,7 +4,7 @@
 use api::{ApiError, meta};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use registry::pod_security::{self, Level, Policy, Standard};
+use registry::pod_security::{self, Level, PREFIX, Policy, Standard};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -35,31 +35,47 @@ pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     }
     let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
     if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at)) {
-        warn(a, policy(a, object).warn, template)?;
+        advise(a, policy(a, object, template), template)?;
     }
     Ok(())
 }
 
-fn policy(a: &Attributes<'_>, object: &Value) -> Policy {
-    let namespace = a.api.cached("namespaces").get(meta::namespace(object));
-    Policy::of(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0
+/// The policy of the object's namespace; none for a pod that is exempt.
+fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Policy {
+    let (settings, name) = (&a.api.config.admission.settings.pod_security, meta::namespace(object));
+    if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
+        note(a, "exempt", || why.to_owned());
+        return Policy::default();
+    }
+    let namespace = a.api.cached("namespaces").get(name);
+    settings.defaults.under(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0
+}
+
+fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
+    if let Some(request) = a.writer.request {
+        request.audit(|trail| trail.annotate(format!("{PREFIX}{key}"), value()));
+    }
 }
 
 fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-    let policy = policy(a, pod);
+    let policy = policy(a, pod, pod);
+    note(a, "enforce-policy", || policy.enforce.to_string());
     let found = findings(policy.enforce, pod)?;
-    if !found.is_empty() {
-        let why = format!("violates PodSecurity \"{}\": {found}", policy.enforce);
-        return Err(a.refuse(meta::name(pod), &why));
+    if found.is_empty() {
+        return advise(a, policy, pod);
     }
-    warn(a, policy.warn, pod)
+    advise(a, Policy { audit: policy.audit, ..Policy::default() }, pod)?;
+    Err(a.refuse(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
 }
 
-fn warn(a: &Attributes<'_>, standard: Standard, pod: &Value) -> Result<(), ApiError> {
-    let found = findings(standard, pod)?;
-    if !found.is_empty() {
-        a.writer.warn(format!("would violate PodSecurity \"{standard}\": {found}"));
-    }
+/// Tells the audit and the client.
+fn advise(a: &Attributes<'_>, policy: Policy, pod: &Value) -> Result<(), ApiError> {
+    let words = |standard| {
+        let found = findings(standard, pod)?;
+        Ok::<_, ApiError>((!found.is_empty()).then(|| format!("would violate PodSecurity \"{standard}\": {found}")))
+    };
+    words(policy.audit)?.into_iter().for_each(|words| note(a, "audit-violations", || words));
+    words(policy.warn)?.into_iter().for_each(|words| a.writer.warn(words));
     Ok(())
 }
 
@@ -88,9 +104,10 @@ fn changes_pod(a: &Attributes<'_>, pod: &Value) -> bool {
 
 /// New labels have to make sense. Pods that are there already stay, and whoever asks for more than they meet is told.
 fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError> {
+    let settings = &a.api.config.admission.settings.pod_security;
     let read = |namespace: &Value| {
         let labels = meta::labels(namespace);
-        let (policy, errors) = Policy::of(|key| labels.get(key).map(String::as_str));
+        let (policy, errors) = settings.defaults.under(|key| labels.get(key).map(String::as_str));
         (policy.enforce, errors)
     };
     let (enforce, errors) = read(namespace);
@@ -101,7 +118,11 @@ fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError
     }
     let Some((before, _)) = before else { return Ok(()) };
     let stricter = enforce.level > before.level || enforce.version != before.version;
-    if enforce == before || enforce.level == Level::Privileged || !stricter {
+    if enforce == before
+        || enforce.level == Level::Privileged
+        || !stricter
+        || settings.exempts(name, "", None).is_some()
+    {
         return Ok(());
     }
     let entries = a.api.cached("pods").in_namespace(name);

@@ -1,5 +1,13 @@
 //! The plugins by upstream's names, and which of them are on.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::ensure;
+
+use super::OPTIONAL_CHECKS;
+use super::settings::Settings;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
 pub enum Plugin {
@@ -27,16 +35,24 @@ pub enum Plugin {
     ValidatingAdmissionPolicy,
     ValidatingAdmissionWebhook,
     ResourceQuota,
+    AlwaysPullImages,
+    EventRateLimit,
+    DenyServiceExternalIPs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Switches {
-    /// Admission plugins that must be on; all that there are are on by default
+    /// Admission plugins that must be on; all but the last three are by default
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS")]
     enable_admission_plugins: Vec<Plugin>,
     /// Admission plugins to turn off
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS", hide_possible_values = true)]
     disable_admission_plugins: Vec<Plugin>,
+    /// An AdmissionConfiguration: defaults and exemptions of PodSecurity, limits of EventRateLimit
+    #[arg(long)]
+    admission_control_config_file: Option<PathBuf>,
+    #[arg(skip)]
+    pub(super) settings: Arc<Settings>,
 }
 
 impl Switches {
@@ -46,10 +62,18 @@ impl Switches {
                 "{both:?} is in --enable-admission-plugins and --disable-admission-plugins: remove it from one"
             );
         }
-        Ok(self.clone())
+        let settings =
+            self.admission_control_config_file.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
+        ensure!(
+            !self.is_on(Plugin::EventRateLimit) || !settings.event_limits.is_empty(),
+            "EventRateLimit needs its limits: give them in --admission-control-config-file"
+        );
+        Ok(Self { settings: Arc::new(settings), ..self.clone() })
     }
 
     pub fn is_on(&self, plugin: Plugin) -> bool {
-        !self.disable_admission_plugins.contains(&plugin)
+        let is_default = OPTIONAL_CHECKS.iter().all(|(optional, _)| *optional != plugin);
+        (is_default || self.enable_admission_plugins.contains(&plugin))
+            && !self.disable_admission_plugins.contains(&plugin)
     }
 }

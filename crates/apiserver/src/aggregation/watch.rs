@@ -146,7 +146,7 @@ async fn fetch(api: &Api, remote: &Remote, path: &str) -> Result<Value, Unfetche
 
 async fn get(api: &Api, to: &Destination, path: &str) -> Result<(StatusCode, Bytes), String> {
     let mut request = Request::get(path).body(proxy::empty()).map_err(|e| e.to_string())?;
-    let host = http::HeaderValue::try_from(format!("{}:{}", to.host, to.port)).map_err(|e| e.to_string())?;
+    let host = http::HeaderValue::try_from(to.authority()).map_err(|e| e.to_string())?;
     request.headers_mut().insert(header::HOST, host);
     request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static("application/json"));
     // Whoever serves there must let this one see what there is.

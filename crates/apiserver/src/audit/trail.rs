@@ -23,6 +23,9 @@ use crate::rest::{decode, yaml};
 const MAX_RESPONSE: usize = 8 << 20;
 /// Of what a client chooses, in characters: the log is not for filling, so that it forgets.
 const MAX_TEXT: usize = 512;
+/// Of what webhooks and policies choose: how many, and how many characters each.
+const MAX_ANNOTATIONS: usize = 256;
+const MAX_ANNOTATION: usize = 32 << 10;
 
 pub struct Trail {
     auditor: Arc<Auditor>,
@@ -85,6 +88,21 @@ impl Trail {
         let notes = &mut self.event["annotations"];
         notes["authorization.k8s.io/decision"] = if decision.allowed { "allow" } else { "forbid" }.into();
         notes["authorization.k8s.io/reason"] = decision.reason.as_str().into();
+    }
+
+    /// What admission has to say. A second attempt at the write says it anew.
+    pub fn annotate(&mut self, key: String, value: String) {
+        let notes = &mut self.event["annotations"];
+        // A webhook may have any name.
+        if notes.as_object().is_none_or(|all| all.len() < MAX_ANNOTATIONS) && !key.starts_with("authorization.k8s.io/")
+        {
+            notes[cut(&key)] = value.chars().take(MAX_ANNOTATION).collect::<String>().into();
+        }
+    }
+
+    /// Whether parts of the object may be written down.
+    pub fn shows_requests(&self) -> bool {
+        self.extent.level >= Level::Request
     }
 
     /// What the client has sent.

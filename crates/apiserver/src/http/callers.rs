@@ -36,7 +36,7 @@ impl Callers {
 
     /// The place is to be dropped when the caller is [dismissed](Caller::dismissed). `None`: all are users'.
     pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
-        let stranger = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known.load(Ordering::Relaxed));
+        let stranger = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known());
         if self.strangers.len() > 2 * self.room {
             self.strangers.retain(|caller| stranger(caller).is_some());
         }
@@ -59,6 +59,11 @@ impl Caller {
 
     pub fn note_authenticated(&self) {
         self.is_known.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether anybody has authenticated on it.
+    pub fn is_known(&self) -> bool {
+        self.is_known.load(Ordering::Relaxed)
     }
 
     /// Ends when the connection is to be closed.

@@ -35,6 +35,7 @@ const SHORT_LIST: u64 = 256 << 10;
 const STARTING: Duration = Duration::from_secs(5);
 
 pub struct Chain {
+    pub porch: super::porch::Porch,
     pub api: Arc<Api>,
     /// Whose client certificates name users.
     pub clients: Arc<ClientTrust>,

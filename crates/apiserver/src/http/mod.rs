@@ -10,6 +10,7 @@ mod indent;
 pub mod info;
 pub mod loan;
 pub mod parts;
+pub mod porch;
 pub mod query;
 pub mod reply;
 pub mod request;

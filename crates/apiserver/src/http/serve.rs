@@ -21,6 +21,7 @@ use tokio_rustls::server::TlsStream;
 use super::batch::Batched;
 use super::callers::{Caller, Callers};
 use super::chain::Chain;
+use super::porch::Porch;
 use super::stall;
 use crate::authn::{Certified, User, x509};
 
@@ -68,7 +69,7 @@ pub async fn run(
         tokio::spawn(async move {
             let _place = place;
             let served = async {
-                if let Some(stream) = handshake(&acceptor, stream, peer).await {
+                if let Some(stream) = handshake(&chain.porch, &acceptor, stream, peer).await {
                     stall::bounded(connection(stream, caller.clone(), chain, watcher)).await;
                 }
             };
@@ -84,17 +85,16 @@ pub async fn run(
     }
 }
 
-async fn handshake(acceptor: &TlsAcceptor, stream: TcpStream, peer: SocketAddr) -> Option<TlsStream<TcpStream>> {
+async fn handshake(
+    porch: &Porch,
+    acceptor: &TlsAcceptor,
+    stream: TcpStream,
+    peer: SocketAddr,
+) -> Option<TlsStream<TcpStream>> {
     // Small frames of a watch must not wait for each other.
     let _ = stream.set_nodelay(true);
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => Some(stream),
-        Ok(Err(error)) => {
-            tracing::debug!(%peer, %error, "TLS handshake error");
-            None
-        }
-        Err(_) => None,
-    }
+    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, porch.run(acceptor.accept(stream))).await.ok()??;
+    shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
 }
 
 /// The other end of a connection, by the certificate that it shows.
@@ -142,7 +142,11 @@ async fn connection(
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
             let named = named.or_else(|| peer.expired_node(&chain, request.uri().path()));
             let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
-            Ok::<_, Infallible>(Box::pin(chain.serve(request, caller, certified)).await)
+            let response = Box::pin(chain.serve(request, caller.clone(), certified)).await;
+            if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
+                Box::pin(chain.porch.before_refusing(caller.address)).await;
+            }
+            Ok::<_, Infallible>(response)
         }
     });
     let mut builder = Builder::new(stall::Executor);

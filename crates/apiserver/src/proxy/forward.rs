@@ -61,7 +61,7 @@ pub async fn get(backend: &Backend, to: &Destination, path_and_query: &str) -> R
 }
 
 fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) -> Result<Request<Body>, ApiError> {
-    let host = format!("{}:{}", to.host, to.port);
+    let host = to.authority();
     let request = Request::builder().method(method).uri(path_and_query).header(header::HOST, host).body(body);
     request.map_err(|e| ApiError::bad_request(e.to_string()))
 }

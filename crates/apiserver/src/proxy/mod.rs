@@ -36,6 +36,14 @@ pub struct Destination {
     pub security: Security,
 }
 
+impl Destination {
+    /// As in a URL.
+    pub fn authority(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub enum Security {
     Plain,
@@ -60,7 +68,7 @@ impl Backend {
     /// Sends one request over a connection of its own.
     pub async fn send(&self, to: &Destination, request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
         let unreachable = |error: String| {
-            let why = format!("dial tcp {}:{}: {error}", to.host, to.port);
+            let why = format!("dial tcp {}: {error}", to.authority());
             match to.security {
                 Security::Kubelet => ApiError::internal(format!("error dialing backend: {why}")),
                 _ => ApiError::new(503, "ServiceUnavailable", format!("error trying to reach service: {why}")),

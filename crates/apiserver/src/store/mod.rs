@@ -133,7 +133,7 @@ pub struct Store {
     client: Arc<ArcSwap<Client>>,
     prefix: String,
     leases: lease::Leases,
-    encryption: Arc<Encryption>,
+    pub(crate) encryption: Arc<Encryption>,
 }
 
 impl Store {

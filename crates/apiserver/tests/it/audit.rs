@@ -3,8 +3,10 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Harness, config_map};
+use crate::harness::{Harness, config_map, pod};
+use crate::hooks::Hooks;
 use crate::outsider::{Outsider, file};
+use crate::policies::{about, bind, validate};
 
 const POLICY: &str = "apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -76,4 +78,61 @@ async fn each_stage_is_written_at_its_level() {
         [json!(events)],
         "sent at the end"
     );
+}
+
+#[tokio::test]
+async fn admission_leaves_its_annotations() {
+    let (dir, hooks) = (tempfile::tempdir().expect("a directory"), Hooks::start().await);
+    let (policy, log) = (file(&dir, "policy.yaml", &POLICY.replace("configmaps", "pods")), file(&dir, "audit.log", ""));
+    let h = Harness::with_flags(&["--audit-policy-file", &policy, "--audit-log-path", &log]).await;
+    let (c, labels) = (h.admin(), json!({"metadata": {"labels": {"pod-security.kubernetes.io/audit": "restricted"}}}));
+    c.patch("/api/v1/namespaces/default", "merge", &labels).await;
+    let rules = [json!({"expression": "true"}), json!({"expression": "false", "message": "no"})];
+    let annotations = [
+        json!({"key": "who", "valueExpression": "string(object.metadata.name)"}),
+        json!({"key": "none", "valueExpression": "null"}),
+    ];
+    validate(
+        &c,
+        "p",
+        json!({"matchConstraints": about("", "pods"), "validations": rules, "auditAnnotations": annotations}),
+    )
+    .await;
+    bind(&c, "p", "b", json!({"validationActions": ["Audit"]})).await;
+    let hook = |(name, url): (&str, String)| {
+        json!({"name": name, "clientConfig": {"url": url, "caBundle": hooks.ca}, "rules": about("", "pods")["resourceRules"],
+            "sideEffects": "None", "admissionReviewVersions": ["v1"], "failurePolicy": "Ignore"})
+    };
+    let all = [
+        ("a.b.io", hooks.url("/allow")),
+        ("c.b.io", "https://127.0.0.1:1".to_owned()),
+        ("d.b.io", hooks.url("/sidecar")),
+    ]
+    .map(hook);
+    let configuration = json!({"metadata": {"name": "m"}, "webhooks": all});
+    assert_eq!(
+        c.post("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations", &configuration).await.0,
+        201
+    );
+    assert_eq!(c.post("/api/v1/namespaces/default/pods", &pod("web")).await.0, 201);
+
+    let event: Value = serde_json::from_str(&std::fs::read_to_string(&log).expect("the log")).expect("one event");
+    for (key, words) in [
+        ("p/who", "web"),
+        ("validation.policy.admission.k8s.io/validation_failure", r#""expressionIndex":1"#),
+        ("pod-security.kubernetes.io/enforce-policy", "privileged:latest"),
+        ("pod-security.kubernetes.io/audit-violations", r#"would violate PodSecurity "restricted:latest""#),
+        ("a.b.io/seen", "yes"),
+        ("mutation.webhook.admission.k8s.io/round_0_index_0", r#""mutated":false"#),
+        ("failed-open.mutation.webhook.admission.k8s.io/round_0_index_1", "c.b.io"),
+        ("mutation.webhook.admission.k8s.io/round_0_index_2", r#""mutated":true"#),
+        ("patch.webhook.admission.k8s.io/round_0_index_2", "/spec/initContainers"),
+    ] {
+        assert!(
+            event["annotations"][key].as_str().is_some_and(|said| said.contains(words)),
+            "{key}: {:#}",
+            event["annotations"]
+        );
+    }
+    assert!(event["annotations"]["p/none"].is_null());
 }

@@ -128,4 +128,7 @@ async fn a_plugin_wraps_the_seeds_and_changes_its_key() {
     rewrite(&later).await;
     assert_ne!(stored(&h).await, before);
     assert_eq!(h.admin().get(SECRET).await.1["data"]["k"], "c2VzYW1l");
+    assert_eq!(h.admin().get("/readyz/kms-providers").await.0, 200);
+    std::fs::remove_file(socket).expect("it is there");
+    assert_eq!(h.beside(&flags).await.admin().get("/readyz/kms-providers").await.0, 500);
 }

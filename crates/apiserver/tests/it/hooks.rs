@@ -48,7 +48,7 @@ async fn answer(path: &str, request: &Value) -> Value {
     let seen = |key: &str| request["object"]["data"][key] == "yes";
     match path {
         "/deny" => json!({"allowed": false, "status": {"message": "not today", "code": 403}}),
-        "/allow" => json!({"allowed": true, "warnings": ["mind the gap"]}),
+        "/allow" => json!({"allowed": true, "warnings": ["mind the gap"], "auditAnnotations": {"seen": "yes"}}),
         "/slow" => {
             tokio::time::sleep(std::time::Duration::from_secs(5)).await;
             json!({"allowed": true})

@@ -24,6 +24,7 @@ mod lifecycle;
 mod limits;
 mod matrix;
 mod narrow_rights;
+mod optional_plugins;
 mod outsider;
 mod placement;
 mod pod_security;

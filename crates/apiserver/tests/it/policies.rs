@@ -9,7 +9,7 @@ const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-fn about(group: &str, resource: &str) -> Value {
+pub fn about(group: &str, resource: &str) -> Value {
     json!({"resourceRules": [{"operations": ["CREATE", "UPDATE"], "apiGroups": [group], "apiVersions": ["v1"],
         "resources": [resource]}]})
 }
@@ -22,11 +22,11 @@ async fn make(client: &Client, kind: &str, plural: &str, name: &str, spec: Value
     made
 }
 
-async fn validate(client: &Client, name: &str, spec: Value) -> Value {
+pub async fn validate(client: &Client, name: &str, spec: Value) -> Value {
     make(client, "ValidatingAdmissionPolicy", "validatingadmissionpolicies", name, spec).await
 }
 
-async fn bind(client: &Client, policy: &str, name: &str, mut spec: Value) {
+pub async fn bind(client: &Client, policy: &str, name: &str, mut spec: Value) {
     spec["policyName"] = policy.into();
     make(client, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", name, spec).await;
 }

@@ -94,6 +94,13 @@ impl Server {
         stream::iter(opening).buffered(CONCURRENCY).try_collect().await
     }
 
+    /// Where it is, and how to get in without a certificate, by HTTP/1.1, with a whole handshake each time.
+    pub fn for_strangers(&self) -> Result<(SocketAddr, Arc<ClientConfig>)> {
+        let mut tls = daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?;
+        (tls.resumption, tls.alpn_protocols) = (rustls::client::Resumption::disabled(), Vec::new());
+        Ok((self.address, Arc::new(tls)))
+    }
+
     pub fn usage(&self) -> Result<Usage> {
         self.process.usage()
     }

@@ -3,8 +3,10 @@
 //! `scheduling`: pods that wait already when the scheduler starts, until the last of them has a node. `deployments`: from the
 //! first request for a Deployment until all pods of all of them are available. `replicasets`: ReplicaSets that wait when the
 //! controller manager starts, until all of their pods are made. `failover`: from the end of a leader until the standby has acted.
+//! `flood`: what a user of the API server notices of strangers.
 
 mod failover;
+mod flood;
 mod seen;
 
 use std::collections::BTreeMap;
@@ -53,7 +55,7 @@ pub struct Flags {
     /// Pods of each
     #[arg(long, default_value_t = 10)]
     replicas: usize,
-    /// Of `scheduling`, `deployments`, `replicasets` and `failover`; all unless it is given
+    /// Of `scheduling`, `deployments`, `replicasets`, `failover` and `flood`; all unless it is given
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// How long a row may take, in seconds
@@ -68,6 +70,7 @@ const ROWS: &[(&str, Row)] = &[
     ("deployments", |flags, nodes| Box::pin(deployments(flags, nodes))),
     ("replicasets", |flags, nodes| Box::pin(replica_sets(flags, nodes))),
     ("failover", |flags, nodes| Box::pin(failover::measure(flags, nodes))),
+    ("flood", |flags, _| Box::pin(flood::measure(flags))),
 ];
 
 /// Measures everything planned. Ends early, with everything removed, on Ctrl-C and its like.

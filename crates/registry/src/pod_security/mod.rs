@@ -17,7 +17,7 @@ use crate::validation::text;
 use checks::{Check, TABLE};
 use subject::Subject;
 
-const PREFIX: &str = "pod-security.kubernetes.io/";
+pub const PREFIX: &str = "pod-security.kubernetes.io/";
 /// Pods looked at when a namespace asks for more than before.
 const MAX_PODS: usize = 3000;
 
@@ -41,10 +41,11 @@ pub struct Standard {
     pub version: Version,
 }
 
-/// What the labels of a namespace say. A third mode writes to the audit log only.
+/// What the labels of a namespace say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     pub enforce: Standard,
+    pub audit: Standard,
     pub warn: Standard,
 }
 
@@ -55,11 +56,23 @@ pub struct Finding {
     pub detail: String,
 }
 
+impl Default for Policy {
+    fn default() -> Self {
+        let all = Standard { level: Level::Privileged, version: Version::Latest };
+        Self { enforce: all, audit: all, warn: all }
+    }
+}
+
 impl Policy {
-    /// What cannot be read is enforced as the strictest standard, and warned of not at all.
     pub fn of<'a>(label: impl Fn(&str) -> Option<&'a str>) -> (Self, ErrorList) {
+        Self::default().under(label)
+    }
+
+    /// This one, as far as labels do not say otherwise. What cannot be read is enforced as the strictest standard, and warned
+    /// of not at all.
+    pub fn under<'a>(self, label: impl Fn(&str) -> Option<&'a str>) -> (Self, ErrorList) {
         let mut errs = ErrorList::new();
-        let mut standard = |mode: &str, otherwise: Level| {
+        let mut standard = |mode: &str, default: Standard, otherwise: Level| {
             let mut read = |name: String, parse: &dyn Fn(&str) -> Result<(), &'static str>| {
                 let name = format!("{PREFIX}{name}");
                 if let Some((value, why)) = label(&name).and_then(|value| Some((value, parse(value).err()?))) {
@@ -70,19 +83,20 @@ impl Policy {
             let level = read(mode.to_owned(), &|value| Level::parse(value).map(drop));
             let version = read(format!("{mode}-version"), &|value| Version::parse(value).map(drop));
             Standard {
-                level: level.map_or(Level::Privileged, |value| Level::parse(value).unwrap_or(otherwise)),
-                version: version.and_then(|value| Version::parse(value).ok()).unwrap_or(Version::Latest),
+                level: level.map_or(default.level, |value| Level::parse(value).unwrap_or(otherwise)),
+                version: version.map_or(default.version, |value| Version::parse(value).unwrap_or(Version::Latest)),
             }
         };
-        let enforce = standard("enforce", Level::Restricted);
-        standard("audit", Level::Privileged);
-        let mut warn = standard("warn", Level::Privileged);
+        let enforce = standard("enforce", self.enforce, Level::Restricted);
+        let audit = standard("audit", self.audit, Level::Privileged);
+        let mut warn = standard("warn", self.warn, Level::Privileged);
         // Else a Deployment would be taken without a word, and its pods refused.
         let given = |name: &str| label(&format!("{PREFIX}{name}"));
-        if given("warn").is_none() && given("enforce").is_some_and(|level| matches!(level, "baseline" | "restricted")) {
+        let asked = given("enforce").and_then(|level| Level::parse(level).ok());
+        if given("warn").is_none() && asked.is_some_and(|level| level > warn.level) {
             warn = Standard { version: given("warn-version").map_or(enforce.version, |_| warn.version), ..enforce };
         }
-        (Self { enforce, warn }, errs)
+        (Self { enforce, audit, warn }, errs)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use api::ApiError;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhook;
 use schema::cel::{Expression, Scope};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::conditions;
 use super::matching::Criteria;
@@ -33,6 +33,27 @@ pub struct Hook {
     timeout: Duration,
     ignores_failure: bool,
     bears_dry_run: bool,
+}
+
+/// One call of a webhook.
+#[derive(Clone, Copy)]
+pub struct Turn {
+    pub round: usize,
+    /// Its place among all webhooks of its kind.
+    pub index: usize,
+    /// Of the object, as it is asked.
+    pub version: usize,
+}
+
+impl Turn {
+    fn annotate(self, subject: &Subject<'_>, what: &str, value: impl FnOnce() -> String) {
+        let key = || format!("{what}.webhook.admission.k8s.io/round_{}_index_{}", self.round, self.index);
+        subject.request.audit(|trail| {
+            if what != "patch" || trail.shows_requests() {
+                trail.annotate(key(), value());
+            }
+        });
+    }
 }
 
 /// What a webhook that was asked led to, other than an answer.
@@ -82,14 +103,32 @@ impl Hook {
     }
 
     /// Asks for a verdict.
-    pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, version: usize) -> Result<(), ApiError> {
-        self.answer(subject, objects, version, false).await.map(drop)
+    pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, turn: Turn) -> Result<(), ApiError> {
+        self.answer(subject, objects, turn, false).await.map(drop)
     }
 
     /// Asks for changes; true when there were some.
-    pub async fn mutate(&self, subject: &Subject<'_>, objects: &mut Objects, version: usize) -> Result<bool, ApiError> {
-        let answer = self.answer(subject, objects, version, true).await?;
+    pub async fn mutate(&self, subject: &Subject<'_>, objects: &mut Objects, turn: Turn) -> Result<bool, ApiError> {
+        let changed = self.change(subject, objects, turn).await;
+        let mutated = matches!(changed, Ok(true));
+        let told =
+            || json!({"configuration": self.configuration(), "webhook": self.name, "mutated": mutated}).to_string();
+        turn.annotate(subject, "mutation", told);
+        changed
+    }
+
+    fn configuration(&self) -> &str {
+        self.id.split('/').next().unwrap_or_default()
+    }
+
+    async fn change(&self, subject: &Subject<'_>, objects: &mut Objects, turn: Turn) -> Result<bool, ApiError> {
+        let (answer, version) = (self.answer(subject, objects, turn, true).await?, turn.version);
         let Some(answer) = answer.filter(|answer| !answer.patch.is_empty()) else { return Ok(false) };
+        turn.annotate(subject, "patch", || {
+            let (configuration, patch) = (self.configuration(), &answer.patch);
+            json!({"configuration": configuration, "webhook": self.name, "patch": patch, "patchType": "JSONPatch"})
+                .to_string()
+        });
         let Some(object) = &mut objects.object else {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
@@ -108,12 +147,17 @@ impl Hook {
         &self,
         subject: &Subject<'_>,
         objects: &Objects,
-        version: usize,
+        turn: Turn,
         mutating: bool,
     ) -> Result<Option<Answer>, ApiError> {
         let begun = Instant::now();
-        let answer = self.ask(subject, objects, version, mutating).await;
+        let answer = self.ask(subject, objects, turn.version, mutating).await;
         let answer = answer.map(Some).or_else(|failure| self.bear(failure).map(|()| None));
+        if matches!(answer, Ok(None)) {
+            turn.annotate(subject, if mutating { "failed-open.mutation" } else { "failed-open.validating" }, || {
+                self.name.clone()
+            });
+        }
         let labels = WebhookLabels {
             name: self.name.clone(),
             operation: subject.operation.name(),
@@ -161,6 +205,10 @@ impl Hook {
         let answer = review::decode(&answer, spoken, &uid, mutating)
             .map_err(|e| Failure::Call(format!("received invalid webhook response: {e}")))?;
         answer.warnings.iter().for_each(|warning| subject.request.warn(warning));
+        for (key, value) in &answer.audit_annotations {
+            let value = value.as_str().unwrap_or_default();
+            subject.request.audit(|trail| trail.annotate(format!("{}/{key}", self.name), value.to_owned()));
+        }
         if answer.allowed { Ok(answer) } else { Err(Failure::Refused(review::denied(&self.name, answer.status))) }
     }
 }

@@ -27,6 +27,7 @@ use crate::rest::options::Deletion;
 use crate::rest::{Call, decode, versions, write};
 use crate::state::Api;
 use crate::subresource::scale;
+use hook::Turn;
 use registered::Prepared;
 pub use registered::Registered;
 use rounds::Rounds;
@@ -191,9 +192,9 @@ async fn mutate(
     let is_on = |plugin| subject.api.config.admission.is_on(plugin);
     let mut any = is_on(Plugin::MutatingAdmissionPolicy)
         && policies::mutate(&prepared.mutating_policies, subject, objects, rounds).await?;
-    for hook in prepared.mutating.iter().filter(|_| is_on(Plugin::MutatingAdmissionWebhook)) {
+    for (index, hook) in prepared.mutating.iter().enumerate().filter(|_| is_on(Plugin::MutatingAdmissionWebhook)) {
         let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
-        let changed = hook.mutate(subject, objects, version).await?;
+        let changed = hook.mutate(subject, objects, Turn { round: rounds.number(), index, version }).await?;
         rounds.note(&hook.id, hook.again, changed);
         any |= changed;
     }
@@ -207,9 +208,9 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
         policies::validate(&prepared.validating_policies, subject, objects).await?;
     }
     let mut asked = Vec::new();
-    for hook in prepared.validating.iter().filter(|_| is_on(Plugin::ValidatingAdmissionWebhook)) {
+    for (index, hook) in prepared.validating.iter().enumerate().filter(|_| is_on(Plugin::ValidatingAdmissionWebhook)) {
         if let Some(version) = hook.wants(subject, objects).await? {
-            asked.push(hook.validate(subject, objects, version));
+            asked.push(hook.validate(subject, objects, Turn { round: 0, index, version }));
         }
     }
     future::join_all(asked).await.into_iter().collect()

@@ -1,17 +1,24 @@
 //! Putting policies to use on a write.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use api::ApiError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use schema::cel::Variables;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::policy::{Binding, Body, Bound, Mutation, Policy, Validation};
 use super::rounds::Rounds;
 use super::subject::{Objects, Subject};
 use super::{conditions, params};
+use crate::audit::Trail;
 use crate::busy::apart;
 use crate::catalog::Kind;
 use crate::rest::operations::{Refused, carry_out};
+
+const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
+/// As upstream.
+const MAX_FAILURES: usize = 50;
 
 /// Why a write is refused, and by the reason of which rule.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,11 +27,42 @@ pub struct Finding {
     pub reason: Option<String>,
     /// It refuses also where the binding only warns.
     pub is_fatal: bool,
+    /// The place of the rule.
+    pub index: usize,
 }
 
 impl Finding {
     fn of(message: impl Into<String>) -> Self {
-        Self { message: message.into(), reason: None, is_fatal: false }
+        Self { message: message.into(), reason: None, is_fatal: false, index: 0 }
+    }
+}
+
+/// What the policies have to tell the audit of one write.
+#[derive(Default)]
+struct Notes {
+    /// A policy that is used several times may have several values for a key.
+    own: BTreeMap<String, BTreeSet<String>>,
+    failures: Vec<Value>,
+}
+
+impl Notes {
+    fn fail(&mut self, policy: &str, binding: &Binding, finding: &Finding) {
+        if !finding.is_fatal
+            && binding.actions.iter().any(|action| action == "Audit")
+            && self.failures.len() < MAX_FAILURES
+        {
+            self.failures.push(json!({
+                "message": finding.message, "policy": policy, "binding": binding.name, "expressionIndex": finding.index,
+                "validationActions": binding.actions,
+            }));
+        }
+    }
+
+    fn tell(self, trail: &mut Trail) {
+        self.own.into_iter().for_each(|(key, values)| trail.annotate(key, Vec::from_iter(values).join(", ")));
+        if !self.failures.is_empty() {
+            trail.annotate(FAILURES.to_owned(), Value::from(self.failures).to_string());
+        }
     }
 }
 
@@ -124,7 +162,7 @@ pub async fn validate(
     subject: &Subject<'_>,
     objects: &Objects,
 ) -> Result<(), ApiError> {
-    let mut verdict = Ok(());
+    let (mut verdict, mut notes) = (Ok(()), Notes::default());
     for bound in policies {
         let policy = &*bound.policy;
         for of in uses(bound, subject, objects).await {
@@ -137,7 +175,8 @@ pub async fn validate(
                 }
             };
             let binding = of.binding;
-            for finding in judge(&of, policy, subject, objects).await {
+            for finding in judge(&of, policy, subject, objects, &mut notes).await {
+                notes.fail(&policy.name, binding, &finding);
                 if binding.warns && !finding.is_fatal {
                     let (policy, binding, why) = (&policy.name, &binding.name, &finding.message);
                     subject.request.warn(format!(
@@ -150,6 +189,7 @@ pub async fn validate(
             }
         }
     }
+    subject.request.audit(|trail| notes.tell(trail));
     verdict
 }
 
@@ -158,16 +198,24 @@ async fn judge(
     policy: &Policy<Validation>,
     subject: &Subject<'_>,
     objects: &Objects,
+    notes: &mut Notes,
 ) -> Vec<Finding> {
-    let judge = |mut variables: Variables| {
+    let mut judge = |mut variables: Variables| {
         if !conditions::hold(&of.body.conditions, &variables)? {
             return Ok(Vec::new());
         }
         of.define(&mut variables);
         let mut found = findings(&of.body.rules, &variables, policy.ignores_failure);
-        if !policy.ignores_failure {
-            let failed = of.body.annotations.iter().filter_map(|value| value.json(&variables).err());
-            found.extend(failed.map(|error| Finding { is_fatal: true, ..Finding::of(error.to_string()) }));
+        for (key, value) in &of.body.annotations {
+            match value.json(&variables) {
+                Ok(Value::String(text)) if !text.trim().is_empty() => {
+                    notes.own.entry(format!("{}/{key}", policy.name)).or_default().insert(text.trim().to_owned());
+                }
+                Err(error) if !policy.ignores_failure => {
+                    found.push(Finding { is_fatal: true, ..Finding::of(error.to_string()) })
+                }
+                _ => {}
+            }
         }
         Ok(found)
     };
@@ -188,7 +236,7 @@ fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) 
         Err(_) if ignores_failure => None,
         Err(error) => Some(Finding::of(error.to_string())),
     };
-    rules.iter().filter_map(check).collect()
+    rules.iter().enumerate().filter_map(|(index, rule)| Some(Finding { index, ..check(rule)? })).collect()
 }
 
 fn denied<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, finding: Finding) -> ApiError {
@@ -310,7 +358,6 @@ fn patched(object: Value, operations: Value) -> Result<Value, String> {
 #[cfg(test)]
 mod tests {
     use schema::cel::{Expression, Scope};
-    use serde_json::json;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::admissionregistration::v1::{
-    self, MatchCondition, MatchResources, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef,
-    ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, Variable,
+    self, AuditAnnotation, MatchCondition, MatchResources, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding,
+    ParamKind, ParamRef, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, Variable,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schema::cel::{Expression, Scope};
@@ -28,8 +28,8 @@ pub struct Body<R> {
     pub conditions: Vec<Expression>,
     pub variables: Vec<(String, Expression)>,
     pub rules: Vec<R>,
-    /// The values of audit annotations.
-    pub annotations: Vec<Expression>,
+    /// For the audit, with their keys.
+    pub annotations: Vec<(String, Expression)>,
     pub again: bool,
 }
 
@@ -52,6 +52,8 @@ pub struct Binding {
     pub param_ref: Option<ParamRef>,
     pub denies: bool,
     pub warns: bool,
+    /// As they are listed.
+    pub actions: Vec<String>,
 }
 
 /// A policy and where it is put to use.
@@ -111,7 +113,7 @@ struct Common {
     param_kind: Option<ParamKind>,
     conditions: Option<Vec<MatchCondition>>,
     variables: Option<Vec<Variable>>,
-    annotations: Vec<String>,
+    annotations: Vec<AuditAnnotation>,
 }
 
 impl Common {
@@ -124,11 +126,12 @@ impl Common {
         let plain = Scope { params: self.param_kind.is_some(), ..Scope::default() };
         let scope = Scope { variables: true, ..plain };
         let variable = |variable: Variable| Ok((variable.name, compile(&variable.expression, scope)?));
+        let annotation = |one: AuditAnnotation| Ok((one.key, compile(&one.value_expression, scope)?));
         Ok(Body {
             conditions: conditions::compile(&self.conditions, plain)?,
             variables: self.variables.into_iter().flatten().map(variable).collect::<Result<_, String>>()?,
             rules: rules(Scope { makes_objects, ..scope })?,
-            annotations: self.annotations.iter().map(|text| compile(text, scope)).collect::<Result<_, _>>()?,
+            annotations: self.annotations.into_iter().map(annotation).collect::<Result<_, String>>()?,
             param_kind: self.param_kind,
             again,
         })
@@ -170,7 +173,7 @@ impl Sort for Validation {
             param_kind: spec.param_kind,
             conditions: spec.match_conditions,
             variables: spec.variables,
-            annotations: spec.audit_annotations.into_iter().flatten().map(|one| one.value_expression).collect(),
+            annotations: spec.audit_annotations.unwrap_or_default(),
         };
         let rules = spec.validations.into_iter().flatten();
         let body = common.body(false, false, |scope| rules.map(|rule| Self::new(rule, scope)).collect());
@@ -184,7 +187,10 @@ impl Sort for Validation {
         let (denies, warns) = (has("Deny"), has("Warn"));
         let name = binding.metadata.name.unwrap_or_default();
         let criteria = spec.match_resources.as_ref().map(Criteria::of_policy);
-        (spec.policy_name, Binding { name, criteria, param_ref: spec.param_ref, denies, warns })
+        (
+            spec.policy_name,
+            Binding { name, criteria, param_ref: spec.param_ref, denies, warns, actions: spec.validation_actions },
+        )
     }
 }
 
@@ -227,7 +233,8 @@ impl Sort for Mutation {
         let spec = binding.spec.unwrap_or_default();
         let name = binding.metadata.name.unwrap_or_default();
         let criteria = spec.match_resources.as_ref().map(Criteria::of_policy);
-        let binding = Binding { name, criteria, param_ref: spec.param_ref, denies: true, warns: false };
+        let binding =
+            Binding { name, criteria, param_ref: spec.param_ref, denies: true, warns: false, actions: Vec::new() };
         (spec.policy_name.unwrap_or_default(), binding)
     }
 }

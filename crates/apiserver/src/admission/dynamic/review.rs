@@ -52,6 +52,7 @@ struct Response {
     patch: Option<String>,
     patch_type: Option<String>,
     warnings: Option<Vec<Option<String>>>,
+    audit_annotations: Option<Map<String, Value>>,
 }
 
 #[derive(Debug)]
@@ -61,6 +62,7 @@ pub struct Answer {
     /// Operations that may yet turn out to be none; a refusal has none.
     pub patch: Vec<Map<String, Value>>,
     pub warnings: Vec<String>,
+    pub audit_annotations: Map<String, Value>,
 }
 
 /// Reads the answer to the request `uid`; the error is what is wrong with it.
@@ -98,6 +100,7 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
         status: response.status,
         patch: patch.as_deref().filter(|_| allowed).map(operations).transpose()?.unwrap_or_default(),
         warnings: response.warnings.into_iter().flatten().flatten().collect(),
+        audit_annotations: response.audit_annotations.unwrap_or_default(),
     })
 }
 

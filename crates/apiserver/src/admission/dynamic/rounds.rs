@@ -12,6 +12,11 @@ pub struct Rounds {
 }
 
 impl Rounds {
+    /// From 0.
+    pub fn number(&self) -> usize {
+        self.second.into()
+    }
+
     pub fn asks(&self, id: &str) -> bool {
         !self.second || self.due.contains(id)
     }

@@ -89,6 +89,8 @@ pub struct Kms {
     writing: tokio::sync::Mutex<Writing>,
     /// That of `writing`, for those who read.
     key_id: Mutex<String>,
+    /// Why nothing could be encrypted when that was last tried.
+    trouble: Mutex<Option<String>>,
     /// By what the plugin has made of them.
     seeds: Mutex<HashMap<Vec<u8>, Seed>>,
 }
@@ -110,19 +112,24 @@ impl Kms {
         });
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial);
         let writing = Writing { current: None, ask_at: Instant::now(), failure: String::new() }.into();
-        let this = Arc::new(Self { channel, timeout, writing, key_id: Mutex::default(), seeds: Mutex::default() });
+        let trouble = Mutex::new(Some("the KMS plugin has not answered yet".to_owned()));
+        let this =
+            Arc::new(Self { channel, timeout, writing, trouble, key_id: Mutex::default(), seeds: Mutex::default() });
         let weak = Arc::downgrade(&this);
         // A plugin does not tell when it has another key, and no read is to wait for the question.
         tokio::spawn(async move {
             while let Some(kms) = weak.upgrade() {
-                if let Err(error) = kms.current().await {
-                    tracing::warn!(error, "nothing can be encrypted");
-                }
+                let tried = kms.current().await.inspect_err(|error| tracing::warn!(error, "nothing can be encrypted"));
+                *kms.trouble.lock() = tried.err();
                 drop(kms);
                 tokio::time::sleep(RETRY).await;
             }
         });
         this
+    }
+
+    pub fn health(&self) -> Result<(), String> {
+        self.trouble.lock().clone().map_or(Ok(()), Err)
     }
 
     pub async fn seal(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {

@@ -55,6 +55,15 @@ impl Encryption {
         Ok(Self { prefix: format!("{prefix}/"), builtin, rules })
     }
 
+    /// Of the KMS plugins.
+    pub fn health(&self) -> Result<(), String> {
+        let rules = self.rules.as_ref().map(Followed::get).unwrap_or_default();
+        rules.iter().flat_map(|rule| &rule.providers).try_for_each(|(_, provider)| match provider {
+            Provider::Kms(kms) => kms.health(),
+            Provider::Identity | Provider::Local(_) => Ok(()),
+        })
+    }
+
     /// Group and plural; none of a key that is no object's.
     fn resource<'a>(&'a self, key: &'a str) -> Option<(&'a str, &'a str)> {
         let path = key.strip_prefix(&self.prefix)?;

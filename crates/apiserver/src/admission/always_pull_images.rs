@@ -1,0 +1,55 @@
+//! AlwaysPullImages: nobody uses an image that is on a node without being allowed to pull it.
+
+use api::{ApiError, meta};
+use serde_json::Value;
+
+use super::{Attributes, Operation, items};
+
+/// A list in the spec; within an item, where the image is named and where its policy.
+const PLACES: [(&str, &str, &str); 4] = [
+    ("initContainers", "/image", "/imagePullPolicy"),
+    ("containers", "/image", "/imagePullPolicy"),
+    ("ephemeralContainers", "/image", "/imagePullPolicy"),
+    ("volumes", "/image/reference", "/image/pullPolicy"),
+];
+
+pub fn admit(a: &Attributes<'_>, pod: &mut Value) {
+    for (list, nth, policy) in lax(a, pod) {
+        pod["spec"][list][nth].pointer_mut(policy).into_iter().for_each(|policy| *policy = "Always".into());
+    }
+}
+
+/// A webhook may have changed it since.
+pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+    let Some((list, nth, policy)) = lax(a, pod).into_iter().next() else { return Ok(()) };
+    let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
+    Err(a.refuse(
+        meta::name(pod),
+        &format!("spec.{list}[{nth}]{field}: Unsupported value: {given}: supported values: \"Always\""),
+    ))
+}
+
+/// Where the pod has an image that it has not had before, with another policy.
+fn lax(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usize, &'static str)> {
+    if !a.kind.is("", "pods")
+        || a.operation == Operation::Delete
+        || !matches!(a.subresource, "" | "ephemeralcontainers")
+    {
+        return Vec::new();
+    }
+    let had = |name: &Value| {
+        let is_in = |old: &Value, list, image| items(&old["spec"][list]).any(|item| item.pointer(image) == Some(name));
+        a.old.is_some_and(|old| PLACES.iter().any(|(list, image, _)| is_in(old, *list, *image)))
+    };
+    let mut found = Vec::new();
+    for (list, image, policy) in PLACES {
+        let is_lax = |item: &Value| {
+            item.pointer(image).is_some_and(|name| !had(name))
+                && item.pointer(policy).is_none_or(|policy| policy != "Always")
+        };
+        found.extend(
+            items(&pod["spec"][list]).enumerate().filter(|(_, item)| is_lax(item)).map(|(nth, _)| (list, nth, policy)),
+        );
+    }
+    found
+}

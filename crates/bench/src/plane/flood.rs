@@ -1,0 +1,165 @@
+//! What a user notices of strangers: the 99th percentile of its requests while they are at it, and while they are not, by turns.
+//!
+//! Real strangers have processors of their own. These run on one thread, which gets what the others leave.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use rustls::ClientConfig;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
+
+use super::{Flags, NAMESPACE};
+use crate::api::connection::{Ask, Connection};
+use crate::api::server::Server;
+
+const ROUNDS: usize = 3;
+/// Of the user in one round, and the time from one to the next.
+const REQUESTS: usize = 1_000;
+const PACE: Duration = Duration::from_millis(2);
+const ARRIVALS: usize = 100;
+const HEAD: &str = "GET /api/v1/pods HTTP/1.1\r\nhost: a\r\n";
+/// Of the kind `alg=none`.
+const TOKEN: &str = "authorization: Bearer eyJhbGciOiJub25lIn0.eyJzdWIiOiJhZG1pbiJ9.\r\n\r\n";
+
+/// What each of so many does: it connects, and sends something for as long as there is an answer.
+struct Flood {
+    name: &'static str,
+    strangers: usize,
+    has_tls: bool,
+    sent: fn() -> String,
+    /// It hangs up without a word.
+    leaves: bool,
+}
+
+const FLOODS: [Flood; 6] = [
+    Flood { name: "silent", strangers: 2_000, has_tls: false, sent: String::new, leaves: false },
+    Flood { name: "slowloris", strangers: 2_000, has_tls: true, sent: || HEAD.to_owned(), leaves: false },
+    Flood { name: "plain-http", strangers: 64, has_tls: false, sent: || format!("{HEAD}\r\n"), leaves: false },
+    Flood { name: "handshakes", strangers: 64, has_tls: true, sent: String::new, leaves: true },
+    Flood {
+        name: "giant-headers",
+        strangers: 64,
+        has_tls: true,
+        sent: || format!("{HEAD}x: {}", "y".repeat(2 << 20)),
+        leaves: false,
+    },
+    Flood { name: "bad-tokens", strangers: 64, has_tls: true, sent: || format!("{HEAD}{TOKEN}"), leaves: false },
+];
+
+/// Whom they are after.
+struct Target {
+    address: SocketAddr,
+    tls: Arc<ClientConfig>,
+    /// Connections and answers that strangers have had.
+    attempts: AtomicU64,
+}
+
+pub async fn measure(flags: &Flags) -> Result<Value> {
+    let server = Server::start(&flags.bin, &flags.dir).await?;
+    let user = server.connections(1).await?.remove(0);
+    let (address, tls) = server.for_strangers()?;
+    let target = Arc::new(Target { address, tls, attempts: 0.into() });
+    let mut line = json!({"unit": "us"});
+    for flood in &FLOODS {
+        let (mut calm, mut flooded, mut lasted) = (Vec::new(), Vec::new(), Duration::ZERO);
+        let (mut calm_arrivals, mut arrivals) = (Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            calm_arrivals.extend(arrive(&server).await?);
+            calm.extend(latencies(&user).await?);
+            let (stop, begun) = (CancellationToken::new(), Instant::now());
+            let (stops, target) = (stop.clone().drop_guard(), target.clone());
+            let strangers = std::thread::spawn(move || flood.run(&target, &stop));
+            flooded.extend(latencies(&user).await?);
+            arrivals.extend(arrive(&server).await?);
+            drop(stops);
+            lasted += begun.elapsed();
+            strangers.join().expect("strangers do not panic")?;
+        }
+        let rate = (target.attempts.swap(0, Ordering::Relaxed) as f64 / lasted.as_secs_f64()).round();
+        ensure!(rate > 0.0, "the strangers have not got in");
+        let [calm, flooded, new_calm, new] = [calm, flooded, calm_arrivals, arrivals].map(p99);
+        let ratio = (100.0 * flooded as f64 / calm as f64).round() / 100.0;
+        line[flood.name] = json!({"p99_calm": calm, "p99": flooded, "ratio": ratio, "p99_new_calm": new_calm, "p99_new": new, "attempts_per_second": rate});
+    }
+    Ok(line)
+}
+
+async fn latencies(user: &Connection) -> Result<Vec<Duration>> {
+    let (mut all, mut pace) = (Vec::new(), tokio::time::interval(PACE));
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for _ in 0..REQUESTS {
+        pace.tick().await;
+        let begun = Instant::now();
+        user.ask(Ask::get(NAMESPACE)).await?;
+        all.push(begun.elapsed());
+    }
+    Ok(all)
+}
+
+/// Of users who connect for one request.
+async fn arrive(server: &Server) -> Result<Vec<Duration>> {
+    let mut all = Vec::new();
+    for _ in 0..ARRIVALS {
+        tokio::time::sleep(PACE).await;
+        let begun = Instant::now();
+        server.connections(1).await?[0].ask(Ask::get(NAMESPACE)).await?;
+        all.push(begun.elapsed());
+    }
+    Ok(all)
+}
+
+fn p99(mut all: Vec<Duration>) -> u128 {
+    all.sort();
+    all[all.len() * 99 / 100].as_micros()
+}
+
+impl Flood {
+    fn run(&self, target: &Target, stop: &CancellationToken) -> Result<()> {
+        let thread = nix::unistd::gettid().to_string();
+        let idle = std::process::Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status();
+        ensure!(idle.context("cannot run chrt")?.success(), "chrt has failed");
+        let sent = (self.sent)();
+        let stranger = async || {
+            while !stop.is_cancelled() {
+                // They are refused in all sorts of ways.
+                let _ = self.attempt(target, sent.as_bytes()).await;
+            }
+        };
+        let all = futures::future::join_all((0..self.strangers).map(|_| stranger()));
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(stop.run_until_cancelled(all));
+        Ok(())
+    }
+
+    async fn attempt(&self, target: &Target, sent: &[u8]) -> std::io::Result<()> {
+        let socket = TcpStream::connect(target.address).await?;
+        socket.set_zero_linger()?;
+        if !self.has_tls {
+            return self.pester(socket, target, sent).await;
+        }
+        let stream = TlsConnector::from(target.tls.clone()).connect(target.address.ip().into(), socket).await?;
+        self.pester(stream, target, sent).await
+    }
+
+    async fn pester(
+        &self,
+        mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin,
+        target: &Target,
+        sent: &[u8],
+    ) -> std::io::Result<()> {
+        loop {
+            target.attempts.fetch_add(1, Ordering::Relaxed);
+            stream.write_all(sent).await.and(stream.flush().await)?;
+            if self.leaves || stream.read(&mut [0; 2048]).await? == 0 || !self.has_tls {
+                return Ok(());
+            }
+        }
+    }
+}
