@@ -70,6 +70,12 @@ pub enum Command {
         /// Ignore snapshot integrity hash value (required if copied from data directory)
         #[arg(long)]
         skip_hash_check: bool,
+        /// Go on from a revision that is higher by this much, so that no client has seen it before
+        #[arg(long, default_value_t = 0, requires = "mark_compacted", value_parser = clap::value_parser!(i64).range(0..1 << 60))]
+        bump_revision: i64,
+        /// And forget all before it, so that whoever watches has to read again
+        #[arg(long, requires = "bump_revision")]
+        mark_compacted: bool,
     },
 }
 

@@ -165,10 +165,13 @@ fn joined(config: &Config, found: MembersResponse) -> Result<Beginning> {
 /// Founds a cluster that begins with a snapshot's state. Every member restores the same snapshot under the same flags
 /// but its own name. It is another cluster than the one that was saved, and its members are others: if that still
 /// runs, nobody of it listens to them, who have forgotten what was promised since.
-pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool) -> Result<()> {
+pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_revision: i64) -> Result<()> {
     let bytes = Bytes::from(fs::read(snapshot).with_context(|| format!("cannot read {}", snapshot.display()))?);
     let read = backup::read(&bytes, skip_hash_check);
     let (mut state, hash) = read.with_context(|| format!("cannot use {}", snapshot.display()))?;
+    if bump_revision > 0 {
+        state = bumped(&state, bump_revision)?;
+    }
     let member = config.data_dir.join("member");
     ensure!(!member.exists(), "{} exists already: restore into an empty data directory", member.display());
     let _locks = lock(config)?;
@@ -186,6 +189,14 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool) -> Resul
     restoring.end()?;
     println!("restored revision {} into {}", state.kv.revision(), config.data_dir.display());
     Ok(())
+}
+
+/// The same keys at a later revision, of which no history is left.
+fn bumped(state: &State, by: i64) -> Result<State> {
+    let mut head = state.head();
+    head.revision = head.revision.checked_add(by).context("--bump-revision is too large")?;
+    head.compact_revision = head.revision;
+    Ok(State::restore(head, state.kv.records().into_iter().map(|(at, kv)| (at, (*kv).clone())))?)
 }
 
 fn create(member: &Path) -> Result<()> {

@@ -30,8 +30,8 @@ fn main() -> anyhow::Result<()> {
     if !unknown.is_empty() {
         tracing::warn!(target: "store::config", variables = unknown.join(" "), "unrecognized environment variables");
     }
-    if let Some(Command::Restore { snapshot, skip_hash_check }) = command {
-        return store::restore(&config, &snapshot, skip_hash_check);
+    if let Some(Command::Restore { snapshot, skip_hash_check, bump_revision, .. }) = command {
+        return store::restore(&config, &snapshot, skip_hash_check, bump_revision);
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {

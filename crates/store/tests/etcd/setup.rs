@@ -195,4 +195,17 @@ async fn a_snapshot_restores_into_a_new_cluster() {
     assert_eq!((got.kvs()[0].value().len(), got.kvs()[0].mod_revision()), (1_000, 44));
     let put = client.put("new", "", None).await.expect("writing goes on");
     assert_eq!(put.header().expect("always").revision(), 102);
+
+    other.kill();
+    std::fs::remove_dir_all(other.path("data")).expect("removable");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kube-store"));
+    command.arg("--data-dir").arg(other.path("data")).arg("restore").arg(&file).arg("--bump-revision=1000");
+    assert!(!command.output().expect("runs").status.success(), "not without --mark-compacted");
+    assert!(command.arg("--mark-compacted").output().expect("runs").status.success());
+    other.restart();
+    let mut client = other.client().await;
+    let got = client.get("42", None).await.expect("readable");
+    assert_eq!((got.header().expect("always").revision(), got.kvs()[0].mod_revision()), (1_101, 44));
+    let past = client.get("42", Some(etcd_client::GetOptions::new().with_revision(500))).await;
+    assert!(past.expect_err("it has not happened here").to_string().contains("compacted"));
 }
