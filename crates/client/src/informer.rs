@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::{self, Debug};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
 use futures::{Stream, StreamExt, stream};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Resource};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -88,19 +89,23 @@ impl<K> Change<K> {
     }
 }
 
-type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
+pub type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
 type Trim<K> = Box<dyn Fn(&mut K) + Send + Sync>;
 type Objects<K> = BTreeMap<String, HashMap<String, Arc<K>>>;
 
 /// A handle on the copy; cheap to clone.
 pub struct Informer<K> {
     objects: Arc<RwLock<Objects<K>>>,
+    /// Held from a change of the objects until all have heard of it.
+    handlers: Arc<Mutex<Vec<Handler<K>>>>,
+    is_listing: Arc<AtomicBool>,
     synced: watch::Receiver<bool>,
 }
 
 impl<K> Clone for Informer<K> {
     fn clone(&self) -> Self {
-        Self { objects: self.objects.clone(), synced: self.synced.clone() }
+        let (objects, handlers) = (self.objects.clone(), self.handlers.clone());
+        Self { objects, handlers, is_listing: self.is_listing.clone(), synced: self.synced.clone() }
     }
 }
 
@@ -138,12 +143,26 @@ where
         self.objects.read().get(namespace).map(|objects| objects.values().cloned().collect()).unwrap_or_default()
     }
 
+    /// For handlers that come late: they hear of all that is there as added, and then of every change.
+    pub fn follow(&self, late: Vec<Handler<K>>) {
+        let mut handlers = self.handlers.lock();
+        self.list().into_iter().for_each(|object| tell(&late, &Change::Added(object)));
+        handlers.extend(late);
+    }
+
     pub fn len(&self) -> usize {
         self.objects.read().values().map(HashMap::len).sum()
     }
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Reads what handlers keep, once they have heard of all that is in the copy. `None` in the middle of a list, when some objects
+    /// are new and others as they were.
+    pub fn settled<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let _told = self.handlers.lock();
+        (!self.is_listing.load(Ordering::SeqCst)).then(read)
     }
 
     /// Whether the first full list has arrived.
@@ -180,11 +199,16 @@ where
     /// Runs until the token is cancelled.
     pub fn start(self, token: CancellationToken) -> Informer<K> {
         let (sender, synced) = watch::channel(false);
-        let informer = Informer { objects: Arc::default(), synced };
-        let state = State { objects: informer.objects.clone(), handlers: self.handlers, trim: self.trim, fresh: None };
-        let (api, config) = (self.api, self.config);
+        let handlers = Arc::new(Mutex::new(self.handlers));
+        let informer =
+            Informer { objects: Arc::default(), handlers: handlers.clone(), is_listing: Arc::default(), synced };
+        let state =
+            State { objects: informer.objects.clone(), handlers: handlers.clone(), trim: self.trim, fresh: None };
+        let (api, config, is_listing) = (self.api, self.config, informer.is_listing.clone());
         tokio::spawn(async move {
-            tokio::select! { () = token.cancelled() => {}, () = run(api, config, state, &sender) => {} }
+            tokio::select! { () = token.cancelled() => {}, () = run(api, config, state, &sender, &is_listing) => {} }
+            // They may hold this informer, and so themselves.
+            handlers.lock().clear();
         });
         informer
     }
@@ -192,14 +216,19 @@ where
 
 struct State<K> {
     objects: Arc<RwLock<Objects<K>>>,
-    handlers: Vec<Handler<K>>,
+    handlers: Arc<Mutex<Vec<Handler<K>>>>,
     trim: Option<Trim<K>>,
     /// The keys seen in the list under way.
     fresh: Option<HashSet<Key>>,
 }
 
-async fn run<K>(api: Api<K>, config: watcher::Config, mut state: State<K>, synced: &watch::Sender<bool>)
-where
+async fn run<K>(
+    api: Api<K>,
+    config: watcher::Config,
+    mut state: State<K>,
+    synced: &watch::Sender<bool>,
+    is_listing: &AtomicBool,
+) where
     K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
     let mut events = events(api, config).boxed();
@@ -209,6 +238,7 @@ where
                 if state.step(event) {
                     synced.send_replace(true);
                 }
+                is_listing.store(state.fresh.is_some(), Ordering::SeqCst);
             }
             Err(error) => tracing::debug!(%error, kind = std::any::type_name::<K>(), "watch interrupted"),
         }
@@ -249,17 +279,18 @@ impl<K: Resource> State<K> {
             trim(&mut object);
         }
         let key = Key::of(&object);
-        let new = Arc::new(object);
+        let (new, handlers) = (Arc::new(object), self.handlers.lock());
         let old = self.objects.write().entry(key.namespace).or_default().insert(key.name, new.clone());
         match old {
             // A re-list brings what is already here: not a change.
             Some(old) if old.meta().resource_version == new.meta().resource_version => {}
-            Some(old) => self.tell(&Change::Updated { old, new }),
-            None => self.tell(&Change::Added(new)),
+            Some(old) => tell(&handlers, &Change::Updated { old, new }),
+            None => tell(&handlers, &Change::Added(new)),
         }
     }
 
     fn remove(&mut self, key: &Key, last: Option<K>) {
+        let handlers = self.handlers.lock();
         let removed = {
             let mut objects = self.objects.write();
             let Some(in_namespace) = objects.get_mut(&key.namespace) else { return };
@@ -270,22 +301,19 @@ impl<K: Resource> State<K> {
             removed
         };
         if let Some(removed) = removed {
-            self.tell(&Change::Deleted(last.map_or(removed, Arc::new)));
+            tell(&handlers, &Change::Deleted(last.map_or(removed, Arc::new)));
         }
     }
+}
 
-    fn tell(&self, change: &Change<K>) {
-        for handler in &self.handlers {
-            handler(change);
-        }
-    }
+fn tell<K>(handlers: &[Handler<K>], change: &Change<K>) {
+    handlers.iter().for_each(|handler| handler(change));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use k8s_openapi::api::core::v1::ConfigMap;
-    use parking_lot::Mutex;
 
     fn object(name: &str, version: &str) -> ConfigMap {
         let mut object = ConfigMap::default();
@@ -295,7 +323,8 @@ mod tests {
         object
     }
 
-    fn check(events: Vec<Event<ConfigMap>>, expected: &[&str]) {
+    /// The handler comes after the events that are `missed`.
+    fn check(missed: Vec<Event<ConfigMap>>, events: Vec<Event<ConfigMap>>, expected: &[&str]) {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let log = seen.clone();
         let handler: Handler<ConfigMap> = Box::new(move |change| {
@@ -306,7 +335,12 @@ mod tests {
             };
             log.lock().push(format!("{word}{}", Key::of(change.object().as_ref())));
         });
-        let mut state = State { objects: Arc::default(), handlers: vec![handler], trim: None, fresh: None };
+        let mut state = State { objects: Arc::default(), handlers: Arc::default(), trim: None, fresh: None };
+        for event in missed {
+            state.step(event);
+        }
+        let (objects, handlers, synced) = (state.objects.clone(), state.handlers.clone(), watch::channel(true).1);
+        Informer { objects, handlers, is_listing: Arc::default(), synced }.follow(vec![handler]);
         for event in events {
             state.step(event);
         }
@@ -345,6 +379,7 @@ mod tests {
     #[test]
     fn a_relist_reports_only_differences() {
         check(
+            Vec::new(),
             vec![
                 Event::Init,
                 Event::InitApply(object("a", "1")),
@@ -359,5 +394,12 @@ mod tests {
             ],
             &["+ns/a", "+ns/b", "~ns/a", "+ns/c", "-ns/b", "-ns/c"],
         );
+    }
+
+    #[test]
+    fn who_comes_late_hears_of_what_is_there() {
+        let missed =
+            vec![Event::Apply(object("a", "1")), Event::Apply(object("b", "2")), Event::Delete(object("b", "3"))];
+        check(missed, vec![Event::Apply(object("a", "4"))], &["+ns/a", "~ns/a"]);
     }
 }

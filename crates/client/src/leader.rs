@@ -1,12 +1,17 @@
 //! Leader election by a Lease: one process of several does the work. Holding is proven by renewing; a holder that
 //! cannot renew within the deadline stops its work before another may start. Who waits watches the Lease: one that is given
 //! back is taken at once, one that is no longer renewed when it has run out.
+//!
+//! Taking over is work. On a slow machine it can cost a short lease, and again the next time, for ever. So who has failed to renew
+//! asks for twice as long next time, until its renewals have been prompt for a while.
 
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use futures::{StreamExt, TryFutureExt};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -17,6 +22,13 @@ use tokio::time::Instant;
 pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 pub const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 pub const RETRY_PERIOD: Duration = Duration::from_secs(2);
+/// No lease is stretched beyond this.
+const LONGEST: Duration = Duration::from_secs(16);
+/// Prompt renewals in a row, after which a lease is as short as it was configured.
+const CALM: u32 = 120;
+
+/// The number of a term, a blank, and what its leader has left for the next.
+const NOTE: &str = "coxswain.io/hand-over";
 
 #[derive(Clone, Debug)]
 pub struct Election {
@@ -27,6 +39,8 @@ pub struct Election {
     pub lease_duration: Duration,
     pub renew_deadline: Duration,
     pub retry_period: Duration,
+    /// How often lease and deadline have been doubled; clones share it.
+    pub doublings: Arc<AtomicU32>,
 }
 
 impl Election {
@@ -38,6 +52,18 @@ impl Election {
             lease_duration: LEASE_DURATION,
             renew_deadline: RENEW_DEADLINE,
             retry_period: RETRY_PERIOD,
+            doublings: Arc::default(),
+        }
+    }
+
+    fn stretched(&self, configured: Duration) -> Duration {
+        configured * (1 << self.doublings.load(Ordering::Relaxed))
+    }
+
+    /// Between two terms only: a deadline must not be longer than the lease that others have seen.
+    fn stretch(&self) {
+        if 2 * self.stretched(self.lease_duration) <= LONGEST {
+            self.doublings.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -49,6 +75,8 @@ struct Observed {
     since: Option<Instant>,
     /// How long it is held from then on, unless it is renewed.
     duration: Duration,
+    /// What the last leader has left.
+    note: Option<String>,
 }
 
 impl Observed {
@@ -56,7 +84,8 @@ impl Observed {
         if self.version != lease.metadata.resource_version {
             let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
             let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-            *self = Self { version: lease.metadata.resource_version.clone(), since: Some(Instant::now()), duration };
+            let version = lease.metadata.resource_version.clone();
+            *self = Self { version, since: Some(Instant::now()), duration, note: None };
         }
     }
 
@@ -70,6 +99,16 @@ fn holder(lease: &Lease) -> &str {
     lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
 }
 
+fn term(lease: &Lease) -> i32 {
+    lease.spec.as_ref().and_then(|spec| spec.lease_transitions).unwrap_or_default()
+}
+
+/// Only of who has led last, and has given the lease back.
+fn note(lease: &Lease) -> Option<String> {
+    let (of, text) = lease.metadata.annotations.as_ref()?.get(NOTE)?.split_once(' ')?;
+    (holder(lease).is_empty() && of.parse() == Ok(term(lease))).then(|| text.to_owned())
+}
+
 /// Waits to become the leader, runs `work` with a token that is cancelled when leadership is lost, and gives the
 /// lease back on the way out so that the next leader need not wait. Returns when `token` is cancelled or leadership
 /// is lost; true means lost.
@@ -77,6 +116,20 @@ pub async fn run<F, Fut>(client: kube::Client, election: Election, token: Cancel
 where
     F: FnOnce(CancellationToken) -> Fut,
     Fut: Future<Output = ()> + Send,
+{
+    run_handing_over(client, election, token, |leading, _| work(leading).map(|()| None)).await
+}
+
+/// The same; `work` is given what that of the last leader has returned, if that one has left in order.
+pub async fn run_handing_over<F, Fut>(
+    client: kube::Client,
+    election: Election,
+    token: CancellationToken,
+    work: F,
+) -> bool
+where
+    F: FnOnce(CancellationToken, Option<String>) -> Fut,
+    Fut: Future<Output = Option<String>> + Send,
 {
     let api: Api<Lease> = Api::namespaced(client, &election.namespace);
     let mut observed = Observed::default();
@@ -90,26 +143,23 @@ where
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     let leading = token.child_token();
-    let lost = {
-        let mut work = std::pin::pin!(work(leading.clone()));
-        let (lost, done) = tokio::select! {
-            () = hold(&api, &election, &mut observed) => (true, false),
-            () = &mut work => (false, true),
-            () = token.cancelled() => (false, false),
-        };
-        leading.cancel();
-        // Work ends with the same token, so it may be over already; a finished future must not be polled again.
-        if lost {
-            // What is under way when the lease runs out is dropped: another may have begun.
-            let left = election.lease_duration.saturating_sub(election.renew_deadline);
-            let _ = tokio::time::timeout(left, work).await;
-        } else if !done {
-            work.await;
-        }
-        lost
+    let mut work = std::pin::pin!(work(leading.clone(), observed.note.take()));
+    let (lost, done) = tokio::select! {
+        () = hold(&api, &election, &mut observed) => (true, None),
+        note = &mut work => (false, Some(note)),
+        () = token.cancelled() => (false, None),
     };
-    if !lost {
-        release(&api, &election).await;
+    leading.cancel();
+    match done {
+        // What is under way when the lease runs out is dropped: another may have begun.
+        _ if lost => {
+            drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await)
+        }
+        Some(note) => release(&api, &election, note).await,
+        None => release(&api, &election, work.await).await,
+    }
+    if lost {
+        election.stretch();
     }
     lost
 }
@@ -143,13 +193,20 @@ async fn stand_by(api: &Api<Lease>, election: &Election, observed: &mut Observed
 
 /// Returns when the lease could not be renewed in time, or is somebody else's.
 async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
-    let mut renewed = Instant::now();
+    let (mut renewed, mut prompt) = (Instant::now(), 0);
     let mut why = "no answer in time".to_owned();
-    while renewed.elapsed() < election.renew_deadline {
+    while renewed.elapsed() < election.stretched(election.renew_deadline) {
         tokio::time::sleep(election.retry_period).await;
-        let left = election.renew_deadline.saturating_sub(renewed.elapsed());
+        let left = election.stretched(election.renew_deadline).saturating_sub(renewed.elapsed());
         match tokio::time::timeout(left, attempt(api, election, observed)).await {
-            Ok(Ok(true)) => renewed = Instant::now(),
+            Ok(Ok(true)) => {
+                let took = std::mem::replace(&mut renewed, Instant::now()).elapsed();
+                prompt =
+                    if took < (election.retry_period + election.renew_deadline) / 2 { CALM.min(prompt + 1) } else { 0 };
+                if prompt == CALM {
+                    election.doublings.store(0, Ordering::Relaxed);
+                }
+            }
             Ok(Ok(false)) => {
                 why = "somebody else holds it".to_owned();
                 break;
@@ -178,7 +235,10 @@ async fn attempt(api: &Api<Lease>, election: &Election, observed: &mut Observed)
             return Ok(false);
         }
     }
+    observed.note = note(&lease);
     lease.spec = Some(claim(election, lease.spec.as_ref(), Timestamp::now()));
+    // It would be written again with every renewal.
+    lease.metadata.annotations.as_mut().and_then(|all| all.remove(NOTE));
     api.replace(&election.name, &PostParams::default(), &lease).await.map(|_| true)
 }
 
@@ -189,12 +249,12 @@ fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseS
         spec.acquire_time = Some(MicroTime(now));
         spec.holder_identity = Some(election.identity.clone());
     }
-    spec.lease_duration_seconds = i32::try_from(election.lease_duration.as_secs()).ok();
+    spec.lease_duration_seconds = i32::try_from(election.stretched(election.lease_duration).as_secs()).ok();
     spec.renew_time = Some(MicroTime(now));
     spec
 }
 
-async fn release(api: &Api<Lease>, election: &Election) {
+async fn release(api: &Api<Lease>, election: &Election, note: Option<String>) {
     let give_back = async {
         let mut lease = api.get(&election.name).await?;
         let spec = lease.spec.get_or_insert_default();
@@ -202,6 +262,8 @@ async fn release(api: &Api<Lease>, election: &Election) {
             spec.holder_identity = Some(String::new());
             spec.lease_duration_seconds = Some(1);
             spec.renew_time = Some(MicroTime(Timestamp::now()));
+            let note = note.map(|text| (NOTE.to_owned(), format!("{} {text}", term(&lease))));
+            lease.metadata.annotations.get_or_insert_default().extend(note);
             api.replace(&election.name, &PostParams::default(), &lease).await?;
         }
         Ok::<(), kube::Error>(())
@@ -217,8 +279,7 @@ async fn release(api: &Api<Lease>, election: &Election) {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use parking_lot::Mutex;
     use serde_json::json;
@@ -280,5 +341,35 @@ mod tests {
         let never_ends = |_| std::future::pending();
         assert!(run(client, Election::new("x", "me".into()), CancellationToken::new(), never_ends).await);
         assert!(began.elapsed() >= RENEW_DEADLINE && began.elapsed() <= LEASE_DURATION);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_note_is_for_the_next_leader_alone() {
+        let (client, _) = server(|_| false);
+        for (found, left) in [(None, Some("a b")), (Some("a b"), None), (None, None)] {
+            let work = |_, note: Option<String>| async move {
+                assert_eq!(note.as_deref(), found);
+                left.map(str::to_owned)
+            };
+            run_handing_over(client.clone(), Election::new("x", "me".into()), CancellationToken::new(), work).await;
+        }
+        // Upstream's daemons leave it where it is.
+        let left = json!({"metadata": {"annotations": {NOTE: "1 a"}}, "spec": {"leaseTransitions": 2}});
+        assert_eq!(note(&serde_json::from_value(left).expect("a lease")), None);
+    }
+
+    /// Here: on a slow machine a controller manager lost its lease some seconds after each time that it had taken it.
+    #[tokio::test(start_paused = true)]
+    async fn who_has_lost_asks_for_longer_until_it_is_calm() {
+        // Three renewals fail after each of the first two take-overs.
+        let (client, _) = server(|write| matches!(write, 1..=3 | 5..=7));
+        let [lease_duration, renew_deadline, retry_period] = [2_000, 1_400, 500].map(Duration::from_millis);
+        let election = Election { lease_duration, renew_deadline, retry_period, ..Election::new("x", "me".into()) };
+        let seconds = || claim(&election, None, Timestamp::UNIX_EPOCH).lease_duration_seconds;
+        for (works, is_lost, next) in [(10, true, 4), (10, false, 4), (100, false, 2)] {
+            let work = |_| tokio::time::sleep(Duration::from_secs(works));
+            let lost = run(client.clone(), election.clone(), CancellationToken::new(), work).await;
+            assert_eq!((lost, seconds()), (is_lost, Some(next)));
+        }
     }
 }

@@ -1,12 +1,14 @@
 //! One informer per kind, shared by all controllers.
 //!
-//! Handlers are hung on the feeds before anything starts. A kind the API server does not serve has an empty cache and
+//! A standby fills the caches only; the handlers hear of what is in them when it takes over. A kind the API server does not serve has an empty cache and
 //! never an event; its feed is started once discovery shows it.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use client::informer::Handler;
 use client::kube::api::Api;
 use client::kube::runtime::watcher;
 use client::kube::{Client, Resource};
@@ -73,7 +75,7 @@ pub struct Cache<K> {
 struct Inner<K> {
     informer: OnceLock<Informer<K>>,
     /// The highest resourceVersion any event carried.
-    newest: AtomicU64,
+    newest: Arc<AtomicU64>,
     /// The only name that its objects have.
     name: Option<&'static str>,
 }
@@ -86,7 +88,7 @@ impl<K> Clone for Cache<K> {
 
 impl<K: Object> Cache<K> {
     fn new(name: Option<&'static str>) -> Self {
-        Self { inner: Arc::new(Inner { informer: OnceLock::new(), newest: AtomicU64::new(0), name }) }
+        Self { inner: Arc::new(Inner { informer: OnceLock::new(), newest: Arc::default(), name }) }
     }
 
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
@@ -105,16 +107,18 @@ impl<K: Object> Cache<K> {
         self.inner.informer.get().is_some()
     }
 
-    fn note(&self, change: &Change<K>) {
-        self.inner.newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
+    /// Up to which it has all changes; `None` in the middle of a list.
+    fn version(&self) -> Option<u64> {
+        self.inner
+            .informer
+            .get()
+            .map_or(Some(0), |informer| informer.settled(|| self.inner.newest.load(Ordering::Acquire)))
     }
 }
 
 fn version<K: Meta>(object: &K) -> u64 {
     object.meta().resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or_default()
 }
-
-type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
 
 /// Where a kind's changes come from.
 pub struct Feed<K> {
@@ -149,9 +153,12 @@ impl<K: Object> Feed<K> {
 }
 
 /// A feed whose kind is forgotten, so that all can be started alike.
-trait Startable: Send {
+trait Startable: Send + Sync {
     fn kind(&self) -> Kind;
-    fn start(self: Box<Self>, client: &Client, token: &CancellationToken) -> Started;
+    /// Fills the cache, unless that is being done.
+    fn watch(&self, client: &Client, token: &CancellationToken) -> Started;
+    /// Of a feed that is watched.
+    fn tell_handlers(self: Box<Self>);
 }
 
 /// Resolves when the first list has arrived.
@@ -162,24 +169,28 @@ impl<K: Object> Startable for Feed<K> {
         Kind::of::<K>()
     }
 
-    fn start(self: Box<Self>, client: &Client, token: &CancellationToken) -> Started {
-        let api = (self.api)(client);
-        let cache = self.cache.clone();
-        let mut builder = Informer::builder(api, self.config).trim(|object: &mut K| {
-            <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields = None;
+    fn watch(&self, client: &Client, token: &CancellationToken) -> Started {
+        let informer = self.cache.inner.informer.get_or_init(|| {
+            let builder = Informer::builder((self.api)(client), self.config.clone()).trim(|object: &mut K| {
+                <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields = None;
+            });
+            let newest = self.cache.inner.newest.clone();
+            let note = move |change: &Change<K>| {
+                newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
+            };
+            builder.on_change(note).start(token.clone())
         });
-        let noting = self.cache.clone();
-        builder = builder.on_change(move |change| noting.note(change));
-        for handler in self.handlers {
-            builder = builder.on_change(handler);
-        }
-        let informer = builder.start(token.clone());
-        if cache.inner.informer.set(informer.clone()).is_err() {
-            tracing::error!(kind = K::KIND, "informer started twice");
-        }
+        let informer = informer.clone();
         Box::pin(async move { informer.synced().await })
     }
+
+    fn tell_handlers(self: Box<Self>) {
+        self.cache.inner.informer.get().expect("it is watched").follow(self.handlers);
+    }
 }
+
+/// How far each cache has come, by its name.
+pub type Versions = BTreeMap<String, Option<u64>>;
 
 macro_rules! informers {
     ($($field:ident: $kind:ty = $feed:expr,)*) => {
@@ -211,6 +222,10 @@ macro_rules! informers {
         }
 
         impl Caches {
+            pub fn versions(&self) -> Versions {
+                [$((stringify!($field).to_owned(), self.$field.version()),)*].into()
+            }
+
             /// What the cache of `kind` holds under `key`, and the newest version it has heard of. `None` for kinds
             /// without a cache.
             pub fn seen(&self, kind: &Kind, key: &Key) -> Option<(Option<Seen>, u64)> {
@@ -287,17 +302,22 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Starts the feeds of the kinds that are served.
-    pub fn start_served(
-        &mut self,
+    /// Fills the caches of the kinds that are served.
+    pub fn watch_served(
+        &self,
         served: impl Fn(&Kind) -> bool,
         client: &Client,
         token: &CancellationToken,
     ) -> Vec<Started> {
-        let (ready, missing): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.feeds).into_iter().partition(|feed| served(&feed.kind()));
-        self.feeds = missing;
-        ready.into_iter().map(|feed| feed.start(client, token)).collect()
+        self.feeds.iter().filter(|feed| served(&feed.kind())).map(|feed| feed.watch(client, token)).collect()
+    }
+
+    /// The same, and their handlers hear of it.
+    pub fn start_served(&mut self, served: impl Fn(&Kind) -> bool, client: &Client, token: &CancellationToken) {
+        for feed in self.feeds.extract_if(.., |feed| served(&feed.kind())) {
+            drop(feed.watch(client, token));
+            feed.tell_handlers();
+        }
     }
 
     pub fn groups(&self) -> Vec<String> {

@@ -11,6 +11,8 @@ mod executor;
 mod expectations;
 pub mod flags;
 mod garbage;
+mod gauges;
+mod hand_over;
 mod index;
 mod informers;
 pub mod manager;
@@ -49,8 +51,9 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
         return Ok(());
     }
     let election = election(&flags);
-    while !token.is_cancelled() {
-        leader::run(client.clone(), election.clone(), token.clone(), |leading| manager.run(leading)).await;
+    while let Some(Some(standby)) = token.run_until_cancelled(manager.stand_by(&token)).await {
+        let work = |leading, note| manager.take_over(standby, note, leading);
+        leader::run_handing_over(client.clone(), election.clone(), token.clone(), work).await;
     }
     Ok(())
 }

@@ -8,5 +8,5 @@ async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     daemon::telemetry::init(&args.log);
     let token = daemon::shutdown::token()?;
-    controller_manager::run(args, token).await
+    Box::pin(controller_manager::run(args, token)).await
 }

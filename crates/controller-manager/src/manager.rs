@@ -19,8 +19,10 @@ use crate::executor::Executor;
 use crate::expectations::Expectations;
 use crate::flags::Flags;
 use crate::garbage::Collector;
+use crate::gauges::Gauges;
+use crate::hand_over;
 use crate::index::Indexes;
-use crate::informers::{Caches, Informers, Pending};
+use crate::informers::{Caches, Informers, Pending, Started};
 use crate::namespace::{self, Namespaces};
 use crate::samples::Samples;
 use crate::work::{Clock, Metrics, Runner, Work};
@@ -34,9 +36,37 @@ pub struct Manager {
     flags: Arc<Flags>,
     metrics: Metrics,
     samples: Samples,
+    gauges: Gauges,
     clock: Clock,
     /// Whom the controllers write as, if not as the manager itself.
     accounts: Option<Accounts>,
+}
+
+/// Controllers that are ready to begin, and caches of which they have not heard yet.
+pub struct Standby {
+    watches: Watches,
+    listed: Vec<Started>,
+    pending: Pending,
+    discovered: Discovered,
+    rediscover: Arc<Notify>,
+    counted: Arc<Counted>,
+    built: Vec<(&'static Row, Built)>,
+    namespaces: Option<(Work, Arc<Namespaces>)>,
+    autoscalers: Option<(Work, Arc<Autoscalers>)>,
+}
+
+/// The caches are kept current until this is dropped.
+struct Watches {
+    caches: Caches,
+    /// A revision of the store.
+    begun_after: u64,
+    token: CancellationToken,
+}
+
+impl Drop for Watches {
+    fn drop(&mut self) {
+        self.token.cancel();
+    }
 }
 
 /// All controllers by name and alias.
@@ -48,7 +78,8 @@ impl Manager {
     pub fn new(client: Client, flags: Arc<Flags>, health: &Health) -> Self {
         let metrics = Metrics::register(health.metrics());
         let samples = Samples::register(health.metrics());
-        Self { client, flags, metrics, samples, clock: Timestamp::now, accounts: None }
+        let gauges = Gauges::register(health.metrics());
+        Self { client, flags, metrics, samples, gauges, clock: Timestamp::now, accounts: None }
     }
 
     /// Has each controller write as a service account of its own.
@@ -71,28 +102,55 @@ impl Manager {
 
     /// Works until the token is cancelled; what is under way is completed.
     pub async fn run(&self, token: CancellationToken) {
-        let mut informers = Informers::default();
+        if let Some(standby) = self.stand_by(&token).await {
+            self.work(standby, token).await;
+        }
+    }
+
+    /// Begins to fill the caches. `None` if the token is cancelled first.
+    pub async fn stand_by(&self, token: &CancellationToken) -> Option<Standby> {
+        let (mut informers, watching) = (Informers::default(), CancellationToken::new());
         let indexes = Indexes::follow(&mut informers);
         let caches = informers.caches();
         let rediscover = Arc::new(Notify::new());
-        let counted = Arc::new(Counted::new(self.client.clone(), rediscover.clone(), token.clone()));
+        let counted = Arc::new(Counted::new(self.client.clone(), rediscover.clone(), watching.clone()));
         let built = self.build(&mut informers, &caches, &indexes, &counted);
         let namespaces = self.build_namespaces(&mut informers, &caches);
         let autoscalers = self.build_autoscalers(&mut informers, &caches);
-        let collector = self.build_collector(&rediscover);
-        let mut pending = informers.into_pending();
-        let Some(discovered) = self.first_discovery(&pending.groups(), &token).await else { return };
-        let started = pending.start_served(|kind| discovered.serves(kind), &self.client, &token);
-        tracing::info!(informers = started.len(), not_served = ?pending.kinds(), "informers started");
-        counted.follow(&discovered);
-        let known = discovered.clone();
-        if let Some(collector) = &collector {
-            collector.follow(discovered, &token);
+        let pending = informers.into_pending();
+        let discovered = self.first_discovery(&pending.groups(), token).await?;
+        let begun_after = hand_over::revision(&self.client).await;
+        let listed = pending.watch_served(|kind| discovered.serves(kind), &self.client, &watching);
+        let watches = Watches { caches, begun_after, token: watching };
+        Some(Standby { watches, listed, pending, discovered, rediscover, counted, built, namespaces, autoscalers })
+    }
+
+    /// As [`Manager::run`], after a leader who has left that note; returns the one for the next.
+    pub async fn take_over(&self, standby: Standby, note: Option<String>, token: CancellationToken) -> Option<String> {
+        if hand_over::is_caught_up(&standby.watches.caches, standby.watches.begun_after, note.as_deref()).await {
+            tracing::info!("taking over with the caches that are there");
+            return self.work(standby, token).await;
         }
-        let synced = futures::future::join_all(started);
-        tokio::select! { _ = synced => {}, () = token.cancelled() => return }
+        drop(standby);
+        self.work(self.stand_by(&token).await?, token).await
+    }
+
+    async fn work(&self, standby: Standby, token: CancellationToken) -> Option<String> {
+        let Standby { watches, listed, mut pending, discovered, rediscover, counted, built, namespaces, autoscalers } =
+            standby;
+        let (ours, client, watching) = (pending.groups(), self.client.clone(), watches.token.clone());
+        // In a large cluster this takes long, and the Lease is renewed meanwhile.
+        let told = tokio::spawn(async move {
+            pending.start_served(|kind| discovered.serves(kind), &client, &watching);
+            (pending, discovered)
+        });
+        let (pending, discovered) = told.await.expect("handlers do not panic");
+        tracing::info!(informers = listed.len(), not_served = ?pending.kinds(), "informers started");
+        token.run_until_cancelled(futures::future::join_all(listed)).await?;
+        let _shown = self.gauges.show(&watches.caches);
+        counted.follow(&discovered);
         let mut tasks = JoinSet::new();
-        self.spawn_all(built, &caches, &token, &mut tasks);
+        let runners = self.spawn_all(built, &watches.caches, &token, &mut tasks);
         if let Some((work, namespaces)) = namespaces {
             let (workers, token) = (self.flags.concurrent_namespace_syncs, token.clone());
             tasks.spawn(async move { work.run(workers, &token, move |key| namespaces.clone().sync(key)).await });
@@ -101,12 +159,22 @@ impl Manager {
             let (workers, token) = (self.flags.concurrent_horizontal_pod_autoscaler_syncs, token.clone());
             tasks.spawn(async move { work.run(workers, &token, move |key| autoscalers.clone().sync(key)).await });
         }
-        if let Some(collector) = collector.clone() {
-            tasks.spawn(collect(collector, self.flags.concurrent_gc_syncs, token.clone()));
-        }
-        tasks.spawn(recheck(self.client.clone(), (pending, known), counted, collector, rediscover, token.clone()));
         tracing::info!("controllers running");
+        let discovering = async {
+            // Kinds may have come while this one stood by, and the collector must know of all dependents.
+            let Some(discovered) = self.first_discovery(&ours, &token).await else { return };
+            counted.follow(&discovered);
+            let collector = self.build_collector(&rediscover);
+            if let Some(collector) = collector.clone() {
+                collector.follow(discovered.clone(), &token);
+                tasks.spawn(collect(collector, self.flags.concurrent_gc_syncs, token.clone()));
+            }
+            recheck(self.client.clone(), (pending, discovered), counted, collector, rediscover, watches.token.clone())
+                .await;
+        };
+        token.run_until_cancelled(discovering).await;
         while tasks.join_next().await.is_some() {}
+        hand_over::note(&runners, &watches.caches).await
     }
 
     fn build(
@@ -167,7 +235,8 @@ impl Manager {
         caches: &Caches,
         token: &CancellationToken,
         tasks: &mut JoinSet<()>,
-    ) {
+    ) -> Vec<Arc<Runner>> {
+        let mut runners = Vec::new();
         for (row, Built { work, workers, controller }) in built {
             let runner = Arc::new(Runner {
                 name: row.name,
@@ -179,6 +248,7 @@ impl Manager {
                 samples: self.samples.clone(),
                 clock: self.clock,
             });
+            runners.push(runner.clone());
             let token = token.clone();
             tasks.spawn(async move {
                 let sync = move |key| {
@@ -188,6 +258,7 @@ impl Manager {
                 work.run(workers, &token, sync).await;
             });
         }
+        runners
     }
 
     /// The API server may not be there yet, or not answer for a group of ours: with an empty cache in place of it,
@@ -226,7 +297,6 @@ async fn recheck(
     let mut wait = FIRST_RECHECK;
     loop {
         tokio::select! {
-            () = token.cancelled() => return,
             () = rediscover.notified() => wait = FIRST_RECHECK,
             () = tokio::time::sleep(wait) => wait = (wait * 2).min(LONGEST_RECHECK),
         }
@@ -241,9 +311,7 @@ async fn recheck(
             wait = FIRST_RECHECK;
         }
         known.clone_from(&discovered);
-        for started in pending.start_served(|kind| discovered.serves(kind), &client, &token) {
-            tokio::spawn(started);
-        }
+        pending.start_served(|kind| discovered.serves(kind), &client, &token);
         counted.follow(&discovered);
         if let Some(collector) = &collector {
             collector.follow(discovered, &token);

@@ -19,7 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::executor::{Error, Executor};
-use crate::expectations::Expectations;
+use crate::expectations::{Expectations, Written};
 use crate::informers::{Caches, Feed, Object};
 use crate::samples::Samples;
 
@@ -197,12 +197,17 @@ pub struct Runner {
 }
 
 impl Runner {
+    fn is_visible(&self, write: &Written) -> bool {
+        let seen = self.caches.seen(&write.kind, &write.key);
+        seen.is_none_or(|(found, newest)| write.is_visible(found.as_ref(), newest))
+    }
+
+    pub fn has_seen_its_writes(&self) -> bool {
+        self.expectations.are_met(|write| self.is_visible(write))
+    }
+
     pub async fn sync(&self, key: Key) -> Outcome {
-        let visible = |write: &crate::expectations::Written| match self.caches.seen(&write.kind, &write.key) {
-            Some((found, newest)) => write.is_visible(found.as_ref(), newest),
-            None => true,
-        };
-        if !self.expectations.satisfied(&key, visible) {
+        if !self.expectations.satisfied(&key, |write| self.is_visible(write)) {
             return Outcome::After(CATCH_UP);
         }
         let failure = self.failures.lock().get(&key).cloned();

@@ -22,6 +22,7 @@ pub mod endpoints;
 pub mod ephemeral_volume;
 pub mod eviction_rate;
 pub mod garbage;
+pub mod gauges;
 pub mod hash;
 pub mod in_use;
 pub mod job;

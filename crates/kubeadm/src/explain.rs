@@ -1,10 +1,9 @@
-//! `kubeadm explain pod`: node by node, why a pod can or cannot run there.
+//! `kubeadm explain`: node by node, why a pod can or cannot run there; now, or when it was decided.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use scheduler::explain::Explained;
-use scheduling::explain::{Objection, Opinion};
+use scheduling::explain::{Explanation, Objection, Opinion};
 
 #[derive(Debug, Args)]
 pub struct PodArgs {
@@ -25,19 +24,35 @@ pub fn pod(args: &PodArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let asked = scheduler::explain::explain(&args.kubeconfig, args.config.as_deref(), &args.namespace, &args.name);
     let explained = runtime.block_on(asked)?;
-    print!("{}", text(&args.name, &explained));
+    let head = match &explained.node {
+        Some(node) => format!("{} is on {node}. If it were to be placed now:", args.name),
+        None => format!("{} has no node.", args.name),
+    };
+    print!("{}", text(head, &explained.explanation));
     Ok(())
 }
 
-fn text(name: &str, explained: &Explained) -> String {
-    let mut lines = vec![match &explained.node {
-        Some(node) => format!("{name} is on {node}. If it were to be placed now:"),
-        None => format!("{name} has no node."),
-    }];
+#[derive(Debug, Args)]
+pub struct DecisionArgs {
+    /// A file of the scheduler's --record-decisions-dir
+    file: PathBuf,
+    /// The scheduler's configuration, if it had one
+    #[arg(long)]
+    config: Option<PathBuf>,
+}
+
+pub fn decision(args: &DecisionArgs) -> anyhow::Result<()> {
+    let (outcome, explanation) = scheduler::explain::replay(&args.file, args.config.as_deref())?;
+    print!("{}", text(format!("As recorded, {outcome}"), &explanation));
+    Ok(())
+}
+
+fn text(head: String, explanation: &Explanation) -> String {
+    let mut lines = vec![head];
     let said = |(plugin, why): &Objection| format!("{plugin}: {why}");
-    lines.extend(explained.explanation.anywhere.iter().map(|objection| format!("anywhere  {}", said(objection))));
-    let widest = explained.explanation.nodes.iter().map(|opinion| opinion.node.len()).max().unwrap_or(0);
-    for opinion in &explained.explanation.nodes {
+    lines.extend(explanation.anywhere.iter().map(|objection| format!("anywhere  {}", said(objection))));
+    let widest = explanation.nodes.iter().map(|opinion| opinion.node.len()).max().unwrap_or(0);
+    for opinion in &explanation.nodes {
         let why = if opinion.against.is_empty() {
             score(opinion)
         } else {
@@ -57,7 +72,6 @@ fn score(opinion: &Opinion) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use scheduling::explain::Explanation;
 
     #[test]
     fn nodes_line_up() {
@@ -66,10 +80,10 @@ mod tests {
             opinion("a", vec![], vec![("NodeResourcesFit", 60), ("ImageLocality", 7)]),
             opinion("long", vec![("TaintToleration", "node(s) had untolerated taint(s)".into())], vec![]),
         ];
-        let explained = Explained { node: None, explanation: Explanation { anywhere: vec![], nodes } };
+        let explanation = Explanation { anywhere: vec![], nodes };
         let expected = "web has no node.\n\
                         a     67    NodeResourcesFit 60, ImageLocality 7\n\
                         long  no    TaintToleration: node(s) had untolerated taint(s)\n";
-        assert_eq!(text("web", &explained), expected);
+        assert_eq!(text("web has no node.".into(), &explanation), expected);
     }
 }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use scheduling::devices::{Step, steps};
 use scheduling::plugins::dynamic_resources;
+use scheduling::record::{self, Record};
 use scheduling::schedule::{Nomination, PostFilter};
 use scheduling::snapshot::Key;
 use scheduling::storage::{Claims, Storage};
@@ -26,6 +27,7 @@ use scheduling::{
 use crate::extender::ExtenderConfig;
 use crate::metrics::Metrics;
 use crate::queue::{Backoff, Failure, Place, Queue, Taken};
+use crate::records::Records;
 pub use devices::{Claimed, Claiming};
 pub use groups::{Grouping, Groups};
 pub use plea::{Plea, Victims};
@@ -122,6 +124,7 @@ pub struct Core {
     extenders: Vec<ExtenderConfig>,
     /// `None`: pods are scheduled as if they named no group.
     groups: Option<Groups>,
+    records: Option<Records>,
 }
 
 impl Core {
@@ -139,12 +142,18 @@ impl Core {
             metrics,
             extenders: Vec::new(),
             groups: None,
+            records: None,
         }
     }
 
     #[must_use]
     pub fn with_extenders(self, extenders: Vec<ExtenderConfig>) -> Self {
         Core { extenders, ..self }
+    }
+
+    #[must_use]
+    pub fn with_records(self, records: Option<Records>) -> Self {
+        Core { records, ..self }
     }
 
     fn profile(&self, pod: &PodInfo) -> Option<&Profile> {
@@ -192,6 +201,18 @@ impl Core {
         let Decision { outcome, evaluated, feasible } = decide(profile, &self.snapshot, pod, seed, &mut self.memory);
         self.metrics.algorithm(started.elapsed());
         tracing::debug!(pod = pod.key(), seed, evaluated, feasible, ?outcome, "decided");
+        if let Some(records) = self.records.as_mut().filter(|_| pod.is_recorded) {
+            let (outcome, snapshot) = (record::words(&outcome), &self.snapshot);
+            if !records.keep(started, || Record {
+                outcome,
+                seed,
+                is_shared: shared,
+                pod: pod.clone(),
+                snapshot: snapshot.clone(),
+            }) {
+                tracing::info!(pod = pod.key(), "not recorded: too soon after the last decision that was");
+            }
+        }
         self.seed = seed.wrapping_add(1);
         outcome
     }

@@ -8,8 +8,9 @@ use daemon::CancellationToken;
 use daemon::metrics::Metrics as Registry;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use scheduling::PodInfo;
 use scheduling::explain::Explanation;
+use scheduling::record::Record;
+use scheduling::{PodInfo, Profile};
 
 use crate::config::Config;
 use crate::core::Core;
@@ -47,8 +48,22 @@ pub async fn explain(
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
-    let profile = config.profiles.iter().find(|profile| profile.scheduler_name == pod.scheduler_name);
-    let profile = profile.ok_or_else(|| anyhow!("the pod is for another scheduler, {:?}", &*pod.scheduler_name))?;
-    let explanation = scheduling::explain::explain(profile, &snapshot, &pod);
+    let explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod);
     Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
+}
+
+/// Makes a recorded decision again: what it has come to, and why. Another outcome than the recorded one is an error.
+pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Explanation)> {
+    let json = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let record = Record::read(&json).with_context(|| format!("{} is no decision of this release", file.display()))?;
+    let config = Config::load(config)?;
+    let profile = profile(&config, &record.pod)?;
+    let (pod, then, now) = (record.pod.key(), &record.outcome, record.replay(profile));
+    ensure!(now == *then, "recorded: {pod} {then}\nreplayed: {pod} {now}\ngive the --config that the scheduler had");
+    Ok((format!("{pod} {now}"), scheduling::explain::explain(profile, &record.snapshot, &record.pod)))
+}
+
+fn profile<'a>(config: &'a Config, pod: &PodInfo) -> anyhow::Result<&'a Profile> {
+    let profile = config.profiles.iter().find(|profile| profile.scheduler_name == pod.scheduler_name);
+    profile.ok_or_else(|| anyhow!("the pod is for another scheduler, {:?}", &*pod.scheduler_name))
 }

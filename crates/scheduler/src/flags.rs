@@ -39,6 +39,9 @@ pub struct Flags {
     /// GenericWorkload=true: pods wait for their PodGroup. With GangScheduling=true its minCount is heeded, too
     #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
     pub feature_gates: Gates,
+    /// Keep the last decisions about pods with the annotation coxswain.io/record-decisions here, for `kubeadm explain decision`
+    #[arg(long)]
+    pub record_decisions_dir: Option<PathBuf>,
     /// The IP address on which to listen for the --secure-port port
     #[arg(long, default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
     pub bind_address: IpAddr,

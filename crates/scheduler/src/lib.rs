@@ -13,6 +13,7 @@ pub mod metrics;
 pub mod objects;
 pub mod queue;
 pub mod rate;
+pub mod records;
 pub mod scheduler;
 pub mod serving;
 pub mod writer;
@@ -49,6 +50,7 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let writer = Arc::new(Writer::new(client.clone(), names, rate).with_extenders(extenders));
     let metrics = Metrics::new(health.metrics());
     let core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
+    let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics.collect_from(health.metrics(), &shared);
     let seen = shared.clone();
@@ -80,6 +82,7 @@ async fn contend(worker: &Arc<Worker>, config: &LeaderElection, token: &Cancella
         lease_duration: config.lease_duration,
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,
+        doublings: Arc::default(),
     };
     while !token.is_cancelled() {
         let (client, worker) = (worker.client.clone(), worker.clone());

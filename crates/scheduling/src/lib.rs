@@ -18,6 +18,7 @@ pub mod pod;
 pub mod ports;
 pub mod profile;
 pub mod quantity;
+pub mod record;
 pub mod resources;
 pub mod schedule;
 pub mod selector;

@@ -6,9 +6,11 @@ use api::volumes::claim_of;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde::{Deserialize, Serialize};
 
 use crate::labels::Labels;
 use crate::ports::HostPort;
+use crate::record::RECORD;
 use crate::resources::Requests;
 use crate::selector::{NodeTerm, Selector};
 use crate::taints::Toleration;
@@ -16,7 +18,7 @@ use crate::taints::Toleration;
 pub const DEFAULT_SCHEDULER_NAME: &str = "default-scheduler";
 const PREEMPTED_BY_SCHEDULER: &str = "PreemptionByScheduler";
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct PodInfo {
     pub namespace: Box<str>,
     pub name: Box<str>,
@@ -44,7 +46,7 @@ pub struct PodInfo {
     pub claims: Box<[Box<str>]>,
     pub device_claims: Box<[DeviceClaim]>,
     /// What its kubelet must declare.
-    pub features: Box<[&'static str]>,
+    pub features: Box<[Box<str>]>,
     pub created: Option<Timestamp>,
     pub started: Option<Timestamp>,
     pub terminating: bool,
@@ -52,13 +54,15 @@ pub struct PodInfo {
     pub preempted: bool,
     /// Succeeded or Failed: it holds nothing any more.
     pub finished: bool,
+    /// It has the annotation [`RECORD`].
+    pub is_recorded: bool,
     pub generation: Option<i64>,
     /// What the pod's status says about its waiting.
     pub waiting: Option<Box<Waiting>>,
 }
 
 /// A ResourceClaim of a pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct DeviceClaim {
     /// `None`: it is still to be made from its template.
     pub name: Option<Box<str>>,
@@ -66,7 +70,7 @@ pub struct DeviceClaim {
 }
 
 /// A PodScheduled condition that is false.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Waiting {
     pub reason: Box<str>,
     pub message: Box<str>,
@@ -74,13 +78,13 @@ pub struct Waiting {
 }
 
 /// The controlling owner.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct Owner {
     pub kind: Box<str>,
     pub name: Box<str>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct NodeAffinity {
     /// spec.nodeSelector; matches everything when absent.
     pub selector: Selector,
@@ -96,7 +100,7 @@ impl NodeAffinity {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct PodAffinity {
     pub required: Box<[AffinityTerm]>,
     pub preferred: Box<[(i64, AffinityTerm)]>,
@@ -104,7 +108,7 @@ pub struct PodAffinity {
     pub anti_preferred: Box<[(i64, AffinityTerm)]>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct AffinityTerm {
     pub namespaces: Box<[Box<str>]>,
     pub namespace_selector: Selector,
@@ -112,7 +116,7 @@ pub struct AffinityTerm {
     pub topology_key: Box<str>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct SpreadConstraint {
     pub max_skew: i64,
     pub topology_key: Box<str>,
@@ -166,6 +170,7 @@ impl PodInfo {
             terminating,
             preempted: terminating && preempted(status),
             finished: status.and_then(|s| s.phase.as_deref()).is_some_and(|p| p == "Succeeded" || p == "Failed"),
+            is_recorded: pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RECORD)),
             generation: pod.metadata.generation,
             waiting: waiting(status),
             namespace,
@@ -231,10 +236,10 @@ fn device_claims(pod: &core::Pod) -> Box<[DeviceClaim]> {
     entries(pod).filter_map(claim).collect()
 }
 
-fn features(spec: &core::PodSpec) -> Box<[&'static str]> {
+fn features(spec: &core::PodSpec) -> Box<[Box<str>]> {
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
-    rules.any(|rule| rule.action == "RestartAllContainers").then_some(RESTART_ALL).into_iter().collect()
+    rules.any(|rule| rule.action == "RestartAllContainers").then(|| RESTART_ALL.into()).into_iter().collect()
 }
 
 fn preempted(status: Option<&core::PodStatus>) -> bool {

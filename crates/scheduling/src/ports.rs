@@ -1,10 +1,11 @@
 //! Host ports in use on a node.
 
 use k8s_openapi::api::core::v1 as core;
+use serde::{Deserialize, Serialize};
 
 const ANY_ADDRESS: &str = "0.0.0.0";
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Deserialize, Serialize)]
 pub struct HostPort {
     pub port: i32,
     pub protocol: Box<str>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde::{Deserialize, Serialize};
 
 use crate::quantity::{milli_value, value};
 
@@ -20,7 +21,7 @@ const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 type List = BTreeMap<String, Quantity>;
 
 /// Amounts by resource. CPU is in thousandths of a core.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Resources {
     pub milli_cpu: i64,
     pub memory: i64,
@@ -98,7 +99,7 @@ impl Resources {
 }
 
 /// A pod's requests: exact for filtering, and with defaults for what was left out for scoring.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Requests {
     pub exact: Resources,
     pub assumed: Resources,

@@ -5,10 +5,11 @@
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde::{Deserialize, Serialize};
 
 use crate::labels::Labels;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 enum Operator {
     In(Box<[Box<str>]>),
     NotIn(Box<[Box<str>]>),
@@ -19,7 +20,7 @@ enum Operator {
     Never,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 struct Requirement {
     key: Box<str>,
     operator: Operator,
@@ -57,7 +58,7 @@ impl Requirement {
 }
 
 /// A label selector. `Selector::default()` matches everything, [`Selector::nothing`] nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct Selector {
     requirements: Box<[Requirement]>,
 }
@@ -119,7 +120,7 @@ fn equals(key: &str, value: &str) -> Requirement {
 }
 
 /// One term of a node selector: every expression and every field must match. An empty term matches nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct NodeTerm {
     expressions: Box<[Requirement]>,
     fields: Box<[Requirement]>,

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque, vec_deque};
 use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde::{Deserialize, Serialize};
 
 use crate::census::{Census, Hosts};
 use crate::devices::Devices;
@@ -41,7 +42,7 @@ impl Move {
 /// (namespace, name)
 pub type Key = (Box<str>, Box<str>);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Snapshot {
     nodes: Vec<Arc<NodeInfo>>,
     /// Of the nodes, one for each.
@@ -49,10 +50,12 @@ pub struct Snapshot {
     /// The newest version.
     clock: u64,
     index: HashMap<Arc<str>, usize>,
+    #[serde(skip)]
     order: OnceLock<Arc<[u32]>>,
     homeless: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     images: HashMap<Box<str>, usize>,
     /// Of all pods, the homeless too.
+    #[serde(skip)]
     census: Census,
     /// Pods that preemption made room for, by the node that was freed.
     nominated: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
@@ -60,11 +63,15 @@ pub struct Snapshot {
     nominations: HashMap<Box<str>, Box<str>>,
     namespaces: HashMap<Box<str>, Labels>,
     /// The last moves, and how many there have been. Forgotten whenever anything else changes that counts of pods depend on.
+    #[serde(skip)]
     moves: VecDeque<Move>,
     moved: u64,
+    #[serde(with = "crate::record::pairs")]
     pub services: BTreeMap<Key, Labels>,
     /// Selectors of ReplicationControllers, ReplicaSets and StatefulSets.
+    #[serde(with = "crate::record::pairs")]
     pub workloads: HashMap<(Box<str>, Owner), Selector>,
+    #[serde(with = "crate::record::pairs")]
     budgets: BTreeMap<Key, Budget>,
     budgets_version: u64,
     pub storage: Storage,
@@ -72,7 +79,7 @@ pub struct Snapshot {
 }
 
 /// What preemption needs of a PodDisruptionBudget.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Budget {
     pub selector: Selector,
     pub allowed: i32,
@@ -113,6 +120,14 @@ impl Snapshot {
     /// The places of all nodes, taking one of every zone in turn.
     pub fn in_order(&self) -> &[u32] {
         self.order.get_or_init(|| interleave(&self.nodes))
+    }
+
+    /// A record leaves the census out: its hashes are those of one build.
+    pub(crate) fn recount(&mut self) {
+        let placed = self.nodes.iter().map(|node| (&*node.name, &node.pods));
+        for (node, pods) in placed.chain(self.homeless.iter().map(|(node, pods)| (&**node, pods))) {
+            pods.iter().for_each(|pod| self.census.add(node, pod));
+        }
     }
 
     pub(crate) fn census(&self) -> &Census {

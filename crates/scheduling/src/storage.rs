@@ -6,14 +6,16 @@ use std::sync::Arc;
 use api::volumes::{is_bound, selected_node};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIStorageCapacity, StorageClass};
+use serde::{Deserialize, Serialize};
 
 use crate::pod::PodInfo;
 use crate::quantity;
 use crate::selector::Selector;
 use crate::snapshot::Key;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Storage {
+    #[serde(with = "crate::record::pairs")]
     pub claims: HashMap<Key, Arc<PersistentVolumeClaim>>,
     pub volumes: BTreeMap<Box<str>, Arc<PersistentVolume>>,
     pub classes: HashMap<Box<str>, Arc<StorageClass>>,
@@ -21,11 +23,12 @@ pub struct Storage {
     pub limits: HashMap<Box<str>, BTreeMap<Box<str>, usize>>,
     /// The drivers that say how much room they have, and what they say.
     pub measured: HashSet<Box<str>>,
+    #[serde(with = "crate::record::pairs")]
     pub capacities: HashMap<Key, Capacity>,
 }
 
 /// What a CSIStorageCapacity says: https://kubernetes.io/docs/concepts/storage/storage-capacity/
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Capacity {
     pub class: Box<str>,
     pub nodes: Selector,

@@ -1,11 +1,12 @@
 //! Taints and tolerations.
 
 use k8s_openapi::api::core::v1 as core;
+use serde::{Deserialize, Serialize};
 
 /// Set by `kubectl cordon` together with `spec.unschedulable`.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub enum Effect {
     NoSchedule,
     PreferNoSchedule,
@@ -28,7 +29,7 @@ impl Effect {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct Taint {
     pub key: Box<str>,
     pub value: Box<str>,
@@ -42,7 +43,7 @@ impl Taint {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct Toleration {
     /// Empty with `Exists` tolerates every key.
     key: Box<str>,
@@ -51,7 +52,7 @@ pub struct Toleration {
     effect: Option<Effect>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 enum Value {
     Any,
     Equal(Box<str>),

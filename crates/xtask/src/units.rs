@@ -135,6 +135,7 @@ pub fn scheduler(bin: &Binaries, cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
     elected(bin.unit("kube-scheduler"))
         .flag("kubeconfig", cluster.dir.join("scheduler.conf"))
+        .flag("record-decisions-dir", cluster.dir.join("decisions"))
         .flag("bind-address", cluster.address().to_string())
         .flag("tls-cert-file", pki.join("scheduler.crt"))
         .flag("tls-private-key-file", pki.join("scheduler.key"))

@@ -74,6 +74,8 @@ enum Command {
 enum Explain {
     /// What each of the scheduler's plugins thinks of each node for a pod
     Pod(explain::PodArgs),
+    /// The same at the time of a recorded decision, which is made again
+    Decision(explain::DecisionArgs),
 }
 
 #[derive(Debug, Args)]
@@ -172,6 +174,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Config(args) => args.run(),
         Command::Doctor => doctor::run(&Host::current()?, When::Running, &[]),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
+        Command::Explain(Explain::Decision(args)) => explain::decision(&args),
         Command::Version => {
             println!("kubeadm version: {}", daemon::VERSION);
             Ok(())

@@ -13,13 +13,18 @@ use super::{Claim, Devices};
 
 #[derive(Debug)]
 pub(super) struct Class {
+    pub object: DeviceClass,
     selectors: Result<Vec<Expression>, String>,
     pub config: Vec<DeviceClassConfiguration>,
 }
 
 impl Class {
     pub fn new(class: &DeviceClass) -> Self {
-        Self { selectors: compiled(&class.spec.selectors), config: class.spec.config.clone().unwrap_or_default() }
+        Self {
+            object: class.clone(),
+            selectors: compiled(&class.spec.selectors),
+            config: class.spec.config.clone().unwrap_or_default(),
+        }
     }
 }
 

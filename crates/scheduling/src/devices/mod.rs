@@ -7,6 +7,7 @@ mod allocator;
 mod ask;
 mod capacity;
 mod pool;
+mod recorded;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,8 @@ pub use steps::{Step, steps};
 /// Under this name are the pools that are not of one node.
 const ANYWHERE: &str = "";
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Deserialize, serde::Serialize)]
+#[serde(from = "recorded::Objects", into = "recorded::Objects")]
 pub struct Devices {
     claims: HashMap<Key, Claim>,
     classes: HashMap<Box<str>, Arc<Class>>,

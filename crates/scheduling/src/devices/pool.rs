@@ -61,6 +61,11 @@ impl Pool {
         self.slices.remove(slice.metadata.name.as_deref().unwrap_or_default());
     }
 
+    /// Of all generations.
+    pub fn slices(&self) -> impl Iterator<Item = &Arc<ResourceSlice>> {
+        self.slices.values()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.slices.is_empty()
     }

@@ -288,3 +288,12 @@ fn a_pod_lets_go_of_a_claim_that_is_deleted() {
     let outcome = schedule(&Profile::default(), &rig.0, &user("c"), 1).outcome;
     assert!(matches!(outcome, Outcome::Unfit(_, post) if post.release.is_some()));
 }
+
+#[test]
+fn a_record_knows_who_has_which() {
+    let mut rig = Rig::new(json!([gpu("x", 0)]));
+    rig.claim("mine", only(json!({})), Value::Null);
+    assert!(crate::record::tests::replayed(&rig.0, &user("mine")).contains("goes to a"));
+    rig.check(only(json!({})), "r=x");
+    assert!(crate::record::tests::replayed(&rig.0, &user("mine")).iter().all(|said| said.contains(NONE)));
+}

@@ -7,7 +7,7 @@ use crate::pod::PodInfo;
 
 pub struct NodeDeclaredFeatures;
 
-struct Needed<'a>(&'a [&'static str]);
+struct Needed<'a>(&'a [Box<str>]);
 
 impl Plugin for NodeDeclaredFeatures {
     fn name(&self) -> &'static str {
@@ -30,7 +30,7 @@ impl Filter for Needed<'_> {
     }
 
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if self.0.iter().all(|needed| node.features.iter().any(|declared| declared == needed)) {
+        if self.0.iter().all(|needed| node.features.iter().any(|declared| **declared == **needed)) {
             return Ok(());
         }
         Err(Rejection::unresolvable("node(s) didn't match Pod's required features"))

@@ -100,6 +100,7 @@ cases![ALL:
     nodes::containers_and_probes_are_counted,
     nodes::a_pod_has_its_own_users_or_does_not_run,
     nodes::a_kubelet_asks_for_its_serving_certificate,
+    nodes::a_decision_is_recorded_and_replayed,
     nodes::top_tells_what_is_used,
     nodes::cordon_drain_and_uncordon,
     pressure::a_node_that_runs_out_ends_pods,

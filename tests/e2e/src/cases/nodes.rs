@@ -105,3 +105,20 @@ pub fn a_kubelet_asks_for_its_serving_certificate(c: &Cluster) -> anyhow::Result
     c.xtask_up(&[])?;
     seen.map(drop)
 }
+
+pub fn a_decision_is_recorded_and_replayed(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(&client("decided").replace("  labels:", "  annotations: {coxswain.io/record-decisions: ''}\n  labels:"))?;
+    c.k("wait pod/decided --for=condition=PodScheduled --timeout=60s")?;
+    let node = c.k("get pod decided -o jsonpath={.spec.nodeName}")?;
+    c.k("delete pod decided --wait=false")?;
+    eventually(PATIENCE, || {
+        let newest = std::fs::read_dir(c.dir().join("decisions"))?.flatten().map(|entry| entry.path()).max();
+        let said =
+            std::process::Command::new(c.bin().join("kubeadm")).args(["explain", "decision"]).args(newest).output()?;
+        let expected = format!("As recorded, default/decided goes to {node}");
+        contains(
+            &String::from_utf8_lossy(&[said.stdout, said.stderr].concat()),
+            &[&expected, "node-1", "node-2", "NodeResourcesFit"],
+        )
+    })
+}

@@ -17,6 +17,7 @@ spec:
 
 pub fn only_whom_a_policy_names_gets_through(c: &Cluster) -> anyhow::Result<()> {
     c.k("create namespace fenced")?;
+    eventually(PATIENCE, || c.k("get serviceaccount default -n fenced"))?;
     c.apply(POLICY)?;
     c.feed(&["apply", "-n", "fenced"], &format!("{}      nodeName: node-1\n", web("web", 1)))?;
     c.k("expose deployment web -n fenced --port=8080")?;

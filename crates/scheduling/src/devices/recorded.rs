@@ -1,0 +1,39 @@
+//! Devices in a record: the objects from which all else follows.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
+use serde::{Deserialize, Serialize};
+
+use super::{Claim, Devices, Pool};
+use crate::snapshot::Key;
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Objects {
+    /// Each with what is assumed of it.
+    claims: Vec<(Key, Arc<ResourceClaim>, Option<Arc<AllocationResult>>)>,
+    classes: Vec<(Box<str>, DeviceClass)>,
+    slices: Vec<Arc<ResourceSlice>>,
+}
+
+impl From<Devices> for Objects {
+    fn from(devices: Devices) -> Self {
+        Self {
+            claims: devices.claims.into_iter().map(|(key, claim)| (key, claim.object, claim.assumed)).collect(),
+            classes: devices.classes.into_iter().map(|(name, class)| (name, class.object.clone())).collect(),
+            slices: devices.pools.values().flat_map(Pool::slices).cloned().collect(),
+        }
+    }
+}
+
+impl From<Objects> for Devices {
+    fn from(objects: Objects) -> Self {
+        let mut devices = Self::default();
+        objects.classes.iter().for_each(|(name, class)| devices.set_class(name, Some(class)));
+        objects.slices.iter().for_each(|slice| devices.set_slice(None, Some(slice)));
+        for (key, object, assumed) in objects.claims {
+            devices.replace(&key, Some(Claim { object, assumed, asks: Arc::default() }));
+        }
+        devices
+    }
+}

@@ -1,0 +1,102 @@
+//! A decision with all that it has followed from, so that it can be made again elsewhere, by the same release.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Memory, Outcome, PodInfo, Profile, Snapshot, candidates, schedule};
+
+/// The annotation of pods whose decisions a scheduler records, if it has been given a place for that.
+pub const RECORD: &str = "coxswain.io/record-decisions";
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Record {
+    /// What has come of it, in words.
+    pub outcome: String,
+    pub seed: u64,
+    /// The choice among the nodes that fit was the extenders'.
+    pub is_shared: bool,
+    pub pod: PodInfo,
+    pub snapshot: Snapshot,
+}
+
+impl Record {
+    pub fn read(json: &[u8]) -> serde_json::Result<Self> {
+        let mut record: Self = serde_json::from_slice(json)?;
+        record.snapshot.recount();
+        Ok(record)
+    }
+
+    /// What comes of it now, in the same words.
+    pub fn replay(&self, profile: &Profile) -> String {
+        let decision = match self.is_shared {
+            true => candidates(profile, &self.snapshot, &self.pod, self.seed, &mut Memory::default()),
+            false => schedule(profile, &self.snapshot, &self.pod, self.seed),
+        };
+        words(&decision.outcome)
+    }
+}
+
+pub fn words(outcome: &Outcome) -> String {
+    let why = outcome.message().unwrap_or_default();
+    match outcome {
+        Outcome::Bind(node) => format!("goes to {node}"),
+        Outcome::Candidates(all) => format!("is left to extenders, among {all:?}"),
+        Outcome::Unfit(_, post) if !post.victims.is_empty() => {
+            let victims: Vec<String> = post.victims.iter().map(|victim| victim.key()).collect();
+            format!("preempts {}: {why}", victims.join(", "))
+        }
+        Outcome::Unfit(..) | Outcome::NoNodes => format!("waits: {why}"),
+    }
+}
+
+/// Maps whose keys are no text, as lists.
+pub(crate) mod pairs {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(map: impl IntoIterator<Item: Serialize>, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(map)
+    }
+
+    pub fn deserialize<'de, D, M>(from: D) -> Result<M, D::Error>
+    where
+        D: Deserializer<'de>,
+        M: IntoIterator<Item: Deserialize<'de>> + FromIterator<<M as IntoIterator>::Item>,
+    {
+        Ok(Vec::<M::Item>::deserialize(from)?.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::collections::BTreeSet;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::{cluster, node, pod, sized};
+
+    /// What is decided with some seeds; a record of each decision must come to the same.
+    pub fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
+        let one = |seed| {
+            let outcome = words(&schedule(&Profile::default(), snapshot, pod, seed).outcome);
+            let record = Record { outcome, seed, is_shared: false, pod: pod.clone(), snapshot: snapshot.clone() };
+            let read = Record::read(&serde_json::to_vec(&record).expect("JSON")).expect("a record");
+            assert_eq!(read.replay(&Profile::default()), record.outcome);
+            record.outcome
+        };
+        (0..16).map(one).collect()
+    }
+
+    #[test]
+    fn a_record_comes_to_the_same() {
+        let db =
+            PodInfo { labels: pod("x", json!({"metadata": {"labels": {"app": "db"}}})).labels, ..sized("db", 3000, 0) };
+        let pods = [("a", db), ("b", sized("y", 3000, 5)), ("c", sized("z", 3000, 5))];
+        let mut snapshot = cluster(["c", "a", "b"].map(|name| node(name, json!({}))), pods);
+        snapshot.services.insert(("default".into(), "db".into()), Default::default());
+        let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}});
+        let far = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+        let found = replayed(&snapshot, &pod("p", json!({"spec": {"affinity": far}})));
+        assert_eq!(Vec::from_iter(found), ["goes to b", "goes to c"]);
+        assert!(replayed(&snapshot, &sized("p", 2000, 3)).iter().all(|said| said.starts_with("preempts default/db:")));
+    }
+}
