@@ -19,6 +19,7 @@ const MANIFESTS: [&str; 5] = [
 fn objects(host: &Host, bundle: &str) -> Vec<Value> {
     let (bundle, dns) = (BASE64_STANDARD.encode(bundle), host.service_address(10).to_string());
     let text = MANIFESTS.join("\n---\n").replace("10.96.0.10", &dns).replace("${CA_BUNDLE}", &bundle);
+    let text = if host.is_ipv6() { text.replace("addressType: IPv4", "addressType: IPv6") } else { text };
     let text = text.replace("${VOLUMES}", "/var/lib/coxswain-volumes");
     let mut all: Vec<Value> =
         documents(&text).iter().map(|one| daemon::config::yaml(one).expect("our own YAML")).collect();

@@ -17,6 +17,9 @@ const SNAPSHOT: &str = "snapshot.db";
 const HOST: &str = "host.json";
 /// Of those that upgrades take.
 const KEPT: usize = 5;
+/// Revisions are raised by so many for each second of the clock: beyond all that a client has seen since the backup, also
+/// in a cluster that was restored from it before. So whoever watches has to list again.
+const WRITES_PER_SECOND: i64 = 10_000;
 
 fn scratch() -> PathBuf {
     Path::new(SNAPSHOTS).join(format!(".{}.db", std::process::id()))
@@ -77,6 +80,8 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     let mut args = daemons::of(host).next().context("the store is the first daemon")?.args(host)?;
     args.push(format!("--initial-cluster={}={}", host.name(), daemons::peer_url(host)));
     args.extend(["restore".to_owned(), scratch().display().to_string()]);
+    let bump = jiff::Timestamp::now().as_second() * WRITES_PER_SECOND;
+    args.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
     let restored = system::run(&format!("{CURRENT}/kube-store"), &args);
     files::remove(scratch()).and(restored.map(drop))
 }

@@ -2,11 +2,10 @@
 //! error that names it.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use ipnet::IpNet;
 use jiff::SignedDuration;
 use pki::Leaf;
 use pki::layout::{self, Ca, Certificate, Kubeconfig};
@@ -14,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::certs::{Dirs, Wanted};
+use crate::subnets::Subnets;
 use crate::{files, paths};
 
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
@@ -51,8 +51,8 @@ section!(Cluster {
 });
 
 section!(Networking {
-    service_subnet: IpNet = "10.96.0.0/12".parse().expect("a network"),
-    pod_subnet: IpNet = "10.244.0.0/16".parse().expect("a network"),
+    service_subnet: Subnets = "10.96.0.0/12".parse().expect("a network"),
+    pod_subnet: Subnets = "10.244.0.0/16".parse().expect("a network"),
     dns_domain: String = "cluster.local".into(),
 });
 
@@ -69,7 +69,7 @@ section!(Etcd { local: Component = Component::default() });
 section!(Arg { name: String = String::new(), value: String = String::new() });
 
 section!(
-    /// An `InitConfiguration`, which serves who joins as well.
+    /// An `InitConfiguration`.
     Local {
         api_version: String = API_VERSION.into(),
         kind: String = "InitConfiguration".into(),
@@ -97,34 +97,66 @@ section!(
         /// A `KubeletConfiguration`, as far as it differs from ours.
         kubelet: Value = json!({"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}),
         local: Local = Local::default(),
+        /// In a cluster of two IP families, the host's address of the second.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        second_address: Option<IpAddr> = None,
         is_control_plane: bool = false,
         has_resolved: bool = false,
     }
 );
 
+section!(
+    /// A `JoinConfiguration`.
+    Joining {
+        api_version: String = API_VERSION.into(),
+        kind: String = "JoinConfiguration".into(),
+        discovery: Discovery = Discovery::default(),
+        control_plane: Option<ControlPlane> = None,
+        node_registration: Registration = Registration::default(),
+    }
+);
+
+section!(Discovery { bootstrap_token: ByToken = ByToken::default(), tls_bootstrap_token: Option<String> = None });
+
+section!(ByToken {
+    api_server_endpoint: Option<String> = None,
+    token: Option<String> = None,
+    ca_cert_hashes: Vec<String> = Vec::new(),
+    #[serde(rename = "unsafeSkipCAVerification")]
+    unsafe_skip_ca_verification: bool = false,
+});
+
+section!(ControlPlane {
+    #[serde(rename = "localAPIEndpoint")]
+    endpoint: Endpoint = Endpoint::default(),
+    certificate_key: Option<String> = None,
+});
+
 /// The addresses of the API servers, by the names of their nodes.
 pub type Servers = BTreeMap<String, SocketAddr>;
 
 impl Host {
-    /// Takes the documents of a file in the place of its own.
-    pub fn overlay(&mut self, path: &Path) -> anyhow::Result<()> {
+    /// Takes the documents of a file in the place of its own; returns the one that only who joins has use for.
+    pub fn overlay(&mut self, path: &Path) -> anyhow::Result<Option<Joining>> {
         self.overlay_text(&files::text(path)?).with_context(|| format!("invalid configuration file {}", path.display()))
     }
 
-    fn overlay_text(&mut self, text: &str) -> anyhow::Result<()> {
+    fn overlay_text(&mut self, text: &str) -> anyhow::Result<Option<Joining>> {
+        let mut joining = None;
         for document in documents(text) {
             let any: Value = daemon::config::yaml(&document)?;
             match (any["apiVersion"].as_str(), any["kind"].as_str()) {
                 (Some(API_VERSION), Some("ClusterConfiguration")) => self.cluster = daemon::config::yaml(&document)?,
                 (Some(API_VERSION), Some("InitConfiguration")) => self.local = daemon::config::yaml(&document)?,
+                (Some(API_VERSION), Some("JoinConfiguration")) => joining = Some(daemon::config::yaml(&document)?),
                 (_, Some("KubeletConfiguration")) => self.kubelet = any,
                 _ if any.is_null() => {}
                 _ => bail!(
-                    "expected InitConfiguration and ClusterConfiguration of {API_VERSION}, or a KubeletConfiguration"
+                    "expected InitConfiguration, JoinConfiguration or ClusterConfiguration of {API_VERSION}, or a KubeletConfiguration"
                 ),
             }
         }
-        Ok(())
+        Ok(joining)
     }
 
     /// As it runs now.
@@ -154,17 +186,23 @@ impl Host {
             "other hosts cannot reach {address}: give another --apiserver-advertise-address"
         );
         ensure!(
-            !pod_subnet.contains(service_subnet) && !service_subnet.contains(pod_subnet),
-            "podSubnet and serviceSubnet overlap"
+            service_subnet.families() == pod_subnet.families(),
+            "podSubnet and serviceSubnet must be of the same IP families, in the same order"
         );
-        for subnet in [service_subnet, pod_subnet] {
-            ensure!(
-                !subnet.contains(&address),
-                "this host's address {address} is within {subnet}: choose another range"
-            );
-            ensure!(subnet.addr().is_ipv4() && address.is_ipv4(), "only IPv4 is set up so far");
+        for (pods, services) in pod_subnet.all().iter().zip(service_subnet.all()) {
+            ensure!(!pods.contains(services) && !services.contains(pods), "podSubnet and serviceSubnet overlap");
         }
-        ensure!(service_subnet.hosts().nth(9).is_some(), "serviceSubnet must have at least 10 addresses");
+        for (subnet, own) in
+            [service_subnet, pod_subnet].into_iter().flat_map(|of| self.addresses().map(move |own| (of, own)))
+        {
+            ensure!(!subnet.contains(&own), "this host's address {own} is within {subnet}: choose another range");
+        }
+        ensure!(
+            address.is_unspecified() || address.is_ipv6() == self.is_ipv6(),
+            "{address} is not of the family of {}: give another --apiserver-advertise-address",
+            service_subnet.all()[0]
+        );
+        ensure!(service_subnet.nth(10).is_some(), "serviceSubnet must have at least 10 addresses");
         let is_long =
             cluster.certificate_validity_period.parse().is_ok_and(|period: SignedDuration| period >= LEAST_VALIDITY);
         ensure!(is_long, "certificateValidityPeriod must be a duration of at least 30s, such as 8760h");
@@ -191,13 +229,28 @@ impl Host {
         SocketAddr::new(self.local.endpoint.advertise_address, self.local.endpoint.bind_port)
     }
 
+    /// One of each of the cluster's families.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + use<> {
+        [self.address().ip()].into_iter().chain(self.second_address)
+    }
+
+    /// With one of its ports.
+    pub fn at(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.address().ip(), port)
+    }
+
+    /// Of the cluster's first family.
+    pub fn is_ipv6(&self) -> bool {
+        self.cluster.networking.service_subnet.families()[0]
+    }
+
     pub fn validity(&self) -> SignedDuration {
         self.cluster.certificate_validity_period.parse().unwrap_or(pki::authority::LEAF_LIFETIME)
     }
 
     /// The first of the Services' addresses is the API's, the tenth that of DNS.
-    pub fn service_address(&self, nth: usize) -> IpAddr {
-        self.cluster.networking.service_subnet.hosts().nth(nth - 1).expect("the size of the range is validated")
+    pub fn service_address(&self, nth: u8) -> IpAddr {
+        self.cluster.networking.service_subnet.nth(nth).expect("the size of the range is validated")
     }
 
     /// `host:port` of whom this host asks first; workers spread over the servers.
@@ -205,7 +258,8 @@ impl Host {
         let given = &self.cluster.control_plane_endpoint;
         let spread = self.name().bytes().map(usize::from).sum::<usize>() % servers.len().max(1);
         match servers.values().nth(spread).filter(|_| !self.is_control_plane) {
-            _ if given.contains(':') => given.clone(),
+            _ if given.parse::<Ipv6Addr>().is_ok() => format!("[{given}]:{}", self.address().port()),
+            _ if given.contains(':') && !given.ends_with(']') => given.clone(),
             _ if !given.is_empty() => format!("{given}:{}", self.address().port()),
             Some(server) => server.to_string(),
             None => self.address().to_string(),
@@ -241,7 +295,9 @@ impl Host {
     }
 
     pub fn layout(&self) -> layout::Cluster {
-        let balancer = self.cluster.control_plane_endpoint.split(':').next().filter(|host| !host.is_empty());
+        let endpoint = self.endpoint(&Servers::new());
+        let named = endpoint.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
+        let balancer = named.filter(|_| !self.cluster.control_plane_endpoint.is_empty());
         layout::Cluster {
             name: self.cluster.cluster_name.clone(),
             server: self.server(&Servers::new()),
@@ -295,7 +351,7 @@ pub(crate) mod tests {
                 (host(true), "---\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n");
             let said = host
                 .overlay_text(&format!("{head}{body}"))
-                .and_then(|()| host.validate())
+                .and_then(|_| host.validate())
                 .err()
                 .map(|e| format!("{e:#}"));
             assert!(
@@ -308,6 +364,10 @@ pub(crate) mod tests {
         check("networking: {podSubnet: 10.0.0.0/8}", "overlap");
         check("networking: {podSubnet: 192.0.0.0/16}", "is within");
         check("networking: {serviceSubnet: 10.96.0.0/30}", "at least 10");
+        check("networking: {podSubnet: '10.1.0.0/16,fd01::/56', serviceSubnet: '10.2.0.0/16,fd02::/112'}", "");
+        check("networking: {podSubnet: '10.1.0.0/16,fd01::/56'}", "same IP families");
+        check("networking: {podSubnet: '10.1.0.0/16,10.2.0.0/16'}", "one of each");
+        check("networking: {podSubnet: 'fd01::/56', serviceSubnet: 'fd02::/112'}", "not of the family");
         check("certificateValidityPeriod: 1y", "must be a duration");
         check("controlPlaneEndpoint: https://a:1", "controlPlaneEndpoint");
         check("---\nkind: Other", "expected InitConfiguration");
@@ -326,5 +386,18 @@ pub(crate) mod tests {
         let users: Vec<&str> = wanted.kubeconfigs.iter().map(|of| &*of.leaf.common_name).collect();
         assert_eq!(users, ["system:node:a", "system:kube-proxy", "system:kube-podnet"]);
         assert_eq!((wanted.certificates.len(), &*wanted.server), (1, "https://192.0.2.9:6443"));
+    }
+
+    #[test]
+    fn a_balancer_gets_a_port_and_its_name_in_the_certificate() {
+        for (given, server, name) in [
+            ("lb", "lb:6443", "lb"),
+            ("fd00::1", "[fd00::1]:6443", "fd00::1"),
+            ("[fd00::1]:1", "[fd00::1]:1", "fd00::1"),
+        ] {
+            let mut host = host(true);
+            host.cluster.control_plane_endpoint = given.into();
+            assert_eq!((host.endpoint(&Servers::new()), host.layout().extra_names), (server.into(), vec![name.into()]));
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The daemons of a host, in the order in which they start, and their flags and files. Pure.
 
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -82,17 +83,23 @@ pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
+/// To listen for all of the cluster's families.
+fn anywhere(host: &Host, port: u16) -> SocketAddr {
+    let has_ipv6 = host.cluster.networking.service_subnet.families().contains(&true);
+    if has_ipv6 { (Ipv6Addr::UNSPECIFIED, port).into() } else { (Ipv4Addr::UNSPECIFIED, port).into() }
+}
+
 pub fn peer_url(host: &Host) -> String {
-    format!("https://{}:2380", host.address().ip())
+    format!("https://{}", host.at(2380))
 }
 
 fn store(host: &Host) -> (String, &[Arg]) {
-    let (name, address, peer) = (host.name(), host.address().ip(), peer_url(host));
+    let (name, address, peer) = (host.name(), host.at(2379), peer_url(host));
     let flags = format!(
         "name={name}
         data-dir={STORE}
-        listen-client-urls=https://127.0.0.1:2379,https://{address}:2379
-        advertise-client-urls=https://{address}:2379
+        listen-client-urls=https://127.0.0.1:2379,https://{address}
+        advertise-client-urls=https://{address}
         listen-peer-urls={peer}
         initial-advertise-peer-urls={peer}
         listen-metrics-urls=http://127.0.0.1:2381
@@ -111,7 +118,7 @@ fn store(host: &Host) -> (String, &[Arg]) {
 fn apiserver(host: &Host) -> (String, &[Arg]) {
     let (address, port, networking) = (host.address().ip(), host.address().port(), &host.cluster.networking);
     let (domain, services, added) =
-        (&networking.dns_domain, networking.service_subnet, &host.cluster.api_server.extra_args);
+        (&networking.dns_domain, &networking.service_subnet, &host.cluster.api_server.extra_args);
     let mut flags = format!(
         "advertise-address={address}
         secure-port={port}
@@ -147,6 +154,7 @@ fn apiserver(host: &Host) -> (String, &[Arg]) {
         audit-log-maxbackup=10
         audit-log-maxsize=100"
     );
+    flags += &format!("\nbind-address={}", anywhere(host, port).ip());
     // The API server takes either those flags or a file.
     if !added.iter().any(|arg| arg.name.starts_with("oidc-") || arg.name == "anonymous-auth") {
         flags += &format!("\nauthentication-config={CURRENT}/authentication.yaml");
@@ -169,7 +177,7 @@ fn elected(name: &str) -> String {
 }
 
 fn controller_manager(host: &Host) -> (String, &[Arg]) {
-    let (pods, seconds) = (host.cluster.networking.pod_subnet, host.validity().as_secs());
+    let (pods, seconds) = (&host.cluster.networking.pod_subnet, host.validity().as_secs());
     let flags = format!(
         "{}
         use-service-account-credentials=true
@@ -191,7 +199,7 @@ fn scheduler(host: &Host) -> (String, &[Arg]) {
 }
 
 fn kubelet(host: &Host) -> (String, &[Arg]) {
-    let (name, address) = (host.name(), host.address().ip());
+    let (name, address) = (host.name(), Vec::from_iter(host.addresses().map(|own| own.to_string())).join(","));
     let flags = format!(
         "kubeconfig={ETC}/kubelet.conf\nconfig={CURRENT}/kubelet.yaml\nhostname-override={name}\nnode-ip={address}"
     );
@@ -203,6 +211,7 @@ fn kubelet_configuration(host: &Host) -> Value {
     let taint =
         host.is_control_plane.then(|| json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}));
     let mut all = json!({
+        "address": anywhere(host, 0).ip(),
         "authentication": {"x509": {"clientCAFile": format!("{PKI}/ca.crt")}, "webhook": {"enabled": true}, "anonymous": {"enabled": false}},
         "authorization": {"mode": "Webhook"},
         "tlsCertFile": format!("{PKI}/kubelet.crt"),
@@ -223,12 +232,18 @@ fn kubelet_configuration(host: &Host) -> Value {
 }
 
 fn proxy(host: &Host) -> (String, &[Arg]) {
-    let (name, pods) = (host.name(), host.cluster.networking.pod_subnet);
-    (format!("kubeconfig={ETC}/kube-proxy.conf\nhostname-override={name}\ncluster-cidr={pods}"), &[])
+    let (name, pods) = (host.name(), &host.cluster.networking.pod_subnet);
+    (
+        format!(
+            "kubeconfig={ETC}/kube-proxy.conf\nhostname-override={name}\ncluster-cidr={pods}\nhealthz-bind-address={}",
+            anywhere(host, 10256)
+        ),
+        &[],
+    )
 }
 
 fn podnet(host: &Host) -> (String, &[Arg]) {
-    let (name, pods) = (host.name(), host.cluster.networking.pod_subnet);
+    let (name, pods) = (host.name(), &host.cluster.networking.pod_subnet);
     let mut flags = format!(
         "kubeconfig={ETC}/kube-podnet.conf\nnode-kubeconfig={ETC}/kubelet.conf\nnode-name={name}\ncluster-cidr={pods}"
     );
@@ -240,8 +255,14 @@ fn podnet(host: &Host) -> (String, &[Arg]) {
 }
 
 fn dns(host: &Host) -> (String, &[Arg]) {
-    let (address, domain) = (host.address().ip(), &host.cluster.networking.dns_domain);
-    (format!("kubeconfig={ETC}/kube-dns.conf\nbind-address={address}:53\ncluster-domain={domain}"), &[])
+    let (address, domain) = (host.at(53), &host.cluster.networking.dns_domain);
+    (
+        format!(
+            "kubeconfig={ETC}/kube-dns.conf\nbind-address={address}\ncluster-domain={domain}\nmetrics-bind-address={}",
+            anywhere(host, 9153)
+        ),
+        &[],
+    )
 }
 
 fn metrics(host: &Host) -> (String, &[Arg]) {

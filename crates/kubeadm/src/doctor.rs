@@ -43,7 +43,7 @@ const CHECKS: [Check; 19] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
     check("Programs", When::Always, programs, "apt install iptables nftables conntrack containernetworking-plugins"),
-    check("CRI", When::Always, runtime, "systemctl start containerd, with its cri plugin on and SystemdCgroup = false"),
+    check("CRI", When::Always, runtime, "systemctl start containerd, with its cri plugin on"),
     check("Swap", When::Always, swap, "swapoff -a, or give a KubeletConfiguration with failSwapOn: false"),
     check("Address", When::Always, address, "give an address of this host as --apiserver-advertise-address"),
     check("Ports", When::Before, free_ports, "stop what `ss -ltnp` shows there"),
@@ -123,10 +123,10 @@ fn programs(_: &Host) -> anyhow::Result<String> {
 fn runtime(host: &Host) -> anyhow::Result<String> {
     let version = system::runtime_version(&host.local.node_registration.cri_socket)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
-    ensure!(
-        !configuration.contains("SystemdCgroup = true"),
-        "containerd leaves cgroups to systemd, and the kubelet cannot"
-    );
+    if configuration.contains("SystemdCgroup = true") {
+        system::run("busctl", &["status", "org.freedesktop.systemd1"])
+            .context("cgroups are left to systemd: apt install dbus")?;
+    }
     Ok(version)
 }
 
@@ -208,7 +208,8 @@ fn store(host: &Host) -> anyhow::Result<String> {
         return Ok("none here".to_owned());
     }
     let all = Members::at(host.address().ip())?.list()?;
-    let check = |url: &str| Members::at(url.parse::<http::Uri>()?.host().unwrap_or_default().parse()?)?.check();
+    let check =
+        |url: &str| Members::at(url.trim_start_matches("https://").parse::<std::net::SocketAddr>()?.ip())?.check();
     let faults = all.iter().filter_map(|member| {
         check(&member.peer_urls().concat()).err().map(|error| format!("{}: {error}", member.name()))
     });
@@ -265,19 +266,24 @@ fn disk(host: &Host) -> anyhow::Result<String> {
     none_of((times[10] > MAX_SYNC).then(|| said.clone()), said)
 }
 
-fn sysctls(_: &Host) -> anyhow::Result<String> {
+fn sysctls(host: &Host) -> anyhow::Result<String> {
     let is_off = |key: &&str| {
         !files::text(format!("/proc/sys/{}", key.replace('.', "/"))).is_ok_and(|value| value.trim() == "1")
     };
-    let off = ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"].into_iter().filter(is_off);
+    let of_family = |is_ipv6| match is_ipv6 {
+        true => ["net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables"],
+        false => ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"],
+    };
+    let off = host.cluster.networking.pod_subnet.families().into_iter().flat_map(of_family).filter(is_off);
     none_of(off.map(|key| format!("{key} is not 1")), "packets are forwarded and filtered")
 }
 
 fn rules(host: &Host) -> anyhow::Result<String> {
     let has_api =
         |rules: anyhow::Result<String>| rules.is_ok_and(|rules| rules.contains(&host.service_address(1).to_string()));
-    let is_there = has_api(system::run("iptables", &["-w", "5", "-t", "nat", "-S", "KUBE-SERVICES"]))
-        || has_api(system::run("nft", &["list", "table", "ip", "kube-proxy"]));
+    let (tool, family) = if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") };
+    let is_there = has_api(system::run(tool, &["-w", "5", "-t", "nat", "-S", "KUBE-SERVICES"]))
+        || has_api(system::run("nft", &["list", "table", family, "kube-proxy"]));
     none_of(
         (!is_there).then(|| "no rule leads to the Service kubernetes".to_owned()),
         "the Service kubernetes has its rules",

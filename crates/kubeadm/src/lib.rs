@@ -22,5 +22,6 @@ mod rotation;
 mod sealed;
 mod shared;
 mod step;
+mod subnets;
 pub mod system;
 mod token;

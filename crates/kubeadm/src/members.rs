@@ -32,8 +32,11 @@ impl Members {
         let pem = |name: &str| files::text(format!("{PKI}/etcd/{name}"));
         let identity = Identity::from_pem(pem("healthcheck-client.crt")?, pem("healthcheck-client.key")?);
         let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(pem("ca.crt")?)).identity(identity);
+        // That of a URL has brackets, if it is of IPv6.
+        let tls = tls.domain_name(address.to_string());
         let options = ConnectOptions::new().with_tls(tls).with_connect_timeout(Duration::from_secs(2));
-        within(Client::connect([format!("https://{address}:2379")], Some(options))).map(Self)
+        within(Client::connect([format!("https://{}", std::net::SocketAddr::new(address, 2379))], Some(options)))
+            .map(Self)
     }
 
     /// The first of them that has a quorum.

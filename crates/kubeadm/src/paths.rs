@@ -8,6 +8,7 @@ pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";
 /// With whom the store began; of no concern once it has data.
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
+pub const DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";
 pub const SNAPSHOTS: &str = "/var/lib/kubeadm/snapshots";

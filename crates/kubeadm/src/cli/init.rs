@@ -4,15 +4,15 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 
 use super::certs::{DirArgs, report};
-use super::{FAR_AWAY, Local, Steps, set};
+use super::{Local, Steps, set};
 use crate::certs::{self, Renew};
 use crate::config::{Host, Servers};
 use crate::release::Release;
 use crate::rest::Api;
+use crate::subnets::Subnets;
 use crate::token::{self, Token};
 use crate::{backup, daemons, files, paths, sealed};
 
@@ -58,12 +58,12 @@ struct ClusterArgs {
     /// Further names and addresses of the API server
     #[arg(long, value_delimiter = ',')]
     apiserver_cert_extra_sans: Vec<String>,
-    /// The range of Service addresses [default: 10.96.0.0/12]
+    /// The range of Service addresses, or one of each IP family [default: 10.96.0.0/12]
     #[arg(long)]
-    service_cidr: Option<IpNet>,
-    /// The range of pod addresses [default: 10.244.0.0/16]
+    service_cidr: Option<Subnets>,
+    /// The range of pod addresses, of the same families [default: 10.244.0.0/16]
     #[arg(long)]
-    pod_network_cidr: Option<IpNet>,
+    pod_network_cidr: Option<Subnets>,
     /// The cluster's DNS domain [default: cluster.local]
     #[arg(long)]
     service_dns_domain: Option<String>,
@@ -102,13 +102,13 @@ enum AllOf {
 impl ClusterArgs {
     fn host(&self) -> anyhow::Result<Host> {
         let mut host = Host { is_control_plane: true, ..Host::default() };
-        self.config.iter().try_for_each(|file| host.overlay(file))?;
+        self.config.iter().try_for_each(|file| host.overlay(file).map(drop))?;
         set(&mut host.cluster.control_plane_endpoint, &self.control_plane_endpoint);
         set(&mut host.cluster.networking.service_subnet, &self.service_cidr);
         set(&mut host.cluster.networking.pod_subnet, &self.pod_network_cidr);
         set(&mut host.cluster.networking.dns_domain, &self.service_dns_domain);
         host.cluster.api_server.cert_sans.extend(self.apiserver_cert_extra_sans.clone());
-        self.local.fill(&mut host, FAR_AWAY)?;
+        self.local.fill(&mut host, None)?;
         host.complete_endpoint();
         Ok(host)
     }
@@ -186,8 +186,9 @@ impl Restore {
         ensure!(is_new, "this host belongs to a cluster: `kubeadm reset` every control plane first");
         // Who it is comes from this host, all else from the one that was saved.
         host.local.node_registration.name.clear();
+        host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");
         host.local.endpoint.advertise_address = [0; 4].into();
-        self.local.fill(&mut host, FAR_AWAY)?;
+        self.local.fill(&mut host, None)?;
         self.steps.run(self.local.preflight(&host)?.restore(&host, Release::of(&host)?, secrets, &self.file), &host)
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 
 use super::{Local, Steps};
-use crate::config::Host;
+use crate::config::{self, Host, Joining};
 use crate::release::Release;
 use crate::rest::{Api, SECRETS, has_condition};
 use crate::shared::{self, Shared};
@@ -20,12 +20,12 @@ const DISCOVERY: Duration = Duration::from_secs(20);
 #[derive(Debug, Args)]
 pub struct Join {
     /// host:port of an API server
-    endpoint: String,
+    endpoint: Option<String>,
     /// A bootstrap token: see `kubeadm token create --print-join-command`
     #[arg(long)]
-    token: Token,
+    token: Option<Token>,
     /// sha256:HEX of the key of the cluster's authority
-    #[arg(long, value_delimiter = ',', required_unless_present = "discovery_token_unsafe_skip_ca_verification")]
+    #[arg(long, value_delimiter = ',')]
     discovery_token_ca_cert_hash: Vec<String>,
     /// Trust whoever knows the token
     #[arg(long)]
@@ -36,7 +36,7 @@ pub struct Join {
     /// What the uploaded authorities are encrypted with; without it they must have been copied to this host
     #[arg(long, requires = "control_plane")]
     certificate_key: Option<String>,
-    /// An InitConfiguration: what this node registers with
+    /// A JoinConfiguration of kubeadm.k8s.io/v1beta4; flags count more
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -46,16 +46,24 @@ pub struct Join {
 }
 
 impl Join {
-    pub fn run(self) -> anyhow::Result<()> {
-        let mut host = Host { is_control_plane: self.control_plane, ..Host::default() };
-        self.config.iter().try_for_each(|file| host.overlay(file))?;
-        let token =
-            system::until(DISCOVERY, || self.token.discover(&self.endpoint, &self.discovery_token_ca_cert_hash));
+    pub fn run(mut self) -> anyhow::Result<()> {
+        let mut host = Host::default();
+        if let Some(joining) = self.config.as_deref().map(|file| host.overlay(file)).transpose()?.flatten() {
+            self.complete(joining, &mut host)?;
+        }
+        host.is_control_plane = self.control_plane;
+        let endpoint = self.endpoint.as_deref().context("give the host:port of an API server")?;
+        let (token, pins) = (self.token.as_ref().context("give --token")?, &self.discovery_token_ca_cert_hash);
+        ensure!(
+            !pins.is_empty() || self.discovery_token_unsafe_skip_ca_verification,
+            "give --discovery-token-ca-cert-hash, or --discovery-token-unsafe-skip-ca-verification"
+        );
+        let token = system::until(DISCOVERY, || token.discover(endpoint, pins));
         let token = token.context("couldn't validate the identity of the API Server")?;
         let api = Api::of(token.clone())?;
         let map = api.get(shared::PATH)?;
         let (mut host, shared) = (shared::configured(&host, &map)?, Shared::of(&map)?);
-        self.local.fill(&mut host, &self.endpoint)?;
+        self.local.fill(&mut host, Some(endpoint))?;
         check_place(&api, &host, &shared)?;
         let (plan, release) = (self.local.preflight(&host)?, Release::of(&host)?);
         let plan = match self.control_plane {
@@ -65,6 +73,25 @@ impl Join {
         self.steps.run(plan, &host)?;
         if !self.steps.dry_run {
             println!("\nThis node has joined the cluster.");
+        }
+        Ok(())
+    }
+
+    /// Takes from the file what no flag says.
+    fn complete(&mut self, joining: Joining, host: &mut Host) -> anyhow::Result<()> {
+        let by = joining.discovery.bootstrap_token;
+        let second = joining.discovery.tls_bootstrap_token;
+        ensure!(second.is_none() || second == by.token, "tlsBootstrapToken must be the token of bootstrapToken");
+        let token = by.token.map(|text| text.parse()).transpose().map_err(anyhow::Error::msg)?;
+        (self.endpoint, self.token) = (self.endpoint.take().or(by.api_server_endpoint), self.token.take().or(token));
+        if self.discovery_token_ca_cert_hash.is_empty() {
+            self.discovery_token_ca_cert_hash = by.ca_cert_hashes;
+        }
+        self.discovery_token_unsafe_skip_ca_verification |= by.unsafe_skip_ca_verification;
+        host.local = config::Local { node_registration: joining.node_registration, ..Default::default() };
+        if let Some(own) = joining.control_plane {
+            (self.control_plane, host.local.endpoint) = (true, own.endpoint);
+            self.certificate_key = self.certificate_key.take().or(own.certificate_key);
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::{Args, Parser, Subcommand};
 
 use crate::config::Host;
@@ -103,6 +103,9 @@ struct Local {
     /// The address that other hosts reach this one at [default: by its routes]
     #[arg(long)]
     apiserver_advertise_address: Option<IpAddr>,
+    /// This node's addresses, one of each of the cluster's IP families [default: by its routes]
+    #[arg(long, value_delimiter = ',')]
+    node_ip: Vec<IpAddr>,
     /// The port of its API server [default: 6443]
     #[arg(long)]
     apiserver_bind_port: Option<u16>,
@@ -114,12 +117,10 @@ struct Local {
     ignore_preflight_errors: Vec<String>,
 }
 
-/// An address that is nobody's (RFC 5737), and so behind the default route.
-const FAR_AWAY: &str = "203.0.113.1:9";
-
 impl Local {
     /// Flags count more than a file; what neither says is found out, the address by the way to `towards`.
-    fn fill(&self, host: &mut Host, towards: &str) -> anyhow::Result<()> {
+    fn fill(&self, host: &mut Host, towards: Option<&str>) -> anyhow::Result<()> {
+        let families = host.cluster.networking.service_subnet.families();
         let (node, endpoint) = (&mut host.local.node_registration, &mut host.local.endpoint);
         set(&mut node.name, &self.node_name);
         set(&mut node.cri_socket, &self.cri_socket);
@@ -128,9 +129,24 @@ impl Local {
         if node.name.is_empty() {
             node.name = system::hostname()?;
         }
+        // Certificates are made for these, so kubeadm must know what the kubelet is told.
+        let named = node.kubelet_extra_args.extract_if(.., |arg| arg.name == "node-ip").last();
+        let own: Vec<IpAddr> = match named.filter(|_| self.node_ip.is_empty()) {
+            Some(arg) => arg.value.split(',').map(str::parse).collect::<Result<_, _>>().context("node-ip")?,
+            None => self.node_ip.clone(),
+        };
+        let address = |is_ipv6: bool, towards| match own.iter().find(|own| own.is_ipv6() == is_ipv6) {
+            Some(own) => Ok(*own),
+            None => system::own_address(is_ipv6, towards).context("give --node-ip"),
+        };
         if endpoint.advertise_address.is_unspecified() {
-            endpoint.advertise_address = system::address_towards(towards)?;
+            endpoint.advertise_address = address(families[0], towards)?;
         }
+        host.second_address = families.get(1).map(|is_ipv6| address(*is_ipv6, None)).transpose()?;
+        ensure!(
+            own.iter().all(|own| host.addresses().any(|known| known == *own)),
+            "node-ip must be the advertised address, and one of the cluster's second IP family if there is one"
+        );
         host.has_resolved = std::path::Path::new(crate::paths::RESOLVED).exists();
         host.validate()
     }

@@ -43,7 +43,8 @@ pub struct Target {
 impl Target {
     fn host(&self, now: &Host) -> anyhow::Result<Host> {
         let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
-        self.config.iter().try_for_each(|file| new.overlay(file))?;
+        let joining = self.config.as_deref().map(|file| new.overlay(file)).transpose()?.flatten();
+        ensure!(joining.is_none(), "a JoinConfiguration is for `kubeadm join`: give an InitConfiguration");
         if new.name().is_empty() {
             now.name().clone_into(&mut new.local.node_registration.name);
         }

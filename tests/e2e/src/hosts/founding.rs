@@ -19,13 +19,18 @@ scheduler:
 controllerManager:
   extraArgs: [{name: leader-elect-lease-duration, value: 8s}, {name: leader-elect-renew-deadline, value: 7s}]
 ";
-const INIT: &str = "kubeadm init --config /mnt/shared/kubeadm.yaml";
+pub const INIT: &str = "kubeadm init --config /mnt/shared/kubeadm.yaml";
 const UNITS: &str = "$(basename -s .env /opt/coxswain/current/*.env)";
 /// Pod, Service, DNS, the kubelet's certificate and the stream to it, all in one.
 pub const SERVES: &str = "kubectl exec deployment/kept -- timeout 5 wget -q -O - http://kept.default:8080";
 
+pub const DEPLOY: &str =
+    "kubectl create deployment kept --image=coxswain/web:v1 --port=8080 && kubectl expose deployment kept
+    kubectl rollout status deployment/kept --timeout=90s";
+
 pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
     std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;
+    h.package("1")?;
     ["cp-1", "node-1"].into_iter().try_for_each(|host| h.provision(host))?;
     contains(
         &h.sh("cp-1", &format!("{INIT} --dry-run; test ! -e /etc/kubernetes"))?,
@@ -39,11 +44,10 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.refused("cp-1", &format!("{INIT} --service-cidr 10.100.0.0/16"))?, &["set up otherwise"])?;
     h.sh("node-1", &format!("{join} && {join}"))?;
     h.sh("node-1", "test ! -e /etc/kubernetes/pki/ca.key -a ! -e /etc/kubernetes/admin.conf")?;
+    h.sh("cp-1", DEPLOY)?;
     h.sh(
         "cp-1",
-        "kubectl create deployment kept --image=coxswain/web:v1 --port=8080 && kubectl expose deployment kept
-        kubectl rollout status deployment/kept --timeout=90s
-        kubectl create secret generic kept --from-literal=word=sesame; kubectl create configmap kept --from-literal=word=in-the-open
+        "kubectl create secret generic kept --from-literal=word=sesame; kubectl create configmap kept --from-literal=word=in-the-open
         grep -rq in-the-open /var/lib/kube-store
         if grep -rl c2VzYW1l /var/lib/kube-store /var/log/kubernetes; then exit 1; fi
         grep -q '\"resource\":\"secrets\".*\"username\":\"kubernetes-admin\"' /var/log/kubernetes/audit.log",

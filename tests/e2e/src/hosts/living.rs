@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 
-use super::founding::{CONFIGURATION, SERVES, join, well};
+use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, join, well};
 use super::load;
 use super::machines::{Hosts, NAMES};
 use crate::cluster::contains;
@@ -140,6 +140,7 @@ pub fn a_backup_brings_the_cluster_back(h: &Hosts) -> anyhow::Result<()> {
         "cp-1",
         "kubeadm backup /mnt/shared/backup.tar; kubectl delete secret kept; kubectl create configmap too-late",
     )?;
+    let seen = h.sh("cp-1", "kubectl get configmap too-late -o jsonpath={.metadata.resourceVersion}")?;
     contains(&h.refused("cp-2", "kubeadm restore /mnt/shared/backup.tar")?, &["`kubeadm reset` every control plane"])?;
     load::unharmed(&h.kubeconfig("cp-1"), || h.sh("cp-3", "kubeadm reset --force").map(drop))?;
     h.power_off("cp-3")?;
@@ -150,6 +151,33 @@ pub fn a_backup_brings_the_cluster_back(h: &Hosts) -> anyhow::Result<()> {
     }
     h.provision("cp-1")?;
     h.sh("cp-1", "kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2; kubeadm remove-node cp-3")?;
+    let watch = format!("kubectl get --raw '/api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion={seen}'");
+    contains(&h.sh("cp-1", &format!("{watch} || true"))?, &["too old resource version"])?;
     contains(&h.sh("cp-1", "kubectl get secret kept -o yaml; ! kubectl get configmap too-late")?, &["c2VzYW1l"])?;
     works(h, "cp-1")
+}
+
+/// A story by itself, with the package in `COXSWAIN_RELEASE`.
+pub fn the_last_release_is_upgraded_and_back(h: &Hosts) -> anyhow::Result<()> {
+    let release = std::env::var_os("COXSWAIN_RELEASE").context("run hack/test hosts")?;
+    h.clear()?;
+    std::fs::copy(release, h.shared().join("coxswain_0_any.deb"))?;
+    std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;
+    h.package("1")?;
+    for host in NAMES {
+        h.boot(host)?;
+        h.install(host, "0")?;
+        if host == "cp-1" { h.sh(host, INIT).map(drop) } else { join(h, host, "cp-1") }?;
+    }
+    h.sh("cp-1", DEPLOY)?;
+    NAMES.into_iter().try_for_each(|host| h.install(host, "1"))?;
+    for (command, version) in [("kubeadm upgrade apply", "1"), ("kubeadm upgrade rollback", "0")] {
+        let pods = || h.sh("cp-1", "kubectl get pods -l app=kept -o jsonpath={..containerID}");
+        h.awaits("cp-1", "test $(kubectl get pods -l app=kept -o name | wc -l) = 1")?;
+        let before = pods()?;
+        load::unharmed(&h.kubeconfig("cp-1"), || NAMES.into_iter().try_for_each(|host| h.sh(host, command).map(drop)))?;
+        ensure!(pods()? == before, "a container was restarted");
+        runs(h, version)?;
+    }
+    Ok(())
 }

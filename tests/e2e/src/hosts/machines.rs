@@ -9,10 +9,14 @@ use anyhow::{Context, ensure};
 use nix::sched::{CloneFlags, unshare};
 use parking_lot::Mutex;
 
+use super::emulator;
 use crate::cluster::{Background, Cluster, PATIENCE, eventually};
 
 pub const NAMES: [&str; 5] = ["cp-1", "cp-2", "cp-3", "node-1", "node-2"];
 const GATEWAY: &str = "172.31.0.1";
+
+/// What IPv6 addresses begin with.
+const PREFIX: &str = "fd00:31::";
 
 const CONTAINERD: &str = r#"version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -25,6 +29,7 @@ const CONTAINERD: &str = r#"version = 2
 pub struct Hosts {
     /// With the first process of each.
     running: Mutex<BTreeMap<&'static str, (Child, String)>>,
+    emulated: Mutex<Option<Background>>,
     _registry: Background,
     /// For the cases that need kubectl and nothing else.
     pub cluster: Cluster,
@@ -49,6 +54,10 @@ pub fn address(host: &str) -> String {
     format!("172.31.0.{}", 11 + NAMES.iter().position(|name| *name == host).expect("one of the hosts"))
 }
 
+pub fn address6(host: &str) -> String {
+    format!("{PREFIX}{}", &address(host)[9..])
+}
+
 fn cgroup(host: &str) -> String {
     format!("coxswain-{}-{host}", std::process::id())
 }
@@ -69,9 +78,13 @@ impl Hosts {
         ))?;
         let mut registry = Command::new(xtask);
         registry.args(["registry", "--listen", &format!("{GATEWAY}:5000"), "--dir"]).arg(shared.join("images/oci"));
-        let hosts = Self { running: Mutex::default(), _registry: Background::start(registry)?, cluster, dir };
-        hosts.package("1")?;
-        Ok(hosts)
+        Ok(Self {
+            running: Mutex::default(),
+            emulated: Mutex::default(),
+            _registry: Background::start(registry)?,
+            cluster,
+            dir,
+        })
     }
 
     /// Hosts have it as `/mnt/shared`.
@@ -97,9 +110,11 @@ impl Hosts {
         outside(&format!(
             "ip netns add {host}; ip link add {host} master hosts up type veth peer name eth0 netns {host}
             ip -n {host} link set lo up; ip -n {host} link set eth0 address 02:00:00:00:00:{} up; ip -n {host} address add {}/24 dev eth0
-            ip -n {host} route add default via {GATEWAY}",
+            ip -n {host} route add default via {GATEWAY}
+            ip -n {host} address add {}/64 dev eth0 nodad; ip -n {host} route add default via {PREFIX}1",
             &address(host)[9..],
-            address(host)
+            address(host),
+            address6(host)
         ))?;
         let script = self.cluster.root().join("tests/e2e/src/hosts/boot.sh");
         let child = Command::new("bash")
@@ -115,6 +130,22 @@ impl Hosts {
             self.running.lock().entry(host).and_modify(|(_, pid)| first.trim().clone_into(pid));
             self.sh(host, "systemctl is-active containerd").map(drop)
         })
+    }
+
+    /// The machine whose disk is in `COXSWAIN_MACHINE`. One that runs loses its power first.
+    pub fn boot_emulated(&self) -> anyhow::Result<()> {
+        let dir = std::env::var_os("COXSWAIN_MACHINE").context("run hack/test machine")?;
+        if self.emulated.lock().take().is_none() {
+            outside(&format!("ip tuntap add {0} mode tap; ip link set {0} master hosts up", emulator::TAP))?;
+        }
+        *self.emulated.lock() = Some(emulator::start(dir.as_ref())?);
+        eventually(5 * PATIENCE, || emulator::sh("systemctl is-active containerd").map(drop))
+    }
+
+    /// As if none had ever been on.
+    pub fn clear(&self) -> anyhow::Result<()> {
+        self.running().into_iter().try_for_each(|host| self.power_off(host))?;
+        NAMES.into_iter().filter(|host| self.dir.path().join(host).exists()).try_for_each(|host| self.wipe(host))
     }
 
     /// With the package, and nothing of a cluster.
@@ -145,6 +176,9 @@ impl Hosts {
     }
 
     pub fn sh(&self, host: &str, script: &str) -> anyhow::Result<String> {
+        if host == emulator::NAME && self.emulated.lock().is_some() {
+            return emulator::sh(script).context("on the machine");
+        }
         let first = self.running.lock().get(host).with_context(|| format!("{host} is off"))?.1.clone();
         let mut command = Command::new("nsenter");
         command
@@ -169,7 +203,7 @@ impl Hosts {
 
     /// Cases of the tour, through the API server of that host.
     pub fn tour(&self, host: &str, names: &[&str]) -> anyhow::Result<()> {
-        fs::copy(self.kubeconfig(host), self.cluster.dir().join("admin.conf"))?;
+        fs::write(self.cluster.dir().join("admin.conf"), self.sh(host, "cat $KUBECONFIG")?)?;
         names.iter().try_for_each(|name| {
             let case =
                 crate::cases::ALL.iter().find(|case| case.name.contains(name)).context("there is no such case")?;
@@ -182,7 +216,7 @@ impl Hosts {
         let _ = fs::remove_dir_all(&kept);
         let keep = |dir: &Path, host| anyhow::Ok(fs::write(dir.join(host), self.sh(host, "journalctl --no-pager")?)?);
         if fs::create_dir_all(&kept).is_ok() {
-            self.running().into_iter().for_each(|host| drop(keep(&kept, host)));
+            NAMES.into_iter().for_each(|host| drop(keep(&kept, host)));
         }
         kept
     }

@@ -1,24 +1,27 @@
 //! kubeadm and the package, on hosts of which each has its own files, network, containerd and systemd. The cases are one
 //! story: each begins where the one before has ended, and the first that fails ends it.
 
+mod emulator;
+mod families;
 mod founding;
 mod living;
 mod load;
+mod machine;
 mod machines;
 
 use std::process::ExitCode;
 use std::time::Instant;
 
-use machines::Hosts;
+pub use machines::Hosts;
 
-type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
+pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
 
 macro_rules! cases {
     ($($module:ident :: $name:ident),* $(,)?) => { &[$((stringify!($name), $module::$name)),*] };
 }
 
 /// Those that begin with `two_hosts` make a story by themselves.
-const ALL: &[Case] = cases![
+pub const ALL: &[Case] = cases![
     founding::two_hosts_become_a_cluster,
     founding::two_hosts_get_over_the_end_of_any_daemon,
     founding::two_hosts_are_told_what_is_wrong,
@@ -32,12 +35,23 @@ const ALL: &[Case] = cases![
     living::the_authority_is_replaced_under_load,
     living::a_backup_brings_the_cluster_back,
     founding::two_hosts_are_reset,
+    living::the_last_release_is_upgraded_and_back,
+    families::two_families_with_ipv4_first,
+    families::two_families_with_ipv6_first,
 ];
 
-pub fn main() -> ExitCode {
+pub const MACHINE: &[Case] = cases![
+    machine::debian_becomes_a_cluster_by_one_command,
+    machine::pods_live_on_its_kernel,
+    machine::volumes_are_mounted_by_nfs,
+    machine::a_worker_joins_and_the_machine_loses_power,
+    machine::systemd_keeps_the_cgroups_of_a_hardened_cluster,
+];
+
+pub fn main(cases: &[Case]) -> ExitCode {
     let filters: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with("--")).collect();
     let chosen =
-        ALL.iter().filter(|(name, _)| filters.is_empty() || filters.iter().any(|filter| name.contains(filter)));
+        cases.iter().filter(|(name, _)| filters.is_empty() || filters.iter().any(|filter| name.contains(filter)));
     let hosts = match Hosts::new() {
         Ok(hosts) => hosts,
         Err(error) => {
