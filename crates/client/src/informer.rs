@@ -146,6 +146,10 @@ where
     /// For handlers that come late: they hear of all that is there as added, and then of every change.
     pub fn follow(&self, late: Vec<Handler<K>>) {
         let mut handlers = self.handlers.lock();
+        // It has ended, and would never let go of them.
+        if self.synced.has_changed().is_err() {
+            return;
+        }
         self.list().into_iter().for_each(|object| tell(&late, &Change::Added(object)));
         handlers.extend(late);
     }
@@ -207,6 +211,7 @@ where
         let (api, config, is_listing) = (self.api, self.config, informer.is_listing.clone());
         tokio::spawn(async move {
             tokio::select! { () = token.cancelled() => {}, () = run(api, config, state, &sender, &is_listing) => {} }
+            drop(sender);
             // They may hold this informer, and so themselves.
             handlers.lock().clear();
         });
@@ -339,7 +344,8 @@ mod tests {
         for event in missed {
             state.step(event);
         }
-        let (objects, handlers, synced) = (state.objects.clone(), state.handlers.clone(), watch::channel(true).1);
+        let (objects, handlers, (_runs, synced)) =
+            (state.objects.clone(), state.handlers.clone(), watch::channel(true));
         Informer { objects, handlers, is_listing: Arc::default(), synced }.follow(vec![handler]);
         for event in events {
             state.step(event);

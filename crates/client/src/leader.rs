@@ -77,6 +77,8 @@ struct Observed {
     duration: Duration,
     /// What the last leader has left.
     note: Option<String>,
+    /// When our last write was sent. Others count from when it took effect, which may be long before its answer.
+    sent: Option<Instant>,
 }
 
 impl Observed {
@@ -85,7 +87,7 @@ impl Observed {
             let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
             let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
             let version = lease.metadata.resource_version.clone();
-            *self = Self { version, since: Some(Instant::now()), duration, note: None };
+            *self = Self { version, since: Some(Instant::now()), duration, ..Self::default() };
         }
     }
 
@@ -193,14 +195,15 @@ async fn stand_by(api: &Api<Lease>, election: &Election, observed: &mut Observed
 
 /// Returns when the lease could not be renewed in time, or is somebody else's.
 async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
-    let (mut renewed, mut prompt) = (Instant::now(), 0);
+    let sent = |observed: &Observed| observed.sent.expect("the lease has been written");
+    let (mut renewed, mut prompt) = (sent(observed), 0);
     let mut why = "no answer in time".to_owned();
     while renewed.elapsed() < election.stretched(election.renew_deadline) {
         tokio::time::sleep(election.retry_period).await;
         let left = election.stretched(election.renew_deadline).saturating_sub(renewed.elapsed());
         match tokio::time::timeout(left, attempt(api, election, observed)).await {
             Ok(Ok(true)) => {
-                let took = std::mem::replace(&mut renewed, Instant::now()).elapsed();
+                let took = std::mem::replace(&mut renewed, sent(observed)).elapsed();
                 prompt =
                     if took < (election.retry_period + election.renew_deadline) / 2 { CALM.min(prompt + 1) } else { 0 };
                 if prompt == CALM {
@@ -226,6 +229,7 @@ async fn attempt(api: &Api<Lease>, election: &Election, observed: &mut Observed)
         lease.metadata.name = Some(election.name.clone());
         lease.metadata.namespace = Some(election.namespace.clone());
         lease.spec = Some(claim(election, None, Timestamp::now()));
+        observed.sent = Some(Instant::now());
         return api.create(&PostParams::default(), &lease).await.map(|_| true);
     };
     let holder = holder(&lease);
@@ -235,7 +239,7 @@ async fn attempt(api: &Api<Lease>, election: &Election, observed: &mut Observed)
             return Ok(false);
         }
     }
-    observed.note = note(&lease);
+    (observed.note, observed.sent) = (note(&lease), Some(Instant::now()));
     lease.spec = Some(claim(election, lease.spec.as_ref(), Timestamp::now()));
     // It would be written again with every renewal.
     lease.metadata.annotations.as_mut().and_then(|all| all.remove(NOTE));

@@ -8,6 +8,7 @@ use client::{Accounts, Recorder};
 use daemon::CancellationToken;
 use daemon::health::Health;
 use jiff::Timestamp;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -141,7 +142,11 @@ impl Manager {
         let (ours, client, watching) = (pending.groups(), self.client.clone(), watches.token.clone());
         // In a large cluster this takes long, and the Lease is renewed meanwhile.
         let told = tokio::spawn(async move {
-            pending.start_served(|kind| discovered.serves(kind), &client, &watching);
+            let mut tell = || pending.start_served(|kind| discovered.serves(kind), &client, &watching);
+            match Handle::current().runtime_flavor() {
+                RuntimeFlavor::MultiThread => tokio::task::block_in_place(tell),
+                _ => tell(),
+            }
             (pending, discovered)
         });
         let (pending, discovered) = told.await.expect("handlers do not panic");

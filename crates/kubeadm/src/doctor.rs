@@ -45,7 +45,12 @@ const CHECKS: [Check; 19] = [
     check("Programs", When::Always, programs, "apt install iptables nftables conntrack containernetworking-plugins"),
     check("CRI", When::Always, runtime, "systemctl start containerd, with its cri plugin on"),
     check("Swap", When::Always, swap, "swapoff -a, or give a KubeletConfiguration with failSwapOn: false"),
-    check("Address", When::Always, address, "give an address of this host as --apiserver-advertise-address"),
+    check(
+        "Address",
+        When::Always,
+        address,
+        "give an address of this host as --apiserver-advertise-address or --node-ip",
+    ),
     check("Ports", When::Before, free_ports, "stop what `ss -ltnp` shows there"),
     check("DirAvailable", When::Before, no_data, "kubeadm reset, if nothing of it is needed"),
     check("Daemons", When::Running, units, "see journalctl -u NAME, then systemctl restart NAME"),
@@ -139,8 +144,9 @@ fn swap(host: &Host) -> anyhow::Result<String> {
 }
 
 fn address(host: &Host) -> anyhow::Result<String> {
-    let ip = host.address().ip();
-    TcpListener::bind((ip, 0)).map(|_| ip.to_string()).with_context(|| format!("{ip} is not this host's"))
+    let is_foreign = |ip: &std::net::IpAddr| ip.is_loopback() || TcpListener::bind((*ip, 0)).is_err();
+    let foreign = host.addresses().filter(is_foreign).map(|ip| format!("{ip} is not this host's"));
+    none_of(foreign, Vec::from_iter(host.addresses().map(|ip| ip.to_string())).join(", "))
 }
 
 /// Each with the address at which it is reached.

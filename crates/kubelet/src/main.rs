@@ -24,9 +24,12 @@ fn main() -> ExitCode {
 fn run(flags: &Flags) -> anyhow::Result<()> {
     let settings = Settings::load(flags)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build()?;
-    runtime.block_on(async {
+    let ran = runtime.block_on(async {
         let token = daemon::shutdown::token()?;
         kubelet::app::build(settings, &token).await?.run(token).await;
         Ok(())
-    })
+    });
+    // A thread may hang on a volume whose server is away.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    ran
 }

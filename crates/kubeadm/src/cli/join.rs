@@ -34,7 +34,7 @@ pub struct Join {
     #[arg(long)]
     control_plane: bool,
     /// What the uploaded authorities are encrypted with; without it they must have been copied to this host
-    #[arg(long, requires = "control_plane")]
+    #[arg(long)]
     certificate_key: Option<String>,
     /// A JoinConfiguration of kubeadm.k8s.io/v1beta4; flags count more
     #[arg(long)]
@@ -51,6 +51,7 @@ impl Join {
         if let Some(joining) = self.config.as_deref().map(|file| host.overlay(file)).transpose()?.flatten() {
             self.complete(joining, &mut host)?;
         }
+        ensure!(self.control_plane || self.certificate_key.is_none(), "--certificate-key needs --control-plane");
         host.is_control_plane = self.control_plane;
         let endpoint = self.endpoint.as_deref().context("give the host:port of an API server")?;
         let (token, pins) = (self.token.as_ref().context("give --token")?, &self.discovery_token_ca_cert_hash);

@@ -131,10 +131,11 @@ impl Local {
         }
         // Certificates are made for these, so kubeadm must know what the kubelet is told.
         let named = node.kubelet_extra_args.extract_if(.., |arg| arg.name == "node-ip").last();
-        let own: Vec<IpAddr> = match named.filter(|_| self.node_ip.is_empty()) {
+        let mut own: Vec<IpAddr> = match named.filter(|_| self.node_ip.is_empty()) {
             Some(arg) => arg.value.split(',').map(str::parse).collect::<Result<_, _>>().context("node-ip")?,
             None => self.node_ip.clone(),
         };
+        own.retain(|own| !own.is_unspecified());
         let address = |is_ipv6: bool, towards| match own.iter().find(|own| own.is_ipv6() == is_ipv6) {
             Some(own) => Ok(*own),
             None => system::own_address(is_ipv6, towards).context("give --node-ip"),

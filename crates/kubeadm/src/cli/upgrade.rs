@@ -56,6 +56,14 @@ impl Target {
             (new.name(), new.address()) == (now.name(), now.address()),
             "name and address change by `reset` and `join` only"
         );
+        let own: Vec<String> = new.addresses().map(|own| own.to_string()).collect();
+        let added = &mut new.local.node_registration.kubelet_extra_args;
+        added.retain(|arg| arg.name != "node-ip" || !arg.value.split(',').all(|one| own.iter().any(|own| own == one)));
+        let is_kept = |arg| now.local.node_registration.kubelet_extra_args.contains(arg);
+        ensure!(
+            added.iter().all(|arg| arg.name != "node-ip" || is_kept(arg)),
+            "node-ip changes by `reset` and `join` only"
+        );
         new.validate()?;
         new.complete_endpoint();
         Ok(new)
