@@ -203,14 +203,18 @@ impl Executor {
         let started = Instant::now();
         let (mut unsure, mut wait) = (false, ASK_AGAIN);
         loop {
-            match self.send(&op).await {
+            let outcome = match self.send(&op).await {
+                // It is ours. Whoever gave up on reading it would plan as if it were not there, and make another.
+                Err(Error::Conflict { exists: true, .. }) if unsure => {
+                    self.read(&op.target).await.map(|found| found.and_then(|object| written(&op, &object)))
+                }
+                outcome => outcome,
+            };
+            match outcome {
                 Err(Error::Timeout { .. } | Error::Transport { .. }) if started.elapsed() < UNSURE => {
                     unsure = true;
                     tokio::time::sleep(wait).await;
                     wait = (wait * 2).min(ASK_AGAIN_MOST);
-                }
-                Err(Error::Conflict { exists: true, .. }) if unsure => {
-                    return Ok(self.read(&op.target).await?.and_then(|object| written(&op, &object)));
                 }
                 Err(Error::Conflict { exists: true, .. }) => {
                     op.target.name.clear();
