@@ -65,8 +65,9 @@ pub fn a_debugger_joins_a_pod(c: &Cluster) -> anyhow::Result<()> {
     c.apply(&client("ailing"))?;
     c.k("wait pod/ailing --for=condition=Ready --timeout=60s")?;
     // Who attaches is not told what was said before: the debugger waits for a line, from a pipe that stays open.
+    // Its input may be connected a moment before its output is.
     let joined = "exec 3<> <(:); echo >&3; $KUBECTL debug ailing --image=busybox:1.36 --target=shell -q -i \
-        -- sh -c 'read -t 60 line && hostname && ps | grep infinity' <&3";
+        -- sh -c 'read -t 60 line && sleep 1 && hostname && ps | grep infinity' <&3";
     contains(&sh(c, joined)?, &["ailing", "sleep infinity"])?;
     let container = "{.status.ephemeralContainerStatuses[0].state.terminated.exitCode}";
     c.await_json("pod ailing", container, "0")?;
