@@ -24,6 +24,5 @@ async fn serve(flags: Flags) -> anyhow::Result<()> {
     let address = config.bind;
     let server = Server::build(config, stop).await?;
     let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
-    server.run(listener).await;
-    Ok(())
+    server.run(listener).await
 }

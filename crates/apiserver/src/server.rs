@@ -127,7 +127,7 @@ impl Server {
     }
 
     /// Serves on a bound listener until the token is cancelled, then drains.
-    pub async fn run(mut self, listener: TcpListener) {
+    pub async fn run(mut self, listener: TcpListener) -> anyhow::Result<()> {
         let api = self.api;
         self.tasks.spawn(watch_store(api.clone(), self.started.clone()));
         self.tasks.spawn(start(api.clone(), self.started.clone()));
@@ -138,12 +138,17 @@ impl Server {
             porch: self.porch,
         });
         let (stop, grace) = (api.stop.clone(), api.config.grace_period);
-        tokio::join!(serve::run(listener, self.tls, chain, stop, grace), kubernetes::leave(&api));
+        let serving = async {
+            let served = serve::run(listener, self.tls, chain, stop, grace).await;
+            served.inspect_err(|_| api.stop.cancel()).context("cannot accept connections")
+        };
+        let (served, ()) = tokio::join!(serving, kubernetes::leave(&api));
         daemon::notify::stopping();
         if let Some(auditor) = &api.auditor {
             auditor.flush().await;
         }
         self.tasks.shutdown().await;
+        served
     }
 
     pub fn api(&self) -> &Arc<Api> {

@@ -1,24 +1,42 @@
-//! Sends the frames of a long answer many at a time.
+//! Sends the frames of HTTP/2 many at a time.
 //!
-//! HTTP/2 flushes after each frame, which is 16 KiB for most clients: a list of 10,000 pods took 2,500 writes, and woke its
-//! reader as often. Here such frames are encrypted and wait. The flush that follows one is put off, and the connection polled
-//! again; the first flush with no such frame before it is a real one.
+//! HTTP/2 flushes after each frame of data: a list of 10,000 pods took 2,500 writes, and woke its reader as often; so did each
+//! event of a busy watch. Here frames are encrypted and wait. The flush that follows one is put off, and the connection polled
+//! again; the first flush with no frame before it is a real one.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
-/// A shorter write is the end of an answer, or all of it.
 const FULL_FRAME: usize = 16 << 10;
 const MAX_WAITING: usize = 128 << 10;
 
+thread_local! {
+    /// By the connection that is being polled.
+    static IS_PUT_OFF: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Polls a connection over [`Batched`] until it owes no flush. Its task could wake itself instead, but that wakes a thread, too.
+pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output = T> + Send {
+    std::future::poll_fn(move |cx| {
+        loop {
+            let polled = connection.as_mut().poll(cx);
+            if !IS_PUT_OFF.take() || polled.is_ready() {
+                return polled;
+            }
+        }
+    })
+}
+
 pub struct Batched<S> {
     stream: TlsStream<S>,
-    /// Only HTTP/2 flushes whenever it is polled.
-    batches: bool,
+    /// Only HTTP/2 flushes whenever it is polled. Who has agreed on it may still speak HTTP/1.1: the first write tells.
+    batches: Option<bool>,
     /// Bytes since the last real flush.
     waiting: usize,
     has_grown: bool,
@@ -27,8 +45,8 @@ pub struct Batched<S> {
 impl<S> Batched<S> {
     pub fn new(mut stream: TlsStream<S>) -> Self {
         let session = stream.get_mut().1;
-        let batches = session.alpn_protocol() == Some(b"h2");
-        if batches {
+        let batches = (session.alpn_protocol() != Some(b"h2")).then_some(false);
+        if batches.is_none() {
             session.set_buffer_limit(Some(MAX_WAITING + 2 * FULL_FRAME));
         }
         Self { stream, batches, waiting: 0, has_grown: false }
@@ -42,7 +60,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        self.has_grown = self.batches && length >= FULL_FRAME && self.waiting + length <= MAX_WAITING;
+        let batches = *self.batches.get_or_insert_with(|| !parts.iter().any(|part| part.starts_with(b"HTTP/")));
+        self.has_grown = batches && self.waiting + length <= MAX_WAITING;
         if self.has_grown {
             let taken = self.stream.get_mut().1.writer().write_vectored(parts)?;
             self.waiting += taken;
@@ -63,8 +82,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        IS_PUT_OFF.set(self.has_grown);
         if std::mem::take(&mut self.has_grown) {
-            cx.waker().wake_by_ref();
             return Poll::Ready(Ok(()));
         }
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;

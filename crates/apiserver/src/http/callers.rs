@@ -57,6 +57,10 @@ impl Caller {
         self.has_asked.store(true, Ordering::Relaxed);
     }
 
+    pub fn has_asked(&self) -> bool {
+        self.has_asked.load(Ordering::Relaxed)
+    }
+
     pub fn note_authenticated(&self) {
         self.is_known.store(true, Ordering::Relaxed);
     }
@@ -69,7 +73,7 @@ impl Caller {
     /// Ends when the connection is to be closed.
     pub async fn dismissed(&self) {
         let is_displaced = tokio::time::timeout(SILENCE, self.displaced.notified()).await.is_ok();
-        if !is_displaced && self.has_asked.load(Ordering::Relaxed) {
+        if !is_displaced && self.has_asked() {
             self.displaced.notified().await;
         }
     }

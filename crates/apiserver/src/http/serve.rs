@@ -18,10 +18,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::batch::Batched;
+use super::batch::{self, Batched};
 use super::callers::{Caller, Callers};
 use super::chain::Chain;
-use super::porch::Porch;
+use super::porch::{self, Porch, Socket};
 use super::stall;
 use crate::authn::{Certified, User, x509};
 
@@ -45,11 +45,27 @@ pub async fn run(
     chain: Arc<Chain>,
     stop: CancellationToken,
     grace_period: Duration,
+) -> std::io::Result<()> {
+    let (listener, served) = (listener.into_std()?, chain.clone());
+    let accepting = async move {
+        accept(TcpListener::from_std(listener)?, tls, served, stop, grace_period).await;
+        Ok(())
+    };
+    chain.porch.run(accepting).await.unwrap_or_else(|| Err(std::io::Error::other("accepting has panicked")))
+}
+
+async fn accept(
+    listener: TcpListener,
+    tls: Arc<ServerConfig>,
+    chain: Arc<Chain>,
+    stop: CancellationToken,
+    grace_period: Duration,
 ) {
     let acceptor = TlsAcceptor::from(tls);
     let graceful = GracefulShutdown::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
     loop {
+        porch::give_way();
         let (stream, peer) = tokio::select! {
             () = stop.cancelled() => break,
             accepted = listener.accept() => match accepted {
@@ -66,11 +82,12 @@ pub async fn run(
             continue;
         };
         let (acceptor, chain, watcher) = (acceptor.clone(), chain.clone(), graceful.watcher());
-        tokio::spawn(async move {
+        let (host, asker) = (chain.clone(), caller.clone());
+        let whole = Box::pin(async move {
             let _place = place;
             let served = async {
                 if let Some(stream) = handshake(&chain.porch, &acceptor, stream, peer).await {
-                    stall::bounded(connection(stream, caller.clone(), chain, watcher)).await;
+                    stall::bounded(connection(stream, caller.clone(), chain.clone(), watcher)).await;
                 }
             };
             tokio::select! {
@@ -78,6 +95,7 @@ pub async fn run(
                 () = caller.dismissed() => {}
             }
         });
+        tokio::spawn(async move { host.porch.receive(whole, || asker.has_asked()).await });
     }
     drop(listener);
     if tokio::time::timeout(grace_period, graceful.shutdown()).await.is_err() {
@@ -90,10 +108,11 @@ async fn handshake(
     acceptor: &TlsAcceptor,
     stream: TcpStream,
     peer: SocketAddr,
-) -> Option<TlsStream<TcpStream>> {
+) -> Option<TlsStream<Socket>> {
     // Small frames of a watch must not wait for each other.
     let _ = stream.set_nodelay(true);
-    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, porch.run(acceptor.accept(stream))).await.ok()??;
+    let socket = porch.socket(stream, peer.ip().to_canonical());
+    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()?;
     shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
 }
 
@@ -128,16 +147,18 @@ impl Peer {
 }
 
 async fn connection(
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<Socket>,
     caller: Arc<Caller>,
     chain: Arc<Chain>,
     watcher: hyper_util::server::graceful::Watcher,
 ) {
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
+    let mut builder = Builder::new(stall::Executor(chain.porch.inside.clone()));
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (chain, peer, caller) = (chain.clone(), peer.clone(), caller.clone());
         caller.note_request();
         async move {
+            porch::let_in().await;
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
             let named = named.or_else(|| peer.expired_node(&chain, request.uri().path()));
@@ -149,7 +170,6 @@ async fn connection(
             Ok::<_, Infallible>(response)
         }
     });
-    let mut builder = Builder::new(stall::Executor);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder
         .http2()
@@ -160,7 +180,7 @@ async fn connection(
         .max_local_error_reset_streams(MAX_GIVEN_UP)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(Batched::new(stream)), service);
-    if let Err(error) = watcher.watch(connection.into_owned()).await {
+    if let Err(error) = batch::flushing(Box::pin(watcher.watch(connection.into_owned()))).await {
         tracing::debug!(%error, "connection ended");
     }
 }

@@ -75,12 +75,12 @@ pub async fn bounded(task: impl Future) {
 }
 
 /// Gives each stream of HTTP/2 such a task.
-#[derive(Clone, Copy)]
-pub struct Executor;
+#[derive(Clone)]
+pub struct Executor(pub tokio::runtime::Handle);
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
-        tokio::spawn(bounded(task));
+        self.0.spawn(bounded(task));
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>
     let mut backoff = BACKOFF_MIN;
     let mut last = None;
     for attempt in 0.. {
-        match timeout_at(deadline, call(attempt)).await {
+        match timeout_at(deadline, Box::pin(call(attempt))).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) if passes(&error) && Instant::now() + backoff < deadline => {
                 tracing::debug!(%error, attempt, "the store did not answer; trying again");

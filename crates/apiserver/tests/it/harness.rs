@@ -149,7 +149,8 @@ impl Harness {
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         let stop = CancellationToken::new();
         let server = Server::build(config, stop.clone()).await.expect("the server builds");
-        let (api, server) = (server.api().clone(), tokio::spawn(server.run(listener)));
+        let (api, server) =
+            (server.api().clone(), tokio::spawn(async { server.run(listener).await.expect("it serves") }));
         let ((dir, store, store_url), authority) = (shared, Authority::load(&ca).expect("its own authority"));
         Self { dir, url, authority, ca, flags, api, stop, server, store, store_url }
     }

@@ -9,7 +9,8 @@ use tokio_rustls::client::TlsStream;
 
 use crate::harness::Harness;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The server gives half a head 30 s, on threads whose clock a test cannot move.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn tcp(h: &Harness) -> TcpStream {
     TcpStream::connect(("127.0.0.1", h.port())).await.expect("it listens")
@@ -81,9 +82,6 @@ async fn the_silent_and_the_slow_keep_nobody_out_and_are_let_go() {
         slow.push(stream);
     }
     assert_eq!(h.admin().get("/api/v1/namespaces").await.0, 200);
-    tokio::time::pause();
-    tokio::time::advance(Duration::from_secs(31)).await;
-    tokio::time::resume();
     for (silent, slow) in silent.into_iter().zip(slow) {
         assert!(answer(silent, b"").await.is_empty() && !answer(slow, b"").await.contains("gitVersion"));
     }

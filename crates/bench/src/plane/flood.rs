@@ -1,6 +1,7 @@
 //! What a user notices of strangers: the 99th percentile of its requests while they are at it, and while they are not, by turns.
 //!
-//! Real strangers have processors of their own. These run on one thread, which gets what the others leave.
+//! Real strangers have processors of their own. These run on one thread, which gets what the others leave, and offers
+//! its processor at every step: the kernel would let even such a thread keep it until the next tick.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -130,7 +131,12 @@ impl Flood {
         let stranger = async || {
             while !stop.is_cancelled() {
                 // They are refused in all sorts of ways.
-                let _ = self.attempt(target, sent.as_bytes()).await;
+                let mut attempt = std::pin::pin!(self.attempt(target, sent.as_bytes()));
+                let step = std::future::poll_fn(|cx| {
+                    std::thread::yield_now();
+                    attempt.as_mut().poll(cx)
+                });
+                let _ = step.await;
             }
         };
         let all = futures::future::join_all((0..self.strangers).map(|_| stranger()));
@@ -156,7 +162,11 @@ impl Flood {
     ) -> std::io::Result<()> {
         loop {
             target.attempts.fetch_add(1, Ordering::Relaxed);
-            stream.write_all(sent).await.and(stream.flush().await)?;
+            for piece in sent.chunks(32 << 10) {
+                stream.write_all(piece).await?;
+                std::thread::yield_now();
+            }
+            stream.flush().await?;
             if self.leaves || stream.read(&mut [0; 2048]).await? == 0 || !self.has_tls {
                 return Ok(());
             }
