@@ -39,11 +39,24 @@ impl Iptables {
         finished(self.command, output).map(|_| true)
     }
 
-    /// `MASQUERADE --random-fully` came with 1.6.2.
-    pub async fn has_random_fully(self) -> Result<bool, Error> {
+    pub async fn abilities(self) -> Result<Abilities, Error> {
         let output = finished(self.command, run(self.command, &["--version"], None).await?)?;
-        Ok(version(&String::from_utf8_lossy(&output.stdout)) >= Some([1, 6, 2]))
+        let version = version(&String::from_utf8_lossy(&output.stdout));
+        Ok(Abilities { random_fully: version >= Some([1, 6, 2]), any_mask: version != Some([1, 8, 7]) })
     }
+}
+
+/// What not every version can do.
+#[derive(Debug, Clone, Copy)]
+pub struct Abilities {
+    /// `MASQUERADE --random-fully`, which came with 1.6.2.
+    pub random_fully: bool,
+    /// Masks of addresses that are no prefixes, which 1.8.7 gets wrong.
+    pub any_mask: bool,
+}
+
+impl Abilities {
+    pub const ALL: Self = Self { random_fully: true, any_mask: true };
 }
 
 /// From `iptables v1.8.9 (nf_tables)`.

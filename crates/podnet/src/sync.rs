@@ -25,7 +25,8 @@ pub struct Network {
 impl Network {
     /// `lost` is notified when something that was brought about is gone.
     pub async fn new(config: Config, lost: Arc<Notify>) -> anyhow::Result<Self> {
-        let random_fully = Iptables::V4.has_random_fully().await.context("iptables is needed")?;
+        let random_fully =
+            Iptables::V4.abilities().await.map(|able| able.random_fully).context("iptables is needed")?;
         Ok(Self { config, netlink: Netlink::connect(lost)?, random_fully, written: [None, None] })
     }
 

@@ -17,6 +17,9 @@ use proxy::kernel::Kernel;
 use proxyrules::{Config, Family, LocalDetector, Mode, Model, Observed, Sync};
 use serde_json::{Value, json};
 
+/// The endpoints are spread over so many: with 10,000 Services ours has a hundred, as many as a node has pods.
+const NODES: u32 = 300;
+
 /// Measures kube-proxy's syncs
 #[derive(Debug, Parser)]
 struct Flags {
@@ -97,7 +100,7 @@ impl Run<'_> {
     }
 
     fn config(&self) -> Config {
-        let mut config = Config::new(self.kernel.family, "node");
+        let mut config = Config::new(self.kernel.family, "node-0");
         config.mode = self.kernel.mode;
         config.local_detector = LocalDetector::Cidr("10.128.0.0/9".parse().expect("a network"));
         config
@@ -150,10 +153,12 @@ fn service(number: u32) -> Service {
 fn slice(number: u32, endpoints: u32) -> EndpointSlice {
     let name = format!("service-{number}");
     let ip = |endpoint| Ipv4Addr::from_bits(Ipv4Addr::new(10, 128, 0, 1).to_bits() + number * 64 + endpoint);
+    let node = |endpoint| format!("node-{}", (number * endpoints + endpoint) % NODES);
+    let endpoint = |endpoint| json!({"addresses": [ip(endpoint)], "nodeName": node(endpoint)});
     let object = json!({
         "addressType": "IPv4",
         "metadata": {"namespace": "bench", "name": name, "labels": {"kubernetes.io/service-name": name}},
-        "endpoints": (0..endpoints).map(|endpoint| json!({"addresses": [ip(endpoint)]})).collect::<Vec<_>>(),
+        "endpoints": (0..endpoints).map(endpoint).collect::<Vec<_>>(),
         "ports": [{"name": "http", "port": 8080}],
     });
     serde_json::from_value(object).expect("an EndpointSlice")

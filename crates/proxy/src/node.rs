@@ -45,7 +45,12 @@ impl Facts {
 }
 
 /// The configuration of the rules of one family.
-pub fn rules_config(config: &Config, facts: &Facts, family: Family, random_fully: bool) -> proxyrules::Config {
+pub fn rules_config(
+    config: &Config,
+    facts: &Facts,
+    family: Family,
+    abilities: netfilter::Abilities,
+) -> proxyrules::Config {
     let mut rules = proxyrules::Config::new(family, &config.node_name);
     rules.mode = config.mode;
     rules.zone.clone_from(&facts.zone);
@@ -54,7 +59,10 @@ pub fn rules_config(config: &Config, facts: &Facts, family: Family, random_fully
     rules.local_detector = local_detector(config, facts, family);
     rules.masquerade_bit = config.masquerade_bit;
     rules.masquerade_all = config.masquerade_all;
-    rules.random_fully = random_fully;
+    rules.random_fully = abilities.random_fully;
+    if !abilities.any_mask {
+        rules.compact_above = usize::MAX;
+    }
     rules.localhost_node_ports = config.localhost_node_ports;
     rules.node_port_addresses = node_port_addresses(&config.node_port_addresses, &rules.node_ips, family);
     rules

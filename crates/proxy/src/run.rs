@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::watcher;
-use netfilter::{Iptables, nft};
+use netfilter::{Abilities, Iptables, nft};
 use proxyrules::{Family, Mode, ServiceKey};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ type Proxiers = Arc<[Arc<Proxier>]>;
 
 /// Runs until the token is cancelled.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
-    let random_fully = has_random_fully(config.mode).await?;
+    let abilities = abilities(config.mode).await?;
     let client = client::connect(&config.kubeconfig, "kube-proxy")?;
     let side = daemon::health::Health::new();
     let metrics = side.metrics().register(Metrics::register);
@@ -42,7 +42,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         () = token.cancelled() => return Ok(()),
         facts = wait => facts.context("the watch of the node ended")?.clone().unwrap_or_default(),
     };
-    let proxiers = proxiers(&config, &first, random_fully, &proxy_health, &metrics)?;
+    let proxiers = proxiers(&config, &first, abilities, &proxy_health, &metrics)?;
     let services = watch_services(&client, proxiers.clone(), &token);
     let slices = watch_slices(&client, proxiers.clone(), &token);
     tokio::select! {
@@ -57,7 +57,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         tokio::spawn(async move { proxier.run(health, token).await })
     };
     let loops: Vec<_> = proxiers.iter().map(&mut spawn).collect();
-    follow_node(&config, facts, random_fully, &proxiers, &token).await;
+    follow_node(&config, facts, abilities, &proxiers, &token).await;
     for running in loops {
         running.await.context("a sync loop failed")?;
     }
@@ -66,10 +66,12 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 }
 
 /// Also finds out early that the mode's command is missing.
-async fn has_random_fully(mode: Mode) -> anyhow::Result<bool> {
+async fn abilities(mode: Mode) -> anyhow::Result<Abilities> {
     match mode {
-        Mode::Iptables => Iptables::V4.has_random_fully().await.context("iptables is needed"),
-        Mode::Nftables => nft::list_chains(Family::V4.nft()).await.map(|_| true).context("nftables is needed"),
+        Mode::Iptables => Iptables::V4.abilities().await.context("iptables is needed"),
+        Mode::Nftables => {
+            nft::list_chains(Family::V4.nft()).await.map(|_| Abilities::ALL).context("nftables is needed")
+        }
     }
 }
 
@@ -96,7 +98,7 @@ async fn serve(
 fn proxiers(
     config: &Config,
     facts: &Facts,
-    random_fully: bool,
+    abilities: Abilities,
     health: &Arc<ProxyHealth>,
     metrics: &Metrics,
 ) -> anyhow::Result<Proxiers> {
@@ -106,7 +108,7 @@ fn proxiers(
         families.push(Family::V6);
     }
     let build = |family| {
-        let rules = rules_config(config, facts, family, random_fully);
+        let rules = rules_config(config, facts, family, abilities);
         if rules.serves_localhost() {
             let path = "/proc/sys/net/ipv4/conf/all/route_localnet";
             std::fs::write(path, "1").with_context(|| format!("cannot let node ports answer on loopback: {path}"))?;
@@ -164,7 +166,7 @@ fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationT
 async fn follow_node(
     config: &Config,
     mut facts: watch::Receiver<Option<Facts>>,
-    random_fully: bool,
+    abilities: Abilities,
     proxiers: &Proxiers,
     token: &CancellationToken,
 ) {
@@ -175,7 +177,7 @@ async fn follow_node(
         }
         let facts = facts.borrow_and_update().clone().unwrap_or_default();
         for proxier in proxiers.iter().filter(|_| facts.suffice(config)) {
-            proxier.node_changed(rules_config(config, &facts, proxier.family(), random_fully));
+            proxier.node_changed(rules_config(config, &facts, proxier.family(), abilities));
         }
     }
 }

@@ -130,6 +130,8 @@ pub struct Config {
     pub localhost_node_ports: bool,
     /// conntrack is told to be liberal about TCP windows, so INVALID packets need no dropping.
     pub conntrack_tcp_be_liberal: bool,
+    /// With more service ports and endpoints than these together, the iptables mode has its compact layout.
+    pub compact_above: usize,
 }
 
 impl Config {
@@ -148,12 +150,22 @@ impl Config {
             node_port_addresses: NodePortAddresses::All,
             localhost_node_ports: family == Family::V4,
             conntrack_tcp_be_liberal: false,
+            compact_above: 1_000,
         }
     }
 
     /// The mark as rules write it: `0x4000`.
     pub(crate) fn mark(&self) -> String {
         format!("{:#x}", 1u32 << (self.masquerade_bit & 31))
+    }
+
+    /// Matches for what is masqueraded on its way to a cluster IP, after a space; None when nothing is. What comes from
+    /// elsewhere than a pod could not be routed back from another node.
+    pub(crate) fn if_masqueraded(&self) -> Option<String> {
+        if self.masquerade_all {
+            return Some(String::new());
+        }
+        self.local_detector.if_not_local().map(|matches| format!(" {matches}"))
     }
 
     /// Does a node port answer on loopback? Only IPv4 can be routed from 127.0.0.1, and as upstream's, the nftables mode

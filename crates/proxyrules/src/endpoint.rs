@@ -32,6 +32,8 @@ pub struct Endpoint {
     pub address: SocketAddr,
     /// On this node.
     pub local: bool,
+    /// On another node. One that names no node is neither.
+    pub remote: bool,
     pub ready: bool,
     pub serving: bool,
     pub terminating: bool,
@@ -80,6 +82,7 @@ fn endpoint(endpoint: &ApiEndpoint, port: u16, family: Family, node_name: &str) 
     Some(Endpoint {
         address: SocketAddr::new(ip, port),
         local: endpoint.node_name.as_deref() == Some(node_name),
+        remote: endpoint.node_name.as_deref().is_some_and(|name| name != node_name),
         ready,
         serving: conditions.and_then(|c| c.serving).unwrap_or(ready),
         terminating: conditions.and_then(|c| c.terminating).unwrap_or(false),

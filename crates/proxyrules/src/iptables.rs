@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base;
+use crate::buckets::{self, CLUSTER_IPS};
 use crate::config::Config;
 use crate::names::{ServiceKey, is_service_chain};
 use crate::observed::Observed;
@@ -16,16 +17,32 @@ pub(crate) struct Iptables {
     fragments: BTreeMap<ServiceKey, Fragments>,
     touched: BTreeSet<(Table, String)>,
     shared_changed: [bool; SHARED.len()],
+    compact: bool,
+    changed_buckets: BTreeSet<u8>,
 }
 
 impl Iptables {
+    /// Tells whether that is another layout than before; then all Services are to be replaced.
+    pub fn set_compact(&mut self, compact: bool, config: &Config) -> bool {
+        if std::mem::replace(&mut self.compact, compact) == compact {
+            return false;
+        }
+        self.shared_changed.fill(true);
+        self.changed_buckets.extend(0..buckets::COUNT);
+        self.put(CLUSTER_IPS.to_owned(), compact.then(|| buckets::dispatch(config)));
+        true
+    }
+
     /// Takes the ports that a Service has now; none when it is gone.
     pub fn replace(&mut self, key: &ServiceKey, ports: &[Decided<'_>], config: &Config) {
         let mut new = Fragments::default();
-        ports.iter().for_each(|port| render(port, config, &mut new));
+        ports.iter().for_each(|port| render(port, config, self.compact, &mut new));
         let old = self.fragments.remove(key).unwrap_or_default();
         for (changed, shared) in self.shared_changed.iter_mut().zip(&SHARED) {
             *changed |= (shared.part)(&old) != (shared.part)(&new);
+        }
+        if old.bucket != new.bucket {
+            self.changed_buckets.extend(old.bucket.iter().chain(&new.bucket).map(|(bucket, _)| bucket));
         }
         self.replace_chains(&old, &new);
         if !ports.is_empty() {
@@ -40,6 +57,7 @@ impl Iptables {
             self.rules.set(shared.table, shared.chain, self.shared_body(shared, config));
             self.touched.insert((shared.table, shared.chain.to_owned()));
         }
+        self.fill_buckets();
         let touched = std::mem::take(&mut self.touched);
         let mut change = Change::default();
         for (table, chain) in &touched {
@@ -53,6 +71,8 @@ impl Iptables {
 
     /// Writes every chain, puts back the jumps that are missing, and deletes chains of ports that no longer exist.
     pub fn everything(&mut self, config: &Config, observed: &Observed) -> String {
+        self.fill_buckets();
+        self.put(CLUSTER_IPS.to_owned(), self.compact.then(|| buckets::dispatch(config)));
         self.touched.clear();
         self.shared_changed = Default::default();
         base::render(config, &mut self.rules);
@@ -78,20 +98,48 @@ impl Iptables {
 
     fn replace_chains(&mut self, old: &Fragments, new: &Fragments) {
         for (chain, _) in &old.chains {
-            if !new.chains.iter().any(|(kept, _)| kept == chain) && self.rules.remove(Table::Nat, chain) {
-                self.touched.insert((Table::Nat, chain.clone()));
+            if !new.chains.iter().any(|(kept, _)| kept == chain) {
+                self.put(chain.clone(), None);
             }
         }
         for (chain, body) in &new.chains {
-            if self.rules.set(Table::Nat, chain, body.clone()) {
-                self.touched.insert((Table::Nat, chain.clone()));
+            self.put(chain.clone(), Some(body.clone()));
+        }
+    }
+
+    fn fill_buckets(&mut self) {
+        let changed = std::mem::take(&mut self.changed_buckets);
+        if changed.is_empty() {
+            return;
+        }
+        let mut bodies: BTreeMap<u8, String> = changed.into_iter().map(|bucket| (bucket, String::new())).collect();
+        for (bucket, lines) in self.fragments.values().filter_map(|fragments| fragments.bucket.as_ref()) {
+            if let Some(body) = bodies.get_mut(bucket) {
+                body.push_str(lines);
             }
+        }
+        for (bucket, body) in bodies {
+            self.put(buckets::chain(bucket), self.compact.then_some(body));
+        }
+    }
+
+    /// A chain of the nat table, or its end.
+    fn put(&mut self, chain: String, body: Option<String>) {
+        let has_changed = match body {
+            Some(body) => self.rules.set(Table::Nat, &chain, body),
+            None => self.rules.remove(Table::Nat, &chain),
+        };
+        if has_changed {
+            self.touched.insert((Table::Nat, chain));
         }
     }
 
     fn shared_body(&self, shared: &Shared, config: &Config) -> String {
         let mut body: String = self.fragments.values().map(shared.part).collect();
         if shared.table == Table::Nat && shared.chain == base::SERVICES {
+            if self.compact {
+                body.insert_str(0, &format!("-A {} -j {CLUSTER_IPS}\n", base::SERVICES));
+            }
             body.push_str(&base::node_port_jumps(config));
         }
         body

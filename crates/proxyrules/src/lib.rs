@@ -6,6 +6,7 @@
 //! marks and probabilities are the ones that kube-proxy users know from `iptables-save`.
 
 mod base;
+mod buckets;
 mod config;
 mod conntrack;
 mod endpoint;

@@ -198,6 +198,12 @@ impl Model {
 
     /// Renders the dirty Services into `rules`.
     fn update(&mut self) -> Vec<StaleFlow> {
+        let is_large = self.is_large();
+        if let Rules::Iptables(rules) = &mut self.rules
+            && rules.set_compact(is_large, &self.config)
+        {
+            self.dirty.extend(self.services.keys().cloned());
+        }
         let mut stale = BTreeSet::new();
         for key in std::mem::take(&mut self.dirty) {
             let new = self.render_service(&key);
@@ -208,6 +214,11 @@ impl Model {
             }
         }
         stale.into_iter().collect()
+    }
+
+    fn is_large(&self) -> bool {
+        let endpoints = self.slices.values().flat_map(|(_, ports)| ports.values().flatten()).map(drop);
+        self.services.values().flatten().map(drop).chain(endpoints).nth(self.config.compact_above).is_some()
     }
 
     fn render_service(&mut self, key: &ServiceKey) -> Rendered {

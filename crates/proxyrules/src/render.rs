@@ -3,11 +3,15 @@
 //! The way of a packet: KUBE-SERVICES finds the port by destination. Traffic to the cluster IP goes to the chain of the
 //! internal policy (KUBE-SVC: endpoints anywhere, KUBE-SVL: on this node). External traffic goes through KUBE-EXT,
 //! which decides on masquerade, to the chain of the external policy. Either picks a KUBE-SEP chain, which does the DNAT.
+//!
+//! The kernel checks every rule of a table whenever one is added. So a large cluster has the *compact* layout, with a third of
+//! the rules: cluster IPs are in [`buckets`], without comments, and an endpoint that needs nothing but the DNAT has no chain.
 
 use std::fmt::Write;
 use std::net::IpAddr;
 
 use crate::base::{EXTERNAL_SERVICES, MARK_MASQ, NODE_PORTS, PROXY_FIREWALL, SERVICES};
+use crate::buckets;
 use crate::config::Config;
 use crate::endpoint::Endpoint;
 use crate::names::{ServiceChains, endpoint_chain};
@@ -18,6 +22,8 @@ use crate::topology::Decided;
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Fragments {
     pub nat_services: String,
+    /// In the compact layout: the bucket of the cluster IP, and lines for it.
+    pub bucket: Option<(u8, String)>,
     pub nat_node_ports: String,
     pub filter_services: String,
     pub filter_external: String,
@@ -28,9 +34,9 @@ pub(crate) struct Fragments {
 }
 
 /// Appends the rules of a service port to `out`.
-pub(crate) fn render(decided: &Decided<'_>, config: &Config, out: &mut Fragments) {
+pub(crate) fn render(decided: &Decided<'_>, config: &Config, compact: bool, out: &mut Fragments) {
     let Decided { service, used, health_check_node_port } = decided;
-    let port = Port::new(decided, config);
+    let port = Port::new(decided, config, compact);
     port.health_check(*health_check_node_port, out);
     port.cluster_ip(out);
     port.external_ips(out);
@@ -39,13 +45,14 @@ pub(crate) fn render(decided: &Decided<'_>, config: &Config, out: &mut Fragments
     port.external_chain(out);
     port.policy_chain(&port.chains.cluster, service.uses_cluster_endpoints(), &used.cluster, out);
     port.policy_chain(&port.chains.local, service.uses_local_endpoints(), &used.local, out);
-    used.reachable.iter().for_each(|endpoint| port.endpoint(endpoint, out));
+    used.reachable.iter().filter(|endpoint| port.has_chain(endpoint)).for_each(|endpoint| port.endpoint(endpoint, out));
 }
 
 /// A service port with everything the rules derive from it.
 struct Port<'a> {
     service: &'a ServicePort,
     config: &'a Config,
+    compact: bool,
     name: String,
     chains: ServiceChains,
     has_any: bool,
@@ -55,7 +62,7 @@ struct Port<'a> {
 }
 
 impl<'a> Port<'a> {
-    fn new(Decided { service, used, .. }: &Decided<'a>, config: &'a Config) -> Self {
+    fn new(Decided { service, used, .. }: &Decided<'a>, config: &'a Config, compact: bool) -> Self {
         let name = service.name.to_string();
         let by_policy = |local: bool| !used.of_policy(local).is_empty();
         Self {
@@ -67,6 +74,7 @@ impl<'a> Port<'a> {
             source_ranges_apply: used.any && !service.load_balancer_ips.is_empty() && !service.source_ranges.is_empty(),
             service,
             config,
+            compact,
         }
     }
 
@@ -74,6 +82,12 @@ impl<'a> Port<'a> {
     fn destination(&self, ip: IpAddr) -> String {
         let protocol = self.service.protocol.as_lower();
         format!("-m {protocol} -p {protocol} -d {ip} --dport {}", self.service.port)
+    }
+
+    /// An endpoint's chain remembers clients, and masquerades the endpoint's own packets. Those of another node's pod come
+    /// here unmasqueraded only by an external address with the policy `Local`.
+    fn has_chain(&self, endpoint: &Endpoint) -> bool {
+        !self.compact || !endpoint.remote || self.service.external_local || self.service.affinity_seconds.is_some()
     }
 
     fn internal_chain(&self) -> &str {
@@ -109,7 +123,10 @@ impl<'a> Port<'a> {
 
     fn cluster_ip(&self, out: &mut Fragments) {
         let destination = self.destination(self.service.cluster_ip);
-        if self.has_internal {
+        if self.has_internal && self.compact {
+            let (bucket, lines) = out.bucket.get_or_insert((buckets::of(self.service.cluster_ip), String::new()));
+            line(lines, format_args!("-A {} {destination} -j {}", buckets::chain(*bucket), self.internal_chain()));
+        } else if self.has_internal {
             let chain = self.internal_chain();
             line(
                 &mut out.nat_services,
@@ -242,20 +259,15 @@ impl<'a> Port<'a> {
             return;
         }
         let mut body = String::new();
-        if chain == self.internal_chain() {
+        if chain == self.internal_chain() && !self.compact {
             self.masquerade(chain, &mut body);
         }
         self.balance(chain, endpoints, &mut body);
         out.chains.push((chain.to_owned(), body));
     }
 
-    /// What comes to the cluster IP from elsewhere than a pod could not be routed back from another node.
     fn masquerade(&self, chain: &str, body: &mut String) {
-        let matches = match self.config.local_detector.if_not_local() {
-            _ if self.config.masquerade_all => String::new(),
-            Some(not_local) => format!(" {not_local}"),
-            None => return,
-        };
+        let Some(matches) = self.config.if_masqueraded() else { return };
         let destination = self.destination(self.service.cluster_ip);
         let name = &self.name;
         line(
@@ -276,12 +288,17 @@ impl<'a> Port<'a> {
             line(body, format_args!("-A {chain} -m comment --comment {comment} {recent} -j {sep}"));
         }
         for (i, endpoint) in endpoints.iter().enumerate() {
-            let (comment, sep) = (comment(endpoint), sep(endpoint));
             let chance = match endpoints.len() - i {
                 1 => String::new(),
                 left => format!("-m statistic --mode random --probability {} ", probability(left)),
             };
-            line(body, format_args!("-A {chain} -m comment --comment {comment} {chance}-j {sep}"));
+            if self.has_chain(endpoint) {
+                let (comment, sep) = (comment(endpoint), sep(endpoint));
+                line(body, format_args!("-A {chain} -m comment --comment {comment} {chance}-j {sep}"));
+            } else {
+                let (protocol, address) = (self.service.protocol.as_lower(), endpoint.address);
+                line(body, format_args!("-A {chain} -p {protocol} {chance}-j DNAT --to-destination {address}"));
+            }
         }
     }
 

@@ -75,10 +75,11 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
     tokio::join!(proxier.run(Some(ServiceHealth::new(health)), token.clone()), testing);
 }
 
-/// Each mode on a node of its own, side by side.
+/// Each mode and layout on a node of its own, side by side.
 fn in_both_modes(family: Family, test: impl AsyncFn(Case, &Namespace) + Sync) {
     std::thread::scope(|scope| {
-        for case in Mode::ALL.map(|mode| Case { mode, family }) {
+        for (mode, compact) in [(Mode::Iptables, false), (Mode::Iptables, true), (Mode::Nftables, false)] {
+            let case = Case { mode, family, compact };
             let test = &test;
             scope.spawn(move || in_namespace(async || test(case, &case.pod()).await));
         }

@@ -37,9 +37,10 @@ fn client(to: SocketAddr, reports: &mpsc::UnboundedSender<()>) -> usize {
     made
 }
 
-/// Endpoints come, go and are all replaced, affinity is turned on and off, and now and then everything is written anew.
+/// Endpoints come, go and are all replaced, affinity is turned on and off, the layout changes, and now and then everything is written anew.
 async fn change(case: Case, model: &mut Model, number: usize) {
-    let kernel = Kernel { mode: case.mode, family: case.family };
+    let (kernel, case) = (Kernel { mode: case.mode, family: case.family }, Case { compact: number % 8 >= 4, ..case });
+    model.set_config(case.config());
     let hosts: Vec<_> = HOSTS.into_iter().cycle().skip(number).take(1 + number * 3 % HOSTS.len()).collect();
     let affinity = if number % 7 == 6 { "ClientIP" } else { "None" };
     model.apply_service(&case.service(json!({"type": "NodePort", "sessionAffinity": affinity})));

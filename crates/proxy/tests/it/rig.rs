@@ -19,11 +19,13 @@ pub const HOSTS: [u8; 4] = [5, 6, 7, 8];
 pub struct Case {
     pub mode: Mode,
     pub family: Family,
+    /// The layout that the iptables mode has in a large cluster.
+    pub compact: bool,
 }
 
 impl Case {
     pub fn v4(mode: Mode) -> Self {
-        Self { mode, family: Family::V4 }
+        Self { mode, family: Family::V4, compact: false }
     }
 
     pub fn host(self, host: u8) -> IpAddr {
@@ -55,6 +57,7 @@ impl Case {
             local_detector: LocalDetector::Cidr(self.network(244, 0).parse().expect("a network")),
             node_ips: [self.node()].into(),
             random_fully: true,
+            compact_above: if self.compact { 0 } else { usize::MAX },
             ..Config::new(self.family, "node")
         }
     }
@@ -98,7 +101,8 @@ impl Case {
     }
 
     pub fn slice(self, hosts: &[u8]) -> EndpointSlice {
-        let endpoint = |host: &u8| json!({"addresses": [self.host(*host)], "nodeName": "node"});
+        let node = |host: u8| if self.compact && host != HOSTS[0] { "other" } else { "node" };
+        let endpoint = |host: &u8| json!({"addresses": [self.host(*host)], "nodeName": node(*host)});
         let port = |(name, protocol)| json!({"name": name, "port": POD_PORT, "protocol": protocol});
         let ports = [("t", "TCP"), ("u", "UDP"), ("s", "SCTP")].map(port);
         serde_json::from_value(json!({

@@ -1,6 +1,6 @@
 //! A sync writes the chains that changed and deletes the ones that went, and leaves the rest alone.
 
-use proxyrules::{Observed, ServiceKey, cleanup};
+use proxyrules::{Config, Observed, ServiceKey, cleanup};
 use serde_json::json;
 
 use crate::fixture::{config, model, service, slice};
@@ -63,4 +63,31 @@ fn cleanup_removes_ours_and_nothing_else() {
                     -D PREROUTING -m comment --comment \"a b\" -j KUBE-SERVICES\n\
                     -X KUBE-MARK-MASQ\n-X KUBE-SERVICES\nCOMMIT\n";
     assert_eq!(cleanup(save), expected);
+}
+
+#[test]
+fn a_large_cluster_rewrites_one_bucket_and_a_small_one_has_none() {
+    let numbered = |n: u8| {
+        let (name, endpoint) = (format!("svc{n}"), format!("10.180.0.{n}"));
+        (service("ns", &name, &format!("172.30.0.{n}"), json!({})), slice("ns", &name, &[(&endpoint, "b", json!({}))]))
+    };
+    let config = Config { compact_above: 2, ..config() };
+    let mut model = model(config, &[], &[]);
+    model.full_sync(&Observed::default());
+    let mut add = |n| {
+        let (service, slice) = numbered(n);
+        model.apply_service(&service);
+        model.apply_slice(&slice);
+        (model.sync().restore.expect("a change"), model.rules().cloned())
+    };
+    let ((_, small), (grown, _), (one_more, _)) = (add(1), add(2), add(130));
+    assert!(grown.contains("-X KUBE-SEP-") && !grown.contains("-j KUBE-SEP-"), "{grown}");
+    assert_eq!(chains_named(&one_more).len(), 2, "{one_more}");
+    assert_eq!(one_more.matches("-A KUBE-SVC-IPS-2 ").count(), 2, "{one_more}");
+    for n in [2, 130] {
+        model.delete_service(&ServiceKey::new("ns", format!("svc{n}")));
+        model.delete_slice(&proxyrules::SliceKey::of(&numbered(n).1));
+    }
+    assert!(model.sync().restore.expect("a change").contains("-X KUBE-SVC-IPS-127\n"));
+    assert_eq!(model.rules().cloned(), small);
 }

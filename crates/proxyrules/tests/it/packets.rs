@@ -1,5 +1,5 @@
 //! What packets experience: the rules are judged by their effect, whatever their text, and must have the same in
-//! both modes.
+//! both modes, and in both layouts of iptables.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -22,6 +22,7 @@ const LOCAL: [&str; 2] = [NODE_IP, "127.0.0.1"];
 
 struct BothModes {
     iptables: Tables,
+    compact: Tables,
     nftables: NftTable,
 }
 
@@ -30,6 +31,7 @@ impl BothModes {
         let (services, slices) = ([service], [slice]);
         let mut nftables = model(Config { mode: Mode::Nftables, ..config.clone() }, &services, &slices);
         Self {
+            compact: Tables::load(&rules(Config { compact_above: 0, ..config.clone() }, &services, &slices), &LOCAL),
             iptables: Tables::load(&rules(config, &services, &slices), &LOCAL),
             nftables: NftTable::of(&nftables.full_sync(&Observed::default())),
         }
@@ -38,6 +40,7 @@ impl BothModes {
     /// The fate under iptables. The one difference: nftables serves no node port on loopback.
     fn fate(&self, packet: &Packet) -> String {
         let fate = self.iptables.fate(packet);
+        assert_eq!(self.compact.fate(packet), fate, "the compact layout differs for {packet:?}");
         let expected = if packet.destination.is_loopback() { "unchanged" } else { &fate };
         let local = LOCAL.map(|ip| ip.parse().expect("an address"));
         assert_eq!(nft_trace::fate(&self.nftables, &local, packet), expected, "nftables differs for {packet:?}");
@@ -234,4 +237,13 @@ fn udp_and_sctp_are_not_tcp() {
     assert_eq!(tables.fate(&sctp), "unchanged");
     sctp.protocol = "sctp";
     assert_eq!(tables.fate(&sctp), "10.180.0.2:80");
+}
+
+#[test]
+fn a_pod_of_another_node_reaches_itself_by_a_local_node_port() {
+    let service = load_balancer(json!({"externalTrafficPolicy": "Local"}));
+    let tables = tables(config(), service, &[(REMOTE_EP, "b", json!({}))]);
+    for layout in [tables.iptables, tables.compact] {
+        assert_eq!(layout.fate(&packet(REMOTE_EP, NODE_IP, 3001)), "10.180.0.2:80 masqueraded");
+    }
 }

@@ -5,7 +5,7 @@
 //! packet may reach.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 
@@ -84,6 +84,7 @@ impl Tables {
             for (verdict, _) in self.run("filter", hook, &after, state.clone()) {
                 fates.insert(match (verdict, &nat) {
                     (Verdict::Stop(target), _) if target != "ACCEPT" => target,
+                    (_, None) if state.masquerade => "only masqueraded".to_owned(),
                     (_, None) => "unchanged".to_owned(),
                     (_, Some(nat)) if state.masquerade => format!("{nat} masqueraded"),
                     (_, Some(nat)) => nat.clone(),
@@ -128,6 +129,7 @@ impl Tables {
         match target {
             "MARK" => {
                 state.masquerade |= after(rule, "--or-mark").is_some();
+                state.masquerade ^= after(rule, "--xor-mark").is_some();
                 next.push(state);
             }
             "DNAT" => {
@@ -195,6 +197,11 @@ fn after<'a>(rule: &'a [String], option: &str) -> Option<&'a str> {
 }
 
 pub fn contains(net: &str, ip: IpAddr) -> bool {
+    if let (Some((Ok(net), Ok(mask))), IpAddr::V4(ip)) =
+        (net.split_once('/').map(|(net, mask)| (net.parse::<Ipv4Addr>(), mask.parse::<Ipv4Addr>())), ip)
+    {
+        return ip & mask == net;
+    }
     net.parse::<IpNet>().map_or_else(|_| net.parse() == Ok(ip), |net| net.contains(&ip))
 }
 

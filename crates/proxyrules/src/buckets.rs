@@ -1,0 +1,41 @@
+//! How the compact layout finds a cluster IP: by the last seven bits of the address first, then among those that share them.
+//! A first packet passes some two hundred rules of 10,000, and a new Service rewrites one bucket.
+//!
+//! The chains are named like those of Services, so that whoever cleans up after another kube-proxy removes them, too.
+
+use std::fmt::Write;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::config::{Config, Family};
+
+pub(crate) const CLUSTER_IPS: &str = "KUBE-SVC-IPS";
+pub(crate) const COUNT: u8 = 128;
+const MASK: u8 = COUNT - 1;
+
+pub(crate) fn of(ip: IpAddr) -> u8 {
+    let last = match ip {
+        IpAddr::V4(ip) => ip.octets()[3],
+        IpAddr::V6(ip) => ip.octets()[15],
+    };
+    last & MASK
+}
+
+pub(crate) fn chain(bucket: u8) -> String {
+    format!("{CLUSTER_IPS}-{bucket}")
+}
+
+/// The body of [`CLUSTER_IPS`]. One rule marks for all Services; a packet that none has taken comes to the same rule again,
+/// and leaves as it came. So a packet for a cluster IP that others have marked already is not masqueraded.
+pub(crate) fn dispatch(config: &Config) -> String {
+    let address = |last: u8| match config.family {
+        Family::V4 => IpAddr::from(Ipv4Addr::from_bits(last.into())),
+        Family::V6 => IpAddr::from(Ipv6Addr::from_bits(last.into())),
+    };
+    let flip = |matches| format!("-A {CLUSTER_IPS}{matches} -j MARK --xor-mark {}\n", config.mark());
+    let flip = config.if_masqueraded().map(flip).unwrap_or_default();
+    let mut body = flip.clone();
+    for bucket in 0..COUNT {
+        let _ = writeln!(body, "-A {CLUSTER_IPS} -d {}/{} -j {}", address(bucket), address(MASK), chain(bucket));
+    }
+    body + &flip
+}
