@@ -43,10 +43,11 @@ pub fn entries(pod: &Pod) -> impl Iterator<Item = (&PodResourceClaim, Named<'_>)
 
 /// The names of the claims that a pod has so far.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
-    entries(pod).filter_map(|(_, named)| match named {
+    let named = entries(pod).filter_map(|(_, named)| match named {
         Named::Shared(name) | Named::Own(name) => Some(name),
         Named::NotYet | Named::Unneeded => None,
-    })
+    });
+    named.chain(crate::extended::status(pod).map(|status| &*status.resource_claim_name))
 }
 
 pub fn allocation(claim: &ResourceClaim) -> Option<&AllocationResult> {

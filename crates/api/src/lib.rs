@@ -6,6 +6,7 @@
 pub mod conversion;
 pub mod devices;
 pub mod duration;
+pub mod extended;
 pub mod field;
 pub mod jsonpath;
 pub mod meta;

@@ -11,6 +11,11 @@ use crate::selector::Selector;
 
 /// The claim has been bound; what is missing since is lost.
 pub const BOUND: &str = "pv.kubernetes.io/bind-completed";
+/// It was not its owner who said whose a volume is to be.
+pub const BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+/// Either makes a StorageClass the default.
+pub const DEFAULT_MARKS: [&str; 2] =
+    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// Where the scheduler wants the volume of a claim that waits for its first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Of classes whose volumes are made by hand.

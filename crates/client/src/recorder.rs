@@ -11,8 +11,8 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, Resource};
 use tokio::sync::mpsc;
 
-/// Events waiting to be written.
-const BACKLOG: usize = 1000;
+/// Events waiting to be written. In a rush they fall behind the work that they tell of, and are written after it.
+const BACKLOG: usize = 16_384;
 /// Distinct events remembered for counting; the memory is emptied when it is full.
 const REMEMBERED: usize = 4096;
 

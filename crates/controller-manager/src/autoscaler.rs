@@ -10,12 +10,10 @@ use api::selector::Selector;
 use client::Key;
 use client::kube;
 use client::queue::Outcome;
-use controllers::Kind;
 use controllers::autoscaler::replicas::Reading;
 use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, lost, plan};
 use controllers::meta::Meta;
 use controllers::plan::{Target, Verb};
-use http::Request;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler, MetricIdentifier};
 use parking_lot::Mutex;
@@ -23,19 +21,13 @@ use serde_json::Value;
 
 use crate::executor::Executor;
 use crate::informers::{Caches, Informers};
-use crate::request;
+use crate::request::{self, words};
+use crate::scale;
 use crate::work::Work;
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 const CUSTOM_METRICS: &str = "/apis/custom.metrics.k8s.io";
 const EXTERNAL_METRICS: &str = "/apis/external.metrics.k8s.io/v1beta1";
-/// Which need not be looked up.
-const KNOWN: [(&str, &str, &str); 4] = [
-    ("apps/v1", "Deployment", "deployments"),
-    ("apps/v1", "ReplicaSet", "replicasets"),
-    ("apps/v1", "StatefulSet", "statefulsets"),
-    ("v1", "ReplicationController", "replicationcontrollers"),
-];
 
 pub struct Autoscalers {
     pub executor: Executor,
@@ -91,8 +83,7 @@ impl Autoscalers {
     }
 
     async fn get(&self, path: &str) -> Result<Value, kube::Error> {
-        let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
-        self.executor.client().request(request).await
+        request::read(self.executor.client(), path).await
     }
 
     async fn write(&self, target: &Target, scale: Value) -> Result<(), kube::Error> {
@@ -103,31 +94,8 @@ impl Autoscalers {
 
     /// What is scaled, and its scale. The error is in words for people.
     async fn scaled(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
-        let spec = hpa.spec.scale_target_ref.clone();
-        let version = spec.api_version.unwrap_or_else(|| "v1".to_owned());
-        let plural = self.plural(&version, &spec.kind).await?;
-        let (group, number) = version.split_once('/').unwrap_or(("", &version));
-        let kind = Kind {
-            group: group.to_owned().into(),
-            version: number.to_owned().into(),
-            kind: spec.kind.into(),
-            plural: plural.into(),
-        };
-        let target = Target { kind, namespace: hpa.metadata.namespace.clone(), name: spec.name };
-        let scale = self.get(&request::path(&target, Some("scale"))).await.map_err(|error| words(&error))?;
-        Ok((target, scale))
-    }
-
-    async fn plural(&self, version: &str, kind: &str) -> Result<String, String> {
-        if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && *named == kind) {
-            return Ok((*plural).to_owned());
-        }
-        let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
-        let listed = self.get(&path).await.map_err(|error| words(&error))?;
-        let mut all = listed["resources"].as_array().into_iter().flatten();
-        let found = all.find(|one| one["kind"] == kind && one["name"].as_str().is_some_and(|name| !name.contains('/')));
-        let found = found.and_then(|one| one["name"].as_str()).map(str::to_owned);
-        found.ok_or_else(|| format!("no matches for kind {kind:?} in version {version:?}"))
+        let CrossVersionObjectReference { api_version, kind, name } = &hpa.spec.scale_target_ref;
+        scale::read(self.executor.client(), hpa.namespace(), api_version.as_deref().unwrap_or("v1"), kind, name).await
     }
 
     /// What others serve, for each metric that is not of a resource.
@@ -164,7 +132,7 @@ impl Autoscalers {
         let path = if (version, object.kind.as_str()) == ("v1", "Namespace") {
             format!("{}/metrics/{name}", self.custom_metrics(&object.name).await?)
         } else {
-            let plural = self.plural(version, &object.kind).await?;
+            let plural = scale::plural(self.executor.client(), version, &object.kind).await?;
             let resource = version.split_once('/').map_or(plural.clone(), |(group, _)| format!("{plural}.{group}"));
             format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, object.name)
         };
@@ -208,13 +176,6 @@ fn encoded(text: &str) -> String {
 fn selector(metric: &MetricIdentifier) -> Result<String, String> {
     let Some(selector) = &metric.selector else { return Ok(String::new()) };
     Selector::from_label_selector(Some(selector)).map(|s| encoded(&s.to_string())).map_err(|error| error.to_string())
-}
-
-fn words(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => status.message.clone(),
-        other => other.to_string(),
-    }
 }
 
 /// By pod and container.

@@ -19,6 +19,7 @@ pub mod manager;
 mod namespace;
 mod request;
 mod samples;
+mod scale;
 mod serving;
 mod signer;
 mod work;

@@ -3,6 +3,10 @@
 use clap::Parser;
 use controller_manager::flags::Args;
 
+// Every event of a watch is decoded into many small parts: docs/decisions/0106.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();

@@ -72,14 +72,23 @@ fn send(method: Method, path: &str, media: &str, body: &Value) -> Result<Request
 
 /// Reads one object; `None` when it does not exist.
 pub async fn get(client: &Client, target: &Target) -> Result<Option<Value>, client::kube::Error> {
-    let request = Request::get(path(target, None))
-        .header(http::header::ACCEPT, "application/json")
-        .body(Vec::new())
-        .map_err(client::kube::Error::HttpError)?;
-    match client.request::<Value>(request).await {
+    match read(client, &path(target, None)).await {
         Ok(object) => Ok(Some(object)),
         Err(client::kube::Error::Api(status)) if status.code == 404 => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+pub async fn read(client: &Client, path: &str) -> Result<Value, client::kube::Error> {
+    let request = Request::get(path).header(http::header::ACCEPT, "application/json").body(Vec::new());
+    client.request(request.map_err(client::kube::Error::HttpError)?).await
+}
+
+/// For people.
+pub fn words(error: &client::kube::Error) -> String {
+    match error {
+        client::kube::Error::Api(status) => status.message.clone(),
+        other => other.to_string(),
     }
 }
 

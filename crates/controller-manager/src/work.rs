@@ -4,12 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use client::kube::Client;
 use client::queue::Outcome;
 use client::{Change, Key, Queue};
 use controllers::meta::Meta;
 use controllers::metrics::Sample;
 use controllers::{Failure, Plan};
 use daemon::CancellationToken;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -32,6 +34,11 @@ pub type Clock = fn() -> Timestamp;
 /// A controller whose work is a pure plan.
 pub trait Controller: Send + Sync + 'static {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan;
+
+    /// Reads what the next plan for a key needs and no cache has.
+    fn look_up<'a>(&'a self, _key: &'a Key, _client: &'a Client) -> Option<BoxFuture<'a, ()>> {
+        None
+    }
 
     /// What there is to count about a plan that has been carried out.
     fn tally(&self, _key: &Key, _plan: &Plan, _failed: bool, _took: Duration) -> Vec<Sample> {
@@ -209,6 +216,9 @@ impl Runner {
     pub async fn sync(&self, key: Key) -> Outcome {
         if !self.expectations.satisfied(&key, |write| self.is_visible(write)) {
             return Outcome::After(CATCH_UP);
+        }
+        if let Some(reads) = self.controller.look_up(&key, self.executor.client()) {
+            reads.await;
         }
         let failure = self.failures.lock().get(&key).cloned();
         let started = Instant::now();

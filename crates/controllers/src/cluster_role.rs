@@ -31,3 +31,34 @@ pub fn plan(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Plan {
     }
     plan
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::object;
+
+    fn rules(verbs: &[&str]) -> Value {
+        verbs.iter().map(|verb| json!({"verbs": [verb]})).collect()
+    }
+
+    #[test]
+    fn the_rules_are_those_of_the_parts_each_once() {
+        let role = |name: &str, part: &str, verbs: &[&str]| json!({"metadata": {"name": name, "labels": {"part": part}}, "rules": rules(verbs)});
+        let check = |own: &[&str], is_aggregated: bool, expected: Option<&[&str]>| {
+            let mut whole = role("whole", "yes", own);
+            whole["aggregationRule"] =
+                is_aggregated.then(|| json!({"clusterRoleSelectors": [{"matchLabels": {"part": "yes"}}]})).into();
+            let all =
+                [whole, role("b", "yes", &["list", "get"]), role("a", "yes", &["get"]), role("c", "no", &["delete"])];
+            let all = all.map(|role| Arc::<ClusterRole>::new(object(role)));
+            let written =
+                expected.map(|verbs| Op::update(&ClusterRole { rules: object(rules(verbs)), ..(*all[0]).clone() }));
+            assert_eq!(plan(&all[0], &all).ops.pop(), written);
+        };
+        check(&["escalate"], true, Some(&["get", "list"]));
+        check(&["get", "list"], true, None);
+        check(&["escalate"], false, None);
+    }
+}

@@ -55,6 +55,11 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     view.plan
 }
 
+/// One that somebody has started by hand neither holds a run back nor is replaced by it.
+fn is_active(job: &Job) -> bool {
+    finished_condition(job).is_none() && job.annotation("cronjob.kubernetes.io/instantiate") != Some("manual")
+}
+
 /// A name per time: the minute it was scheduled for.
 pub fn job_name(cron_job: &CronJob, scheduled: Timestamp) -> String {
     format!("{}-{}", cron_job.name(), scheduled.as_second() / 60)
@@ -78,7 +83,7 @@ impl View<'_> {
                 Some((_, None)) => {}
             }
         }
-        let mut active: Vec<&Arc<Job>> = self.jobs.iter().filter(|job| finished_condition(job).is_none()).collect();
+        let mut active: Vec<&Arc<Job>> = self.jobs.iter().filter(|job| is_active(job)).collect();
         active.sort_by_key(|job| (job.created(), job.name().to_owned()));
         let active: Vec<ObjectReference> = active
             .into_iter()
@@ -204,8 +209,7 @@ impl View<'_> {
             return;
         }
         let policy = self.spec.concurrency_policy.as_deref().unwrap_or("Allow");
-        let running: Vec<Arc<Job>> =
-            self.jobs.iter().filter(|job| finished_condition(job).is_none()).cloned().collect();
+        let running: Vec<Arc<Job>> = self.jobs.iter().filter(|job| is_active(job)).cloned().collect();
         if policy == "Forbid" && !running.is_empty() {
             let message = "Not starting job because prior execution is running and concurrency policy is Forbid";
             self.plan.events.push(normal(&self.about, "JobAlreadyActive", message));
@@ -320,6 +324,9 @@ mod tests {
         check(json!({"concurrencyPolicy": "Allow"}), &running, now, &["create jobs/c-29453770"]);
         let expected = ["delete jobs/old", "create jobs/c-29453770"];
         check(json!({"concurrencyPolicy": "Replace"}), &running, now, &expected);
+        let mut by_hand = Job::clone(&running[0]);
+        by_hand.metadata.annotations = object(json!({"cronjob.kubernetes.io/instantiate": "manual"}));
+        check(json!({"concurrencyPolicy": "Replace"}), &[Arc::new(by_hand)], now, &expected[1..]);
     }
 
     #[test]

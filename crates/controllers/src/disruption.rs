@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference, Time};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::meta::{Meta, Round, after_seconds, scaled_value, time};
 use crate::plan::{Op, Plan, normal, reference, warning};
@@ -13,6 +15,8 @@ use crate::{pods, selector};
 
 /// An eviction that was granted and did not lead to a deletion within this time no longer counts.
 const DELETION_TIMEOUT_SECONDS: i64 = 120;
+/// After the size of an owner could not be found out; nothing tells when it can.
+const ASK_AGAIN: Duration = Duration::from_secs(30);
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 pub struct Observed<'a> {
@@ -41,21 +45,22 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         plan.events.push(normal(&reference(budget), "NoPods", "No matching pods found"));
     }
     let disrupted = still_disrupted(budget, &pods, now, &mut plan);
-    let status = match numbers(observed, &pods) {
+    let status = match numbers(observed, &pods, &mut plan) {
         Ok(numbers) => {
-            let healthy = pods
-                .iter()
-                .filter(|pod| !pod.deleting() && pods::is_ready(pod))
-                .filter(|pod| !disrupted.contains_key(pod.name()))
-                .count();
-            let healthy = i32::try_from(healthy).unwrap_or(i32::MAX);
+            let is_healthy = |pod: &Pod| !pod.deleting() && pods::is_ready(pod) && !disrupted.contains_key(pod.name());
+            let healthy = i32::try_from(pods.iter().filter(|pod| is_healthy(pod)).count()).unwrap_or(i32::MAX);
             build(budget, healthy, &numbers, disrupted, now)
         }
-        Err(message) => {
-            let message = format!("Failed to calculate the number of expected pods: {message}");
+        Err(why) => {
+            let message = format!("Failed to calculate the number of expected pods: {why}");
             plan.events.push(warning(&reference(budget), "CalculateExpectedPodCountFailed", message));
+            plan.requeue(ASK_AGAIN);
             // Unknown is treated as none allowed.
-            build(budget, 0, &Numbers { expected: 0, desired: 0 }, disrupted, now)
+            let none = build(budget, 0, &Numbers { expected: 0, desired: 0 }, disrupted, now);
+            PodDisruptionBudgetStatus {
+                conditions: Some(conditions(budget, ["False", "SyncFailed", &why], now)),
+                ..none
+            }
         }
     };
     if budget.status.as_ref() != Some(&status) {
@@ -64,18 +69,24 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     plan
 }
 
-fn numbers(observed: &Observed, pods: &[&Arc<Pod>]) -> Result<Numbers, String> {
-    use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString::{Int, String as Text};
+/// Whether what it asks for is a share of what the pods' owners want.
+pub fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
+    let is_share = |spec: &PodDisruptionBudgetSpec| matches!(spec.min_available, Some(IntOrString::String(_)));
+    budget.spec.as_ref().is_some_and(|spec| spec.max_unavailable.is_some() || is_share(spec))
+}
+
+fn numbers(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<Numbers, String> {
+    use IntOrString::{Int, String as Text};
     let spec = observed.budget.spec.clone().unwrap_or_default();
     if let Some(max) = &spec.max_unavailable {
-        let expected = expected_scale(observed, pods)?;
+        let expected = expected_scale(observed, pods, plan)?;
         let desired = (expected - scaled_value(max, expected, Round::Up)).max(0);
         return Ok(Numbers { expected, desired });
     }
     match &spec.min_available {
         Some(Int(count)) => Ok(Numbers { expected: i32::try_from(pods.len()).unwrap_or(i32::MAX), desired: *count }),
         Some(text @ Text(_)) => {
-            let expected = expected_scale(observed, pods)?;
+            let expected = expected_scale(observed, pods, plan)?;
             Ok(Numbers { expected, desired: scaled_value(text, expected, Round::Up) })
         }
         None => Ok(Numbers { expected: 0, desired: 0 }),
@@ -83,12 +94,15 @@ fn numbers(observed: &Observed, pods: &[&Arc<Pod>]) -> Result<Numbers, String> {
 }
 
 /// The sum of the wanted sizes of everything the pods belong to; each owner counts once.
-fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>]) -> Result<i32, String> {
+fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<i32, String> {
     let mut scales: HashMap<String, i32> = HashMap::new();
+    let bare = Vec::from_iter(pods.iter().filter(|pod| pod.controller().is_none()).map(|pod| pod.name()));
+    if let Some(first) = bare.first() {
+        let message = format!("{} of its pods, such as {first}, have no controller, and are not expected", bare.len());
+        plan.events.push(warning(&reference(observed.budget), "UnmanagedPods", message));
+    }
     for pod in pods {
-        let Some(owner) = pod.controller() else {
-            return Err(format!("found no controllers for pod \"{}\"", pod.name()));
-        };
+        let Some(owner) = pod.controller() else { continue };
         let (uid, scale) =
             (observed.scale)(owner).ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))?;
         scales.insert(uid, scale);
@@ -123,8 +137,9 @@ fn build(
     now: jiff::Timestamp,
 ) -> PodDisruptionBudgetStatus {
     let allowed = if numbers.expected <= 0 { 0 } else { (healthy - numbers.desired).max(0) };
+    let said = if allowed > 0 { ["True", "SufficientPods", ""] } else { ["False", "InsufficientPods", ""] };
     PodDisruptionBudgetStatus {
-        conditions: Some(conditions(budget, allowed, now)),
+        conditions: Some(conditions(budget, said, now)),
         current_healthy: Some(healthy),
         desired_healthy: Some(numbers.desired),
         disrupted_pods: (!disrupted.is_empty()).then_some(disrupted),
@@ -134,8 +149,8 @@ fn build(
     }
 }
 
-fn conditions(budget: &PodDisruptionBudget, allowed: i32, now: jiff::Timestamp) -> Vec<Condition> {
-    let (status, reason) = if allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
+fn conditions(budget: &PodDisruptionBudget, said: [&str; 3], now: jiff::Timestamp) -> Vec<Condition> {
+    let [status, reason, message] = said;
     let mut conditions = budget.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let since = conditions
         .iter()
@@ -146,7 +161,7 @@ fn conditions(budget: &PodDisruptionBudget, allowed: i32, now: jiff::Timestamp) 
         type_: DISRUPTION_ALLOWED.into(),
         status: status.into(),
         reason: reason.into(),
-        message: String::new(),
+        message: message.into(),
         observed_generation: budget.meta().generation,
         last_transition_time: since,
     });
@@ -184,5 +199,18 @@ mod tests {
         check(json!({"maxUnavailable": 1}), &[true, true, true, true], (1, 3, 4));
         check(json!({"maxUnavailable": "30%"}), &[true, true, true, false], (1, 2, 4));
         check(json!({"maxUnavailable": 0}), &[true, true, true, true], (0, 4, 4));
+    }
+
+    #[test]
+    fn a_bare_pod_is_passed_over_and_an_unknown_owner_is_not() {
+        let spec = json!({"selector": {}, "maxUnavailable": 1});
+        let budget: PodDisruptionBudget = object(json!({"metadata": {"name": "b"}, "spec": spec}));
+        let pods = [crate::testing::pod("p", "o", json!({}), "Running", true), Arc::default()];
+        for (scale, reason) in [(Some(1), "SufficientPods"), (None, "SyncFailed")] {
+            let scale = |_: &OwnerReference| Some(("o".to_owned(), scale?));
+            let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
+            assert_eq!(status(&plan).expect("written")["conditions"][0]["reason"], reason);
+            assert_eq!(plan.events[0].reason, "UnmanagedPods");
+        }
     }
 }

@@ -179,7 +179,12 @@ fn endpoint(observed: &Observed, pod: &Pod, family: &str) -> Option<Endpoint> {
     let (serving, terminating) = (pods::is_ready(pod), pod.deleting());
     let ready = service_pods::publishes_not_ready(observed.service) || serving && !terminating;
     let node = Some(pods::node_name(pod)).filter(|name| !name.is_empty());
-    let zone = node.and_then(observed.node).and_then(|node| node.label(ZONE).map(str::to_owned));
+    let known = node.and_then(observed.node);
+    // Nobody will say that the pod of a node that was deleted is not ready.
+    if node.is_some() && known.is_none() && !service_pods::publishes_not_ready(observed.service) {
+        return None;
+    }
+    let zone = known.and_then(|node| node.label(ZONE).map(str::to_owned));
     Some(Endpoint {
         addresses,
         conditions: Some(EndpointConditions {
@@ -289,7 +294,7 @@ mod tests {
     }
 
     fn run(service: &Service, slices: &[Arc<EndpointSlice>], pods: &[Arc<Pod>]) -> Plan {
-        plan(&Observed { service, slices, pods, node: &|_| None, nodes: &Vec::new })
+        plan(&Observed { service, slices, pods, node: &|_| Some(Arc::default()), nodes: &Vec::new })
     }
 
     /// The slices a plan leaves behind, from nothing.
@@ -379,5 +384,14 @@ mod tests {
     fn headless_services_are_marked() {
         let slices = created(&run(&service(json!({"clusterIP": "None"})), &[], &[]));
         assert_eq!(slices[0].label(HEADLESS_LABEL), Some(""));
+    }
+
+    #[test]
+    fn a_pod_whose_node_is_gone_is_no_endpoint() {
+        for (publishes, expected) in [(false, 0), (true, 1)] {
+            let (service, pods) = (&service(json!({"publishNotReadyAddresses": publishes})), &[pod(1, true)]);
+            let slices = created(&plan(&Observed { service, slices: &[], pods, node: &|_| None, nodes: &Vec::new }));
+            assert_eq!(slices[0].endpoints.iter().flatten().count(), expected);
+        }
     }
 }

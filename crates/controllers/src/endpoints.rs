@@ -63,8 +63,8 @@ fn wanted(service: &Service, current: Option<&Endpoints>, subsets: Vec<EndpointS
     } else {
         labels.remove(HEADLESS_LABEL);
     }
-    let mut annotations = service.meta().annotations.clone().unwrap_or_default();
-    annotations.remove(LAST_APPLIED);
+    let mut annotations = current.and_then(|endpoints| endpoints.meta().annotations.clone()).unwrap_or_default();
+    annotations.remove(OVER_CAPACITY);
     annotations.remove(LAST_CHANGE);
     if cut {
         annotations.insert(OVER_CAPACITY.into(), "truncated".into());

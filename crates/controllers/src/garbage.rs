@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 
-use crate::plan::{Kind, Op, PatchType, Plan, Propagation, Target, Verb};
+use crate::plan::{Event, Kind, Op, PatchType, Plan, Propagation, Target, Verb, warning};
 
 pub const FOREGROUND: &str = "foregroundDeletion";
 pub const ORPHAN: &str = "orphan";
@@ -149,8 +150,9 @@ impl Graph {
     /// The state of an owner by what the graph knows. A namespaced owner must be in the dependent's namespace.
     pub fn owner_state(&self, dependent: &Node, owner: &OwnerReference) -> OwnerState {
         let Some(found) = self.nodes.get(&owner.uid) else { return OwnerState::Unknown };
-        let here = found.target.namespace.is_none() || found.target.namespace == dependent.target.namespace;
-        match here {
+        match is_in_reach(found, dependent) {
+            // Of what has no namespace such a reference is never resolved.
+            false if dependent.target.namespace.is_none() => OwnerState::Present,
             false => OwnerState::Absent,
             true if found.waits() => OwnerState::Waiting,
             true => OwnerState::Present,
@@ -202,6 +204,9 @@ impl Graph {
     fn judge(&self, node: &Node, state: &dyn Fn(&OwnerReference) -> OwnerState, plan: &mut Plan) {
         let states: Vec<(&OwnerReference, OwnerState)> =
             node.owners.iter().map(|owner| (owner, state(owner))).collect();
+        let misplaced =
+            |owner: &&OwnerReference| self.nodes.get(&owner.uid).is_some_and(|found| !is_in_reach(found, node));
+        plan.events.extend(node.owners.iter().filter(misplaced).map(|owner| invalid_namespace(node, owner)));
         let has = |wanted| states.iter().any(|(_, state)| *state == wanted);
         if has(OwnerState::Unknown) {
             return;
@@ -282,4 +287,54 @@ fn unblock(node: &Node) -> Op {
 fn drop_finalizer(node: &Node, finalizer: &str) -> Op {
     let left: Vec<&String> = node.finalizers.iter().filter(|name| *name != finalizer).collect();
     merge(node, json!({"finalizers": left}))
+}
+
+fn is_in_reach(owner: &Node, dependent: &Node) -> bool {
+    owner.target.namespace.is_none() || owner.target.namespace == dependent.target.namespace
+}
+
+fn invalid_namespace(dependent: &Node, owner: &OwnerReference) -> Event {
+    let Target { kind, namespace, name } = dependent.target.clone();
+    let (within, OwnerReference { api_version, kind: of, name: called, uid, .. }) =
+        (namespace.clone().unwrap_or_default(), owner);
+    let about = ObjectReference {
+        api_version: Some(kind.api_version()),
+        kind: Some(kind.kind.into_owned()),
+        namespace,
+        name: Some(name),
+        uid: Some(dependent.uid.clone()),
+        ..ObjectReference::default()
+    };
+    let owner = format!("[{api_version}/{of}, namespace: {within}, name: {called}, uid: {uid}]");
+    warning(&about, "OwnerRefInvalidNamespace", format!("ownerRef {owner} does not exist in namespace {within:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{object, said, writes};
+
+    fn node(uid: &str, namespace: Option<&str>, owners: Value) -> Node {
+        let meta = object(json!({"name": uid, "uid": uid, "namespace": namespace, "ownerReferences": owners}));
+        Node::new(&Kind::of::<k8s_openapi::api::core::v1::ConfigMap>(), &meta)
+    }
+
+    #[test]
+    fn an_owner_counts_in_its_namespace_only() {
+        let check = |namespace: Option<&str>, expected: &[&str], warnings: usize| {
+            let dependent =
+                node("d", namespace, json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "o"}]));
+            let mut graph = Graph::default();
+            graph.observe(node("o", Some("here"), Value::Null));
+            graph.observe(dependent.clone());
+            let (plan, _) = graph.plan("d", &|owner| graph.owner_state(&dependent, owner));
+            assert_eq!(writes(&plan), expected, "{namespace:?}");
+            assert_eq!(said(&plan).len(), warnings);
+        };
+        check(Some("here"), &[], 0);
+        check(Some("there"), &["delete configmaps/d"], 1);
+        check(None, &[], 1);
+    }
 }

@@ -47,6 +47,7 @@ pub mod service_account;
 pub mod service_account_token;
 pub mod service_cidr;
 pub mod service_pods;
+pub mod stale_disruption;
 pub mod stateful_set;
 pub mod taint_eviction;
 pub mod template;

@@ -120,3 +120,33 @@ fn set(
         None => conditions.push(condition),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{at, line, object, status};
+
+    #[test]
+    fn what_remains_is_said_once_and_nothing_lets_it_go() {
+        let run = |status: Value, findings: &Findings| {
+            let namespace = json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER]}, "status": status});
+            plan(&object(namespace), findings, at(0))
+        };
+        let failed = Some("no".to_owned());
+        for (findings, reason) in [
+            (Findings { discovery_error: failed.clone(), ..Findings::default() }, "DiscoveryFailed"),
+            (Findings { delete_error: failed, ..Findings::default() }, "ContentDeletionFailed"),
+            (Findings { remaining: [("pods.".into(), 2)].into(), ..Findings::default() }, "SomeResourcesRemain"),
+            (Findings { finalizers: [("x.io/f".into(), 1)].into(), ..Findings::default() }, "SomeFinalizersRemain"),
+        ] {
+            let said = status(&run(Value::Null, &findings)).expect("written");
+            let troubles = said["conditions"].as_array().into_iter().flatten().filter(|said| said["status"] == "True");
+            assert_eq!(Vec::from_iter(troubles.map(|trouble| &trouble["reason"])), [reason]);
+            assert_eq!(run(said, &findings).ops, []);
+        }
+        let last = run(Value::Null, &Findings::default());
+        assert_eq!(Vec::from_iter(last.ops.iter().map(line)), ["update namespaces/n/finalize"]);
+    }
+}

@@ -53,9 +53,6 @@ pub struct Observed<'a> {
 /// `heartbeat` is kept by the caller per node; `None` for a node not seen before.
 pub fn plan(observed: &Observed, heartbeat: &mut Option<Heartbeat>, config: &Config, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    if observed.node.deleting() {
-        return plan;
-    }
     let beat = listen(observed, heartbeat, &mut plan, now);
     let mut node = observed.node.clone();
     let reported = find(&node, "Ready").is_some_and(|ready| ready.last_heartbeat_time.is_some());
@@ -107,6 +104,11 @@ fn ready_status(node: &Node) -> &str {
 
 pub fn is_ready(node: &Node) -> bool {
     ready_status(node) == "True"
+}
+
+/// Whether its silence says something about its zone, or about the cluster.
+pub fn is_witness(node: &Node) -> bool {
+    node.label("node.kubernetes.io/exclude-disruption").is_none()
 }
 
 /// Whether its pods have been told to go already.
@@ -298,5 +300,12 @@ mod tests {
         check(&node("False", one), 999, Turn::Now, &["patch nodes/n", "patch pods/p/status"]);
         // Who has been given up stays so.
         check(&node("False", both), 999, later, &["patch pods/p/status"]);
+    }
+
+    #[test]
+    fn a_node_that_a_finalizer_holds_is_watched_over_still() {
+        let mut node = node("True", json!([]));
+        node.metadata.deletion_timestamp = Some(time(at(1)));
+        check(&node, 950, Turn::Now, &["update nodes/n/status", "patch pods/p/status"]);
     }
 }

@@ -97,3 +97,44 @@ fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp, plan: &mut Plan)
     }
     plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::testing::{at, line, object};
+
+    #[test]
+    fn who_is_cleared_away() {
+        // A node that is `late` has not been missing for long.
+        let node = |name: &str| match name {
+            "well" => Some(Arc::default()),
+            "out" => {
+                Some(Arc::new(object(json!({"spec": {"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]}}))))
+            }
+            _ => None,
+        };
+        let check = |on: &str, phase: &str, is_deleted: bool, count: usize, expected: &[&str]| {
+            let deleted: Value = is_deleted.then_some("1970-01-01T00:00:00Z").into();
+            let pod = |n| {
+                json!({"metadata": {"name": format!("p{n}"), "deletionTimestamp": deleted},
+                "spec": {"containers": [], "nodeName": on}, "status": {"phase": phase}})
+            };
+            let pods = Vec::from_iter((0..count).map(|n| Arc::new(object(pod(n)))));
+            let observed =
+                Observed { pods: &pods, node: &node, long_gone: &|name| name == "gone", terminated_threshold: 1 };
+            assert_eq!(Vec::from_iter(plan(&observed, at(0)).ops.iter().map(line)), expected, "on {on}");
+        };
+        let evicted = ["patch pods/p0/status", "delete pods/p0"];
+        check("well", "Running", true, 1, &[]);
+        check("late", "Running", false, 1, &[]);
+        check("gone", "Running", false, 1, &evicted);
+        check("out", "Running", false, 1, &[]);
+        check("out", "Running", true, 1, &evicted);
+        check("", "Pending", false, 1, &[]);
+        check("", "Pending", true, 1, &evicted[1..]);
+        check("well", "Succeeded", false, 1, &[]);
+        check("well", "Succeeded", false, 2, &evicted[1..]);
+    }
+}

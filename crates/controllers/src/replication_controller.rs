@@ -75,3 +75,31 @@ fn status(
         conditions: (!conditions.is_empty()).then_some(conditions),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{at, object, pod, writes};
+
+    #[test]
+    fn as_many_as_are_asked_for() {
+        let run = |replicas: i32, labels: Value, failure: Option<&Failure>| {
+            let template = json!({"metadata": {"labels": {"app": "a"}}});
+            let controller = object(json!({"metadata": {"name": "r", "namespace": "ns", "uid": "u"},
+                "spec": {"replicas": replicas, "selector": {"app": "a"}, "template": template}}));
+            plan(&Observed { controller: &controller, pods: &[pod("p", "u", labels, "Running", true)], failure }, at(0))
+        };
+        let check = |replicas, app: &str, expected: &[&str]| {
+            assert_eq!(writes(&run(replicas, json!({"app": app}), None)), expected)
+        };
+        check(1, "a", &[]);
+        check(2, "a", &["create pods/r-"]);
+        check(0, "a", &["delete pods/p"]);
+        check(1, "b", &["patch pods/p", "create pods/r-"]);
+        let failure = Failure { reason: "FailedCreate", message: "quota".into() };
+        let said = crate::testing::status(&run(2, json!({"app": "a"}), Some(&failure))).expect("written");
+        assert_eq!((&said["readyReplicas"], &said["conditions"][0]["reason"]), (&json!(1), &json!("FailedCreate")));
+    }
+}

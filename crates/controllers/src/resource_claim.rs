@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use api::devices::{self, FINALIZER, Named, POD_CLAIM_NAME, allocation, consumers, is_pod, is_reserved_for};
+use api::extended;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -151,14 +152,20 @@ fn when_unused(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
     if is_held && is_allocated && claim.deleting() {
         return Some(Op::update_status(&ResourceClaim { status: None, ..claim.clone() }));
     }
+    let owner = claim.controller().filter(|owner| owner.kind == "Pod" && owner.api_version == "v1");
+    let owner = owner.and_then(|owner| (observed.pod)(&owner.name).filter(|pod| pod.uid() == owner.uid));
+    let is_extended = claim.annotation(extended::ANNOTATION).is_some();
+    let is_awaited = || match &owner {
+        Some(pod) if is_extended => pods::node_name(pod).is_empty() && !is_done(pod),
+        _ => (observed.is_awaited)(),
+    };
     // The scheduler writes the finalizer first and the allocation then.
-    if is_held && !is_allocated && (claim.deleting() || !(observed.is_awaited)()) {
+    if is_held && !is_allocated && (claim.deleting() || !is_awaited()) {
         let others = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER);
         return Some(Op::set_finalizers(claim, &others.cloned().collect::<Vec<_>>()));
     }
-    let owner = claim.controller().filter(|owner| owner.kind == "Pod" && owner.api_version == "v1")?;
-    let has_ended = (observed.pod)(&owner.name).is_some_and(|pod| pod.uid() == owner.uid && is_done(&pod));
-    (has_ended && !claim.deleting() && claim.annotation(POD_CLAIM_NAME).is_some()).then(|| Op::delete(claim))
+    let is_made_for_it = is_extended || claim.annotation(POD_CLAIM_NAME).is_some();
+    (is_done(&*owner?) && !claim.deleting() && is_made_for_it).then(|| Op::delete(claim))
 }
 
 #[cfg(test)]

@@ -3,16 +3,18 @@
 //! The API server adds what is made; here is found out what has gone.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service};
-use k8s_openapi::api::resource::v1::ResourceClaim;
+use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use registry::amounts::Amounts;
 pub use registry::quota::{DEVICE_CLAIMS, Subject, concerns};
-use registry::quota::{Tracked, tracked};
+use registry::quota::{Tracked, as_extended, tracked};
 
+use crate::meta::Meta as _;
 use crate::plan::{Op, Plan};
 
 /// An object that was charged just before the count may not have been seen yet. By then it is.
@@ -24,6 +26,7 @@ pub struct Observed<'a> {
     pub services: &'a [Arc<Service>],
     pub claims: &'a [Arc<PersistentVolumeClaim>],
     pub device_claims: &'a [Arc<ResourceClaim>],
+    pub device_classes: &'a [Arc<DeviceClass>],
     /// How many objects there are of another resource; `None` while nobody knows.
     pub count: &'a dyn Fn(&str) -> Option<usize>,
 }
@@ -61,7 +64,7 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
             used.set(name, before);
         }
     }
-    let limits = |whose: Tracked<'_>| hard.names().any(|name| tracked(name) == Some(whose));
+    let limits = |whose: Tracked<'_>| hard.names().any(|name| whose.is_limited_by(name));
     let mut add = |subject: Subject<'_>| {
         if subject.is_covered_by(quota) {
             let usage = subject.usage(now).filter(|name, _| hard.get(name).is_some());
@@ -78,7 +81,12 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
         observed.claims.iter().for_each(|claim| add(Subject::Claim(Cow::Borrowed(claim))));
     }
     if limits(Tracked::DeviceClaims) {
-        observed.device_claims.iter().for_each(|claim| add(Subject::DeviceClaim(Cow::Borrowed(claim))));
+        let classes = Vec::from_iter(observed.device_classes.iter().map(Arc::as_ref));
+        let pods: HashMap<&str, &Pod> = observed.pods.iter().map(|pod| (pod.name(), &**pod)).collect();
+        for claim in observed.device_claims {
+            let pod = claim.controller().and_then(|owner| pods.get(&*owner.name).copied());
+            add(Subject::DeviceClaim(Cow::Borrowed(claim), as_extended(claim, &classes, pod, now)));
+        }
     }
     used
 }
@@ -119,6 +127,7 @@ mod tests {
             services: &[service],
             claims: &[],
             device_claims: &[gpus],
+            device_classes: &[],
             count: &|resource| (resource == "secrets").then_some(3),
         };
         plan(quota, &observed, PERIOD, Timestamp::UNIX_EPOCH)

@@ -53,3 +53,26 @@ pub fn plan_root_ca(namespace: &Namespace, current: Option<&ConfigMap>, pem: &st
 fn in_namespace(namespace: &Namespace, name: &str) -> ObjectMeta {
     ObjectMeta { name: Some(name.to_owned()), namespace: Some(namespace.name().to_owned()), ..ObjectMeta::default() }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{object, writes};
+
+    #[test]
+    fn an_active_namespace_has_both() {
+        let check = |phase: &str, data: Value, expected: &[&str]| {
+            let namespace = object(json!({"metadata": {"name": "n"}, "status": {"phase": phase}}));
+            let current = (!data.is_null()).then(|| object(json!({"metadata": {"name": ROOT_CA}, "data": data})));
+            let plans =
+                [plan_account(&namespace, current.is_some()), plan_root_ca(&namespace, current.as_ref(), "pem")];
+            assert_eq!(Vec::from_iter(plans.iter().flat_map(writes)), expected);
+        };
+        check("Active", Value::Null, &["create serviceaccounts/default", "create configmaps/kube-root-ca.crt"]);
+        check("Active", json!({"ca.crt": "old"}), &["update configmaps/kube-root-ca.crt"]);
+        check("Active", json!({"ca.crt": "pem"}), &[]);
+        check("Terminating", Value::Null, &[]);
+    }
+}

@@ -57,7 +57,7 @@ fn judge(pod: &Pod, taints: &[&Taint]) -> Verdict {
     if taints.iter().any(|taint| !tolerations.iter().any(|toleration| tolerates(toleration, taint))) {
         return Verdict::Leave;
     }
-    let used = tolerations.iter().filter(|toleration| taints.iter().any(|taint| tolerates(toleration, taint)));
+    let used = taints.iter().filter_map(|taint| tolerations.iter().find(|toleration| tolerates(toleration, taint)));
     match used.filter_map(|toleration| toleration.toleration_seconds).min() {
         None => Verdict::Stay,
         Some(seconds) if seconds <= 0 => Verdict::Leave,
@@ -105,6 +105,7 @@ mod tests {
         check(&[("a", None)], &["a", "b"], Verdict::Leave);
         check(&[("a", Some(300)), ("b", Some(60))], &["a", "b"], Verdict::LeaveAfter(60));
         check(&[("a", Some(300)), ("b", Some(60))], &["a"], Verdict::LeaveAfter(300));
+        check(&[("a", None), ("a", Some(1))], &["a"], Verdict::Stay);
         check(&[("a", Some(0))], &["a"], Verdict::Leave);
     }
 

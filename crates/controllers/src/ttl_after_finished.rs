@@ -25,3 +25,26 @@ pub fn plan(job: &Job, now: jiff::Timestamp) -> Plan {
     plan.push(op.counted([TTL_DELAY.lapse(expires, now)]));
     plan
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{at, object};
+
+    #[test]
+    fn a_job_goes_when_its_time_is_up() {
+        let check = |ttl: Value, condition: &str, deletes: usize, again: Option<u64>| {
+            let conditions = json!([{"type": condition, "status": "True", "lastTransitionTime": at(100).to_string()}]);
+            let job =
+                json!({"spec": {"template": {}, "ttlSecondsAfterFinished": ttl}, "status": {"conditions": conditions}});
+            let plan = plan(&object(job), at(110));
+            assert_eq!((plan.ops.len(), plan.requeue_after.map(|after| after.as_secs())), (deletes, again));
+        };
+        check(Value::Null, "Complete", 0, None);
+        check(json!(0), "FailureTarget", 0, None);
+        check(json!(15), "Complete", 0, Some(5));
+        check(json!(10), "Failed", 1, None);
+    }
+}

@@ -8,18 +8,18 @@ mod devices;
 mod groups;
 mod plea;
 mod trial;
+mod volumes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use scheduling::devices::{Step, steps};
+use k8s_openapi::api::core::v1::PodExtendedResourceClaimStatus;
+use scheduling::devices::{Step, extended_status, steps};
 use scheduling::plugins::dynamic_resources;
 use scheduling::record::{self, Record};
 use scheduling::schedule::{Nomination, PostFilter};
-use scheduling::snapshot::Key;
-use scheduling::storage::{Claims, Storage};
+use scheduling::storage::Claims;
 use scheduling::{
     Decision, Event, Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot, candidates, schedule_remembering,
 };
@@ -31,6 +31,7 @@ use crate::records::Records;
 pub use devices::{Claimed, Claiming};
 pub use groups::{Grouping, Groups};
 pub use plea::{Plea, Victims};
+pub use volumes::Selection;
 
 /// A bound pod that the watch has not shown after this long is no longer counted on: the watch is right.
 const ASSUMPTION_LIFETIME: Duration = Duration::from_secs(120);
@@ -66,20 +67,14 @@ pub enum Choice {
     Failed(String),
 }
 
-/// Claims that are to follow their pod to a node. It is bound once they are.
-#[derive(Clone, Debug)]
-pub struct Selection {
-    pub pod: Arc<PodInfo>,
-    pub node: Arc<str>,
-    pub claims: Vec<Box<str>>,
-}
-
 #[derive(Clone, Debug)]
 pub struct Binding {
     pub pod: Arc<PodInfo>,
     pub node: Arc<str>,
     pub taken: Taken,
     pub started: Instant,
+    /// What its status is to say first of a claim for extended resources, if anything.
+    pub extended: Option<Option<Box<PodExtendedResourceClaimStatus>>>,
 }
 
 /// A pod without a node: its condition, its event, and the victims that are to make room.
@@ -236,15 +231,21 @@ impl Core {
             Claims::Tell(claims) => Effect::Tell(self.await_claims(pod, node, claims, now)),
             Claims::Bound => {
                 self.assume(&node, &pod);
-                Effect::Bind(Binding { pod, node, taken, started })
+                let on = self.snapshot.node(&node).filter(|_| self.claims_for(&pod));
+                let extended = on.and_then(|on| Some(extended_status(&self.snapshot.devices, &pod, on)?.map(Box::new)));
+                Effect::Bind(Binding { pod, node, taken, started, extended })
             }
         }
     }
 
     /// A profile without the plugin leaves claims to somebody else.
-    fn device_steps(&self, pod: &PodInfo, node: &str) -> Result<Vec<Step>, String> {
+    fn claims_for(&self, pod: &PodInfo) -> bool {
         let is_ours = |profile: &Profile| profile.filters().any(|plugin| plugin.name() == dynamic_resources::NAME);
-        if pod.device_claims.is_empty() || !self.profile(pod).is_some_and(is_ours) {
+        pod.may_claim_devices() && self.profile(pod).is_some_and(is_ours)
+    }
+
+    fn device_steps(&self, pod: &PodInfo, node: &str) -> Result<Vec<Step>, String> {
+        if !self.claims_for(pod) {
             return Ok(Vec::new());
         }
         steps(
@@ -297,27 +298,6 @@ impl Core {
         let pod = PodInfo { nominated_node: node.into(), ..pod.clone() };
         let decision = candidates(profile, &self.snapshot, &pod, self.seed, &mut self.memory);
         matches!(decision.outcome, Outcome::Candidates(all) if all.iter().any(|(name, _)| **name == *node))
-    }
-
-    /// The node is kept for the pod, which is woken when one of its claims changes.
-    fn await_claims(&mut self, pod: Arc<PodInfo>, node: Arc<str>, claims: Vec<Box<str>>, now: Instant) -> Selection {
-        self.snapshot.nominate(&node, pod.clone());
-        self.queue.fail(&pod.uid, Failure::Unschedulable(vec!["VolumeBinding"]), now);
-        Selection { pod, node, claims }
-    }
-
-    pub fn claim_changed(&mut self, key: Key, claim: Option<Arc<PersistentVolumeClaim>>, now: Instant) {
-        match claim {
-            Some(claim) => drop(self.snapshot.storage.claims.insert(key.clone(), claim)),
-            None => drop(self.snapshot.storage.claims.remove(&key)),
-        }
-        self.wake(Event::ClaimChanged { namespace: &key.0, name: &key.1 }, now);
-    }
-
-    /// Volumes, or what makes them.
-    pub fn volumes_changed(&mut self, change: impl FnOnce(&mut Storage), now: Instant) {
-        change(&mut self.snapshot.storage);
-        self.wake(Event::VolumesChanged, now);
     }
 
     fn assume(&mut self, node: &str, pod: &Arc<PodInfo>) {

@@ -222,7 +222,7 @@ fn slice(shared: &Shared, change: &Change<Watched<ResourceSlice>>) {
 
 fn device_class(shared: &Shared, change: &Change<Watched<DeviceClass>>) {
     let class = states(change).1.map(|new| &*new.0);
-    shared.core.lock().devices_changed(|devices| devices.set_class(&key(change).1, class), now());
+    shared.core.lock().device_class_changed(&key(change).1, class, now());
 }
 
 fn driver(shared: &Shared, change: &Change<Watched<CSIDriver>>) {

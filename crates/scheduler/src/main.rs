@@ -7,6 +7,10 @@ use scheduler::config::Config;
 use scheduler::flags::Flags;
 use scheduling::devices::STACK_BYTES;
 
+// Every event of a watch is decoded into many small parts: docs/decisions/0106.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 fn main() -> ExitCode {
     let flags = Flags::parse();
     daemon::telemetry::init(&flags.log);

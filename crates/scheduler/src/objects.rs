@@ -16,7 +16,7 @@ use scheduling::labels::Labels;
 use scheduling::selector::Selector;
 use scheduling::snapshot::Budget;
 use scheduling::{NodeInfo, PodInfo};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
 /// How a kind is read and what is kept of it.
@@ -80,17 +80,34 @@ impl<T: Reduced> kube::Resource for Watched<T> {
     }
 }
 
+/// An object of which there are many, without the owners of its fields: they are a third of it.
+#[derive(Deserialize)]
+pub struct Unowned<Spec, Status> {
+    metadata: UnownedMetadata,
+    spec: Option<Spec>,
+    status: Option<Status>,
+}
+
+#[derive(Deserialize)]
+struct UnownedMetadata {
+    #[serde(rename = "managedFields")]
+    _owners: Option<IgnoredAny>,
+    #[serde(flatten)]
+    rest: ObjectMeta,
+}
+
 #[derive(Clone, Debug)]
 pub struct Pod(pub Arc<PodInfo>);
 
 impl Reduced for Pod {
     type Scope = NamespaceResourceScope;
-    type Source = core::Pod;
+    type Source = Unowned<core::PodSpec, core::PodStatus>;
     const GROUP: &'static str = "";
     const KIND: &'static str = "Pod";
     const PLURAL: &'static str = "pods";
 
-    fn reduce(pod: core::Pod) -> (ObjectMeta, Self) {
+    fn reduce(Unowned { metadata, spec, status }: Self::Source) -> (ObjectMeta, Self) {
+        let pod = core::Pod { metadata: metadata.rest, spec, status };
         let info = Arc::new(PodInfo::new(&pod));
         (pod.metadata, Pod(info))
     }
@@ -101,12 +118,13 @@ pub struct Node(pub Arc<NodeInfo>);
 
 impl Reduced for Node {
     type Scope = ClusterResourceScope;
-    type Source = core::Node;
+    type Source = Unowned<core::NodeSpec, core::NodeStatus>;
     const GROUP: &'static str = "";
     const KIND: &'static str = "Node";
     const PLURAL: &'static str = "nodes";
 
-    fn reduce(node: core::Node) -> (ObjectMeta, Self) {
+    fn reduce(Unowned { metadata, spec, status }: Self::Source) -> (ObjectMeta, Self) {
+        let node = core::Node { metadata: metadata.rest, spec, status };
         let info = Arc::new(NodeInfo::new(&node));
         (node.metadata, Node(info))
     }

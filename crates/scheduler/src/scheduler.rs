@@ -101,7 +101,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
         }
         // Nothing will change that was not written: the pod looks again.
         Effect::Tell(selection) if !writer.tell(&selection).await => {
-            shared.core.lock().volumes_changed(|_| {}, now());
+            shared.core.lock().not_told(&selection, now());
             shared.wake.notify_one();
         }
         Effect::Tell(_) => {}

@@ -9,7 +9,7 @@ mod groups;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::volumes::SELECTED_NODE;
+use api::volumes::{BY_CONTROLLER, SELECTED_NODE};
 use client::Recorder;
 use client::recorder::Type;
 use jiff::Timestamp;
@@ -78,6 +78,9 @@ impl Writer {
 
     pub async fn bind(&self, binding: &Binding) -> Bound {
         let pod = &binding.pod;
+        if let Err(error) = self.name_extended_claim(binding).await {
+            return self.binding_failed(binding, &words(&error)).await;
+        }
         match self.extenders.bind(binding).await {
             Some(Ok(())) => return self.is_bound(binding),
             Some(Err(error)) => return self.binding_failed(binding, &error).await,
@@ -127,8 +130,21 @@ impl Writer {
         })
     }
 
-    /// Tells claims on which node their volumes are wanted; false when not all of them could be told.
+    /// Tells volumes whose they are, and claims on which node new ones are wanted; false when not all of them could be told.
     pub async fn tell(&self, selection: &Selection) -> bool {
+        for (_, volume) in &selection.volumes {
+            let core::PersistentVolume { metadata, spec, .. } = &**volume;
+            let (name, claim) =
+                (metadata.name.as_deref().unwrap_or_default(), spec.as_ref().map(|spec| &spec.claim_ref));
+            let metadata = json!({"resourceVersion": metadata.resource_version, "annotations": {BY_CONTROLLER: "yes"}});
+            let patch = Patch::Merge(json!({"metadata": metadata, "spec": {"claimRef": claim}}));
+            self.turn().await;
+            let volumes = Api::<core::PersistentVolume>::all(self.client.clone());
+            if let Err(error) = volumes.patch(name, &PatchParams::default(), &patch).await {
+                tracing::warn!(pod = selection.pod.key(), volume = name, %error, "cannot tell a volume its claim");
+                return false;
+            }
+        }
         let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &selection.pod.namespace);
         let patch = Patch::Merge(json!({"metadata": {"annotations": {SELECTED_NODE: &*selection.node}}}));
         for claim in &selection.claims {

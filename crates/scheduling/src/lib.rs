@@ -7,6 +7,7 @@
 mod census;
 pub mod devices;
 pub mod diagnosis;
+pub mod disks;
 pub mod event;
 pub mod explain;
 pub mod framework;

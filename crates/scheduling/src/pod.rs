@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
+use crate::devices::{Counted, counted};
+use crate::disks::Disk;
 use crate::labels::Labels;
 use crate::ports::HostPort;
 use crate::record::RECORD;
@@ -44,7 +46,15 @@ pub struct PodInfo {
     pub gates: Box<[Box<str>]>,
     /// Its PersistentVolumeClaims, by name.
     pub claims: Box<[Box<str>]>,
+    #[serde(default)]
+    pub disks: Box<[Disk]>,
     pub device_claims: Box<[DeviceClaim]>,
+    /// What a DeviceClass may serve.
+    #[serde(default)]
+    pub extended: Box<[Counted]>,
+    /// Its status tells of a claim for those.
+    #[serde(default)]
+    pub names_extended_claim: bool,
     /// What its kubelet must declare.
     pub features: Box<[Box<str>]>,
     pub created: Option<Timestamp>,
@@ -163,7 +173,10 @@ impl PodInfo {
                 .filter_map(|v| claim_of(pod, v))
                 .map(String::into_boxed_str)
                 .collect(),
+            disks: Disk::of(spec),
             device_claims: device_claims(pod),
+            extended: counted(pod),
+            names_extended_claim: api::extended::status(pod).is_some(),
             features: features(spec),
             created: pod.metadata.creation_timestamp.as_ref().map(|t| t.0),
             started: status.and_then(|s| s.start_time.as_ref()).map(|t| t.0),
@@ -180,6 +193,10 @@ impl PodInfo {
 
     pub fn admits_node(&self, name: &str, labels: &Labels) -> bool {
         self.node_affinity.as_ref().is_none_or(|affinity| affinity.admits(name, labels))
+    }
+
+    pub fn may_claim_devices(&self) -> bool {
+        !self.device_claims.is_empty() || !self.extended.is_empty()
     }
 
     /// Whether anything differs that decides where the pod can go.

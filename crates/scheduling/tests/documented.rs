@@ -46,7 +46,10 @@ fn on(node: &str, labels: Value) -> Value {
 }
 
 fn check(what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits: &[&str]) {
-    let mut snapshot = Snapshot::default();
+    check_in(Snapshot::default(), what, nodes, running, incoming, fits);
+}
+
+fn check_in(mut snapshot: Snapshot, what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits: &[&str]) {
     for namespace in ["default", "other"] {
         snapshot.namespaces_mut().insert(namespace.into(), [("kubernetes.io/metadata.name", namespace)].into());
     }
@@ -313,4 +316,52 @@ fn a_port_of_a_node_is_given_once() {
     asks(json!({"containerPort": 80, "hostPort": 80, "protocol": "UDP"}), &["node1", "node2"]);
     asks(json!({"containerPort": 80, "hostPort": 81}), &["node1", "node2"]);
     asks(json!({"containerPort": 80}), &["node1", "node2"]);
+}
+
+/// https://kubernetes.io/docs/concepts/storage/volumes/#iscsi
+#[test]
+fn a_disk_has_many_readers_or_one_writer() {
+    let using = |node: Option<&str>, read_only: bool| {
+        let iscsi = json!({"iqn": "iqn.2026-01.io.x:d", "lun": 0, "targetPortal": "p", "readOnly": read_only});
+        pod(json!({}), json!({"nodeName": node, "volumes": [{"name": "v", "iscsi": iscsi}]}))
+    };
+    let (nodes, running) = (&four_nodes()[..3], [using(Some("node1"), true), using(Some("node2"), false)]);
+    check("a reader", nodes, &running, &using(None, true), &["node1", "node3"]);
+    check("a writer", nodes, &running, &using(None, false), &["node3"]);
+}
+
+/// https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode and /docs/concepts/storage/storage-limits/
+#[test]
+fn volumes() {
+    let mut snapshot = Snapshot::default();
+    let storage = &mut snapshot.storage;
+    let class = json!({"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"});
+    storage.classes.insert("local".into(), Arc::new(object(&class)));
+    for (name, node) in [("a", "node1"), ("b", "node2"), ("c", "node2")] {
+        let near =
+            json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [expression(HOST, "In", &[node])]}]}});
+        let volume = json!({"metadata": {"name": name}, "spec": {"storageClassName": "local", "nodeAffinity": near}});
+        storage.volumes.insert(name.into(), Arc::new(object(&volume)));
+    }
+    let zoned = json!({"metadata": {"name": "z", "labels": {ZONE: "b"}}, "spec": {"csi": {"driver": "d", "volumeHandle": "z"}}});
+    storage.volumes.insert("z".into(), Arc::new(object(&zoned)));
+    storage.limits.insert("node4".into(), [("d".into(), 0)].into());
+    let waiting = json!({"spec": {"storageClassName": "local"}});
+    let bound = json!({"metadata": {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}},
+        "spec": {"volumeName": "z", "accessModes": ["ReadWriteOncePod"]}});
+    for (name, claim) in [("x", &waiting), ("y", &waiting), ("z", &bound)] {
+        storage.claims.insert(("default".into(), name.into()), Arc::new(object(claim)));
+    }
+    let claiming = |names: &[&str]| {
+        let volumes = names.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+        pod(json!({}), json!({"volumes": Vec::from_iter(volumes)}))
+    };
+    let check = |what, running: &[Value], names: &[&str], fits: &[&str]| {
+        check_in(snapshot.clone(), what, &four_nodes(), running, &claiming(names), fits);
+    };
+    check("where there is a volume", &[], &["x"], &["node1", "node2"]);
+    check("where there are two", &[], &["x", "y"], &["node2"]);
+    check("in its zone, and below the limit", &[], &["z"], &["node3"]);
+    check("one pod's at a time", &[with(claiming(&["z"]), "spec.nodeName", json!("node3"))], &["z"], &[]);
+    check("a claim that is not there", &[], &["w"], &[]);
 }

@@ -29,7 +29,7 @@ const RULES: [Rule; 2] = [
         group: "",
         plural: "persistentvolumeclaims",
         classes: "storageclasses",
-        marks: &["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"],
+        marks: &api::volumes::DEFAULT_MARKS,
         field: "storageClassName",
         annotation: "volume.beta.kubernetes.io/storage-class",
     },

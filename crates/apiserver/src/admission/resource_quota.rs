@@ -3,6 +3,7 @@
 use api::table::Verbs;
 use api::{ApiError, meta};
 use k8s_openapi::api::core::v1::ResourceQuota;
+use k8s_openapi::api::resource::v1::DeviceClass;
 use registry::quota::{self, Demand, Subject};
 use serde_json::Value;
 
@@ -23,17 +24,32 @@ pub async fn charge(a: &Attributes<'_>, object: &Value) -> Result<Charge, ApiErr
     if quotas.is_empty() {
         return Ok(Charge::default());
     }
-    let read = |object: &Value| Subject::read(&resource, object).map_err(ApiError::internal);
+    let read = |object: &Value| subject(a, &resource, object).map_err(ApiError::internal);
     let demand = Demand { new: read(object)?, old: a.old.map(read).transpose()?, lenient: a.subresource == "status" };
     let now = a.writer.now;
     if quota::admit(&quotas, &demand, now).is_ok_and(|added| added.iter().all(|amounts| amounts.is_empty())) {
         return Ok(Charge::default());
     }
-    let charged = a.api.ledger.charge(a.api, namespace, demand, now, a.writer.dry_run).await;
+    // Else every write would carry room for it, and copy that from call to call.
+    let charged = Box::pin(a.api.ledger.charge(a.api, namespace, demand, now, a.writer.dry_run)).await;
     charged.map_err(|refusal| match refusal {
         Refusal::Exceeded(why) => a.refuse(meta::name(object), &why),
         Refusal::Failed(error) => error,
     })
+}
+
+fn subject(a: &Attributes<'_>, resource: &str, object: &Value) -> Result<Subject<'static>, serde_json::Error> {
+    let mut subject = Subject::read(resource, object)?;
+    if let Subject::DeviceClaim(claim, extended) = &mut subject {
+        let cache = |group, plural| a.api.cached(&a.api.kind(group, "v1", plural).storage_path);
+        let classes = cache("resource.k8s.io", "deviceclasses").all();
+        let classes: Vec<DeviceClass> = classes.iter().map(|class| class.typed()).collect::<Result<_, _>>()?;
+        let owner = meta::controller(object).and_then(|owner| owner["name"].as_str());
+        let pod = owner.and_then(|name| cache("", "pods").get(&format!("{}/{name}", meta::namespace(object))));
+        let pod = pod.map(|pod| pod.typed()).transpose()?;
+        *extended = quota::as_extended(claim, &Vec::from_iter(&classes), pod.as_ref(), a.writer.now);
+    }
+    Ok(subject)
 }
 
 /// All that is made counts, except for what is not kept and events. Few changes can cost anything.

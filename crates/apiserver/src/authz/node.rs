@@ -231,6 +231,7 @@ fn refers(pod: &Value, resource: &str, name: &str) -> bool {
         "resourceclaims" => {
             list(spec, "resourceClaims").any(|claim| claim["resourceClaimName"] == name)
                 || list(&pod["status"], "resourceClaimStatuses").any(|claim| claim["resourceClaimName"] == name)
+                || pod["status"]["extendedResourceClaimStatus"]["resourceClaimName"] == name
         }
         _ => false,
     }

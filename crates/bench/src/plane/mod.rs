@@ -1,6 +1,7 @@
 //! A whole control plane with hollow nodes, on this machine alone: how many pods a second it makes, places and starts.
 //!
-//! `scheduling`: pods that wait already when the scheduler starts, until the last of them has a node. `deployments`: from the
+//! `scheduling`: pods that wait already when the scheduler starts, until the last of them has a node; the nodes run them
+//! meanwhile. `binding`: the same with nodes that are only objects, as they are in upstream's `scheduler_perf`. `deployments`: from the
 //! first request for a Deployment until all pods of all of them are available. `replicasets`: ReplicaSets that wait when the
 //! controller manager starts, until all of their pods are made. `failover`: from the end of a leader until the standby has acted.
 //! `flood`: what a user of the API server notices of strangers.
@@ -55,7 +56,7 @@ pub struct Flags {
     /// Pods of each
     #[arg(long, default_value_t = 10)]
     replicas: usize,
-    /// Of `scheduling`, `deployments`, `replicasets`, `failover` and `flood`; all unless it is given
+    /// Of `binding`, `scheduling`, `deployments`, `replicasets`, `failover` and `flood`; all unless it is given
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// How long a row may take, in seconds
@@ -66,7 +67,8 @@ pub struct Flags {
 type Row = fn(&Flags, usize) -> futures::future::LocalBoxFuture<'_, Result<Value>>;
 
 const ROWS: &[(&str, Row)] = &[
-    ("scheduling", |flags, nodes| Box::pin(scheduling(flags, nodes))),
+    ("binding", |flags, nodes| Box::pin(scheduling(flags, nodes, false))),
+    ("scheduling", |flags, nodes| Box::pin(scheduling(flags, nodes, true))),
     ("deployments", |flags, nodes| Box::pin(deployments(flags, nodes))),
     ("replicasets", |flags, nodes| Box::pin(replica_sets(flags, nodes))),
     ("failover", |flags, nodes| Box::pin(failover::measure(flags, nodes))),
@@ -97,7 +99,7 @@ struct Plane<'a> {
     flags: &'a Flags,
     server: Server,
     connections: Vec<Connection>,
-    hollow: Process,
+    hollow: Option<Process>,
 }
 
 impl<'a> Plane<'a> {
@@ -107,7 +109,7 @@ impl<'a> Plane<'a> {
         let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
         post(&connections[0], &format!("{NAMESPACE}/serviceaccounts"), &account).await?;
         let hollow = server.start_daemon(&flags.bin.join("hollow"), &[format!("--nodes={nodes}")])?;
-        let plane = Plane { flags, server, connections, hollow };
+        let plane = Plane { flags, server, connections, hollow: Some(hollow) };
         let ready = |node: &Value| node["status"]["allocatable"]["pods"].is_string();
         plane.until("/api/v1/nodes", nodes, ready).await.context("the nodes do not register")?;
         Ok(plane)
@@ -156,10 +158,9 @@ impl<'a> Plane<'a> {
         let mut used = Used::from([
             ("kube-apiserver", self.server.usage()?),
             ("kube-store", self.server.usage_of_store()?),
-            ("hollow", self.hollow.usage()?),
             ("bench", Usage::of(std::process::id())?),
         ]);
-        for (name, process) in daemons {
+        for (name, process) in daemons.iter().copied().chain(self.hollow.iter().map(|hollow| ("hollow", hollow))) {
             used.insert(name, process.usage()?);
         }
         Ok(used)
@@ -221,8 +222,9 @@ fn workload(n: usize, replicas: usize) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-async fn scheduling(flags: &Flags, nodes: usize) -> Result<Value> {
-    let plane = Plane::start(flags, nodes).await?;
+async fn scheduling(flags: &Flags, nodes: usize, nodes_live: bool) -> Result<Value> {
+    let mut plane = Plane::start(flags, nodes).await?;
+    plane.hollow.take_if(|_| !nodes_live);
     plane.post_all(&format!("{NAMESPACE}/pods"), flags.pods, pod).await?;
     let begun = plane.begin().await?;
     let scheduler = plane.daemon("kube-scheduler")?;

@@ -1,22 +1,46 @@
-//! Woken by PodDisruptionBudgets and the pods they cover.
+//! Woken by PodDisruptionBudgets and the pods they cover, and by pods that are told of a disruption.
 
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use client::kube::Client;
 use client::{Change, Key};
 use controllers::disruption::{self, Observed};
 use controllers::meta::Meta;
-use controllers::{Failure, Plan, selector};
+use controllers::{Failure, Plan, selector, stale_disruption};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
 use crate::informers::Caches;
+use crate::scale;
 use crate::work::Controller;
 
 struct Shell {
     caches: Caches,
+    /// For the next plan of a budget: the sizes of owners of other kinds, by their uids.
+    looked_up: Mutex<HashMap<Key, HashMap<String, i32>>>,
+}
+
+/// Before the name in the key of a pod; no budget has such a name.
+const POD: &str = "pod/";
+
+/// Groups and kinds of the owners that are in the caches.
+const CACHED: [(&str, &str); 4] =
+    [("apps", "ReplicaSet"), ("apps", "StatefulSet"), ("apps", "Deployment"), ("", "ReplicationController")];
+
+fn is_cached(owner: &OwnerReference) -> bool {
+    CACHED.contains(&(owner.api_version.split_once('/').map_or("", |(group, _)| group), &owner.kind))
+}
+
+async fn size(client: &Client, namespace: &str, owner: &OwnerReference) -> Option<i32> {
+    let (_, scale) = scale::read(client, namespace, &owner.api_version, &owner.kind, &owner.name).await.ok()?;
+    let replicas = scale["spec"]["replicas"].as_i64().unwrap_or_default();
+    i32::try_from(replicas).ok().filter(|_| scale["metadata"]["uid"] == *owner.uid)
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -26,13 +50,16 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.pods.on_change(move |change| {
         let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
         let new = change.object();
+        if stale_disruption::stale_at(new).is_some() {
+            waker.add(Key::new(new.namespace(), &format!("{POD}{}", new.name())));
+        }
         let covering = budgets
             .list_in(new.namespace())
             .into_iter()
             .filter(|budget| covers(budget, new) || old.is_some_and(|old| covers(budget, old)));
         covering.for_each(|budget| waker.add(Key::of(budget.as_ref())));
     });
-    built(work, 1, Shell { caches: setup.caches.clone() })
+    built(work, 1, Shell { caches: setup.caches.clone(), looked_up: Mutex::default() })
 }
 
 fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
@@ -41,37 +68,58 @@ fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
 }
 
 impl Controller for Shell {
+    fn look_up<'a>(&'a self, key: &'a Key, client: &'a Client) -> Option<BoxFuture<'a, ()>> {
+        let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_sizes(budget))?;
+        let pods = self.caches.pods.list_in(&key.namespace);
+        let owners =
+            pods.iter().filter(|pod| covers(&budget, pod)).filter_map(|pod| self.owner(pod.controller()?, key));
+        let owners: BTreeMap<_, _> = owners.filter(|of| !is_cached(of)).map(|of| (of.uid.clone(), of)).collect();
+        owners.first_key_value()?;
+        Some(Box::pin(async move {
+            let mut sizes = HashMap::new();
+            for (uid, owner) in owners {
+                sizes.extend(size(client, &key.namespace, &owner).await.map(|size| (uid, size)));
+            }
+            self.looked_up.lock().insert(key.clone(), sizes);
+        }))
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        if let Some(name) = key.name.strip_prefix(POD) {
+            let pod = self.caches.pods.get(&Key::new(&key.namespace, name));
+            return pod.map(|pod| stale_disruption::plan(&pod, now)).unwrap_or_default();
+        }
+        let looked_up = self.looked_up.lock().remove(key).unwrap_or_default();
         let Some(budget) = self.caches.budgets.get(key) else { return Plan::default() };
         let pods = self.caches.pods.list_in(&key.namespace);
-        let scale = |owner: &OwnerReference| self.scale(&key.namespace, owner);
+        let scale = |owner: &OwnerReference| {
+            let owner = self.owner(owner, key)?;
+            let size = if is_cached(&owner) { self.size(&owner, key) } else { looked_up.get(&owner.uid).copied() };
+            Some((owner.uid, size?))
+        };
         disruption::plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, now)
     }
 }
 
 impl Shell {
-    /// The wanted size of a pod's controller; a ReplicaSet of a Deployment counts as the Deployment.
-    fn scale(&self, namespace: &str, owner: &OwnerReference) -> Option<(String, i32)> {
-        let key = Key::new(namespace, &owner.name);
-        let (uid, replicas) = match owner.kind.as_str() {
-            "ReplicaSet" => {
-                let set = self.caches.replica_sets.get(&key)?;
-                if let Some(parent) = set.controller().filter(|parent| parent.kind == "Deployment") {
-                    let deployment = self.caches.deployments.get(&Key::new(namespace, &parent.name))?;
-                    return Some((parent.uid.clone(), deployment.spec.as_ref()?.replicas.unwrap_or(1)));
-                }
-                (set.uid().to_owned(), set.spec.as_ref()?.replicas)
-            }
-            "ReplicationController" => {
-                let controller = self.caches.replication_controllers.get(&key)?;
-                (controller.uid().to_owned(), controller.spec.as_ref()?.replicas)
-            }
-            "StatefulSet" => {
-                let set = self.caches.stateful_sets.get(&key)?;
-                (set.uid().to_owned(), set.spec.as_ref()?.replicas)
-            }
-            _ => return None,
+    /// Whose size counts for a pod's controller: a ReplicaSet of a Deployment counts as the Deployment.
+    fn owner(&self, controller: &OwnerReference, budget: &Key) -> Option<OwnerReference> {
+        if !(is_cached(controller) && controller.kind == "ReplicaSet") {
+            return Some(controller.clone());
+        }
+        let set = self.caches.replica_sets.get(&Key::new(&budget.namespace, &controller.name))?;
+        Some(set.controller().filter(|parent| parent.kind == "Deployment").unwrap_or(controller).clone())
+    }
+
+    fn size(&self, owner: &OwnerReference, budget: &Key) -> Option<i32> {
+        let (key, caches) = (Key::new(&budget.namespace, &owner.name), &self.caches);
+        let is_it = |found: &ObjectMeta| found.uid.as_ref() == Some(&owner.uid);
+        let replicas = match owner.kind.as_str() {
+            "ReplicaSet" => caches.replica_sets.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
+            "StatefulSet" => caches.stateful_sets.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
+            "Deployment" => caches.deployments.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
+            _ => caches.replication_controllers.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
         };
-        (uid == owner.uid).then(|| (uid, replicas.unwrap_or(1)))
+        Some(replicas.unwrap_or(1))
     }
 }

@@ -1,11 +1,11 @@
-//! Woken by Services, the pods behind them, and changes of their slices by others.
+//! Woken by Services, the pods behind them, the nodes of those, and changes of their slices by others.
 
 use std::sync::Arc;
 
 use client::{Change, Key};
 use controllers::endpoint_slice::{self, CONTROLLER, MANAGED_BY, Observed, SERVICE_NAME};
 use controllers::meta::Meta;
-use controllers::{Failure, Plan, topology};
+use controllers::{Failure, Plan, service_pods, topology};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -33,7 +33,14 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     on_pods(setup, &work);
     let (waker, services) = (work.clone(), setup.caches.services.clone());
+    let indexes = setup.indexes.clone();
     setup.informers.nodes.on_change(move |change| {
+        if !matches!(change, Change::Updated { .. }) {
+            for pod in indexes.pods_by_node.get(change.object().name()) {
+                let near = services.list_in(pod.namespace());
+                near.iter().filter(|s| service_pods::selects(s, &pod)).for_each(|s| waker.add(Key::of(s.as_ref())));
+            }
+        }
         let weight = |node: &Node| topology::weight(node);
         if !matches!(change, Change::Updated { old, new } if weight(old) == weight(new)) {
             let services = services.list();

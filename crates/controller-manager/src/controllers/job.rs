@@ -1,16 +1,18 @@
 //! Woken by Jobs and their pods.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::Key;
-use controllers::job::{self, Observed, TRACKING_FINALIZER};
+use controllers::job::{self, Observed, Streak, TRACKING_FINALIZER};
 use controllers::meta::Meta;
 use controllers::metrics::Sample;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
 use crate::index::Indexes;
@@ -22,6 +24,8 @@ const JOB_NAME: &str = "batch.kubernetes.io/job-name";
 struct Shell {
     caches: Caches,
     indexes: Indexes,
+    /// Of the Jobs that run, with their uids.
+    streaks: Mutex<HashMap<Key, (String, Streak)>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -42,15 +46,21 @@ pub fn build(setup: &mut Setup) -> Built {
         }
         adopters
     });
-    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
+    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), streaks: Mutex::default() };
     built(work, setup.flags.concurrent_job_syncs, shell)
 }
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        let known = self.streaks.lock().remove(key);
         let Some(job) = self.caches.jobs.get(key) else { return self.plan_orphans(key) };
+        let mut streak = known.filter(|(uid, _)| uid == job.uid()).unwrap_or_default().1;
         let pods = self.indexes.pods.candidates(job.uid(), &key.namespace);
-        job::plan(&Observed { job: &job, pods: &pods }, now)
+        let plan = job::plan(&Observed { job: &job, pods: &pods }, &mut streak, now);
+        if job::finished_condition(&job).is_none() {
+            self.streaks.lock().insert(key.clone(), (job.uid().to_owned(), streak));
+        }
+        plan
     }
 
     fn tally(&self, key: &Key, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample> {

@@ -74,7 +74,8 @@ impl Shell {
         if is_ready(node) {
             return Turn::Now;
         }
-        let nodes = self.caches.nodes.list();
+        let mut nodes = self.caches.nodes.list();
+        nodes.retain(|other| node_lifecycle::is_witness(other));
         if !nodes.iter().any(|other| is_ready(other)) {
             return Turn::Nobody;
         }

@@ -38,8 +38,8 @@ pub fn build(setup: &mut Setup) -> Built {
         if entries(pod).next().is_some() {
             waker.add(pod_key(pod.namespace(), pod.name()));
             claims_of(pod).for_each(|claim| waker.add(Key::new(pod.namespace(), claim)));
-            made.get(pod.uid()).iter().for_each(|claim| waker.add(Key::of(claim.as_ref())));
         }
+        made.get(pod.uid()).iter().for_each(|claim| waker.add(Key::of(claim.as_ref())));
     });
     work.on_self(&mut setup.informers.device_claims);
     let (waker, waiting) = (work.clone(), users.clone());

@@ -37,8 +37,10 @@ pub fn build(setup: &mut Setup) -> Built {
     on_less(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
     on_less(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| Subject::Claim(Cow::Borrowed(c)));
     on_less(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
-        Subject::DeviceClaim(Cow::Borrowed(c))
+        Subject::DeviceClaim(Cow::Borrowed(c), Default::default())
     });
+    let (all, waker) = (quotas.clone(), work.clone());
+    setup.informers.device_classes.on_change(move |_| wake(&all.list(), DEVICE_CLAIMS, &waker));
     let (all, waker) = (quotas.clone(), work.clone());
     setup.counted.on_fewer(move |resource, namespace| {
         let quotas = if namespace.is_empty() { all.list() } else { all.list_in(namespace) };
@@ -91,6 +93,7 @@ impl Controller for Shell {
             services: &self.caches.services.list_in(namespace),
             claims: &self.caches.claims.list_in(namespace),
             device_claims: &self.caches.device_claims.list_in(namespace),
+            device_classes: &self.caches.device_classes.list(),
             count: &|resource| self.counted.count(resource, namespace),
         };
         resource_quota::plan(&quota, &observed, self.sync_period, now)

@@ -1,4 +1,4 @@
-//! Woken by StatefulSets, their pods and revisions.
+//! Woken by StatefulSets, their pods, revisions and claims.
 
 use std::sync::Arc;
 
@@ -32,6 +32,13 @@ pub fn build(setup: &mut Setup) -> Built {
         };
         sets.list_in(pod.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
     });
+    let (sets, waker) = (setup.caches.stateful_sets.clone(), work.clone());
+    setup.informers.claims.on_change(move |change| {
+        // TEMPLATE-SET-ORDINAL, where the first two may have dashes of their own.
+        let (claim, named) = (change.object(), change.object().name().rsplit_once('-').unwrap_or_default().0);
+        let keys = named.match_indices('-').map(|(at, _)| Key::new(claim.namespace(), &named[at + 1..]));
+        keys.filter(|key| sets.get(key).is_some()).for_each(|key| waker.add(key));
+    });
     let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
     built(work, setup.flags.concurrent_statefulset_syncs, shell)
 }
@@ -40,12 +47,13 @@ impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.caches.stateful_sets.get(key) else { return Plan::default() };
         let in_namespace = |name: &str| Key::new(&key.namespace, name);
+        let has_templates = set.spec.as_ref().is_some_and(|spec| spec.volume_claim_templates.is_some());
         let observed = Observed {
             set: &set,
             pods: &self.indexes.pods.candidates(set.uid(), &key.namespace),
             revisions: &self.indexes.revisions.candidates(set.uid(), &key.namespace),
             name_taken: &|name| self.caches.controller_revisions.get(&in_namespace(name)).is_some(),
-            claim_exists: &|name| self.caches.claims.get(&in_namespace(name)).is_some(),
+            claims: &if has_templates { self.caches.claims.list_in(&key.namespace) } else { Vec::new() },
         };
         stateful_set::plan(&observed, now)
     }

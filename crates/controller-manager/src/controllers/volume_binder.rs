@@ -76,7 +76,8 @@ impl Controller for Shell {
         let class = self.classes.get(&Key::new("", volumes::class_of(&found)));
         let node = volumes::selected_node(&found).and_then(|name| self.nodes.get(&Key::new("", name)));
         let volumes = self.volumes.list();
-        claim::plan(&found, &claim::Observed { volumes: &volumes, class: class.as_deref(), node: node.as_deref() })
+        let (class, classes, node) = (class.as_deref(), &self.classes.list(), node.as_deref());
+        claim::plan(&found, &claim::Observed { volumes: &volumes, class, classes, node })
     }
 }
 

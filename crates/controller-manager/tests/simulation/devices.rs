@@ -9,12 +9,14 @@ use crate::rules::{Api, of};
 use crate::world::World;
 
 const GROUP: &str = "resource.k8s.io";
+const EXTENDED: &str = "example.com/gpu";
 /// On each node. A workload's pods and those that replace them must fit, in two namespaces.
 const DEVICES: usize = 8;
 
 pub fn publish(world: &World, nodes: &[&str], namespaces: &[&str]) {
     let mut api = world.api.lock();
-    api.create(of(GROUP, "deviceclasses"), "", json!({"metadata": {"name": "gpu"}, "spec": {}})).expect("a class");
+    let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": EXTENDED}});
+    api.create(of(GROUP, "deviceclasses"), "", class).expect("a class");
     for node in nodes {
         let devices = Vec::from_iter((0..DEVICES).map(|n| json!({"name": format!("gpu-{n}")})));
         let pool = json!({"name": node, "generation": 1, "resourceSliceCount": 1});
@@ -31,8 +33,12 @@ pub fn publish(world: &World, nodes: &[&str], namespaces: &[&str]) {
     }
 }
 
-/// Has each pod of a workload claim a device of its own, or all the same one.
+/// Has each pod of a workload claim a device of its own, or all the same one, or ask for one as an extended resource.
 pub fn claim(world: &World, workload: &mut Value) {
+    if world.dice.percent(35) {
+        workload["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"][EXTENDED] = "1".into();
+        return;
+    }
     let entry = match world.dice.percent(60) {
         true => json!({"name": "gpu", "resourceClaimTemplateName": "own"}),
         false => json!({"name": "gpu", "resourceClaimName": "shared"}),
@@ -43,6 +49,14 @@ pub fn claim(world: &World, workload: &mut Value) {
 fn device(claim: &Value) -> Option<(&str, &str)> {
     let result = claim.pointer("/status/allocation/devices/results/0")?;
     result["pool"].as_str().zip(result["device"].as_str())
+}
+
+fn counts_device(pod: &Value) -> bool {
+    pod["spec"]["containers"][0]["resources"]["limits"][EXTENDED].is_string()
+}
+
+fn wants_device(pod: &Value) -> bool {
+    pod["spec"]["resourceClaims"].is_array() || counts_device(pod)
 }
 
 fn is_reserved(claim: &Value, pod: &Value) -> bool {
@@ -62,12 +76,12 @@ pub fn bound(api: &Api) -> Result<usize, String> {
             }
             claims.insert(meta::uid(new), new);
         }
-        let Some((old, pod)) = old.zip(new).filter(|(_, new)| new["spec"]["resourceClaims"].is_array()) else {
-            continue;
-        };
+        let Some((old, pod)) = old.zip(new).filter(|(_, new)| wants_device(new)) else { continue };
         if let Some(node) = pod["spec"]["nodeName"].as_str().filter(|_| old["spec"]["nodeName"].is_null()) {
             bound += 1;
-            if !claims.values().any(|claim| is_reserved(claim, pod) && device(claim).is_some_and(|of| of.0 == node)) {
+            let named = &pod["status"]["extendedResourceClaimStatus"]["resourceClaimName"];
+            let mut own = claims.values().filter(|claim| !counts_device(pod) || *named == meta::name(claim));
+            if !own.any(|claim| is_reserved(claim, pod) && device(claim).is_some_and(|of| of.0 == node)) {
                 return Err(format!("at revision {}: {} has no device on {node}", change.revision, meta::name(pod)));
             }
         }

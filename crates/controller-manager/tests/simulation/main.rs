@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use world::{Daemon, Figures, World};
 
+/// `hack/test` runs more, up to 2,000, beside the tests that mostly wait.
 const SEEDS: u64 = 300;
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 /// How long a cluster may take to come to rest: longer than the longest back-off.
@@ -117,7 +118,7 @@ fn number(variable: &str) -> Option<u64> {
 fn seeds() {
     let seeds = match number("COXSWAIN_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 1..1 + number("COXSWAIN_SEEDS").unwrap_or(SEEDS),
+        None => number("COXSWAIN_FIRST_SEED").unwrap_or(1)..1 + number("COXSWAIN_SEEDS").unwrap_or(SEEDS),
     };
     let count = seeds.end - seeds.start;
     let figures = match processes::run_all(seeds, check) {

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use crate::world::Figures;
 
-/// Enough for any seed, also where other tests run beside this one.
-const LONGEST: Duration = Duration::from_secs(120);
+/// Enough for any seed, also when it gets only what other tests leave of the processors.
+const LONGEST: Duration = Duration::from_secs(600);
 
 /// What became of a seed.
 pub type Outcome = Result<Figures, String>;

@@ -75,6 +75,7 @@ static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
 /// Makes what all worlds share.
 pub fn prepare() {
     LazyLock::force(&KINDS);
+    LazyLock::force(&crate::server::DOCUMENTS);
 }
 
 pub fn kind(index: usize) -> &'static Kind {

@@ -1,8 +1,8 @@
 //! The API server of a world as a client sees it: HTTP without a network, but with everything a network does. Requests are
 //! late, refused, or carried out without an answer; watches lag, end, or have to begin anew.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::selector::{FieldSelector, Selector};
@@ -61,7 +61,7 @@ impl Line {
         let body = body.collect_bytes().await.map_err(std::io::Error::other)?;
         self.travel().await?;
         if let Some(document) = document(parts.uri.path()) {
-            return Ok(whole(200, &document));
+            return Ok(whole_text(200, document.clone()));
         }
         let Some(asked) = Asked::parse(&parts) else { return Ok(refusal(ApiError::no_such_path())) };
         if asked.watch {
@@ -69,12 +69,12 @@ impl Line {
             return Ok(Response::new(StreamBody::new(events).boxed_unsync()));
         }
         if parts.method == Method::GET {
-            return Ok(self.read(&asked).map_or_else(refusal, |found| whole(200, &found)));
+            return Ok(self.read(&asked).map_or_else(refusal, |found| whole_text(200, found.into())));
         }
-        let body = serde_json::from_slice(&body).unwrap_or_default();
         if rules::kind(asked.kind).row.plural == "events" {
-            return Ok(whole(201, &body));
+            return Ok(whole_text(201, body));
         }
+        let body = std::str::from_utf8(&body).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
         let written = self.write(&parts, &asked, body);
         self.return_from_write().await?;
         Ok(written.map_or_else(refusal, |object| whole(200, &object)))
@@ -117,21 +117,22 @@ impl Line {
         if self.killed.is_cancelled() { Err(gone()) } else { Ok(()) }
     }
 
-    fn read(&self, asked: &Asked) -> Result<Value, ApiError> {
+    fn read(&self, asked: &Asked) -> Result<String, ApiError> {
         let api = self.world.api.lock();
         if !asked.name.is_empty() {
             return Ok(asked.shown(&*api.read(asked.kind, &asked.namespace, &asked.name)?));
         }
         let kind = rules::kind(asked.kind);
         let taken = api.store.list(asked.kind).filter(|object| asked.selection.takes(kind, object));
-        let items: Vec<Value> = taken.map(|object| asked.shown(object)).collect();
+        let items = taken.map(|object| asked.shown(object)).collect::<Vec<_>>().join(",");
         let version = api.store.revision().to_string();
         let list = if asked.metadata_only { "PartialObjectMetadataList".to_owned() } else { kind.row.list_kind() };
         let api_version = if asked.metadata_only { "meta.k8s.io/v1".to_owned() } else { kind.row.api_version() };
-        Ok(json!({"kind": list, "apiVersion": api_version, "metadata": {"resourceVersion": version}, "items": items}))
+        let head = format!(r#""kind":"{list}","apiVersion":"{api_version}""#);
+        Ok(format!(r#"{{{head},"metadata":{{"resourceVersion":"{version}"}},"items":[{items}]}}"#))
     }
 
-    fn write(&self, parts: &http::request::Parts, asked: &Asked, body: Value) -> Result<Value, ApiError> {
+    fn write(&self, parts: &http::request::Parts, asked: &Asked, body: Value) -> Result<Arc<Value>, ApiError> {
         let api = &mut *self.world.api.lock();
         let Asked { kind, namespace, sub, .. } = asked;
         let name = (namespace.as_str(), asked.name.as_str());
@@ -139,7 +140,7 @@ impl Line {
             .headers
             .get(http::header::CONTENT_TYPE)
             .is_some_and(|media| media.as_bytes().starts_with(b"application/strategic-merge-patch+json"));
-        let written = match parts.method {
+        match parts.method {
             Method::POST if sub == "binding" => api.bind(name.0, name.1, &body),
             Method::POST => api.create(*kind, namespace, body),
             Method::PUT => api.update(*kind, name, sub, |_| Ok(body)),
@@ -150,12 +151,11 @@ impl Line {
                 for object in all.iter().filter(|object| asked.selection.takes(rules::kind(*kind), object)) {
                     api.delete(*kind, (namespace, meta::name(object)), &body)?;
                 }
-                return Ok(json!({"kind": "Status", "apiVersion": "v1", "status": "Success"}));
+                Ok(json!({"kind": "Status", "apiVersion": "v1", "status": "Success"}).into())
             }
             Method::DELETE => api.delete(*kind, name, &body),
             _ => Err(ApiError::method_not_allowed()),
-        };
-        written.map(|object| (*object).clone())
+        }
     }
 }
 
@@ -192,26 +192,29 @@ impl Asked {
         })
     }
 
-    fn shown(&self, object: &Value) -> Value {
+    fn shown(&self, object: &Value) -> String {
         if !self.metadata_only {
-            return object.clone();
+            return object.to_string();
         }
-        json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"]})
+        format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{}}}"#, object["metadata"])
     }
 }
 
-/// Discovery, aggregated.
-fn document(path: &str) -> Option<Value> {
-    let legacy = match path.trim_matches('/') {
-        "api" => true,
-        "apis" => false,
-        _ => return None,
-    };
-    Some(schema::discovery::aggregated(&TABLE, legacy, Aggregated::V2))
+/// Discovery, aggregated: of the core group, and of all others.
+pub static DOCUMENTS: LazyLock<[Bytes; 2]> = LazyLock::new(|| {
+    [true, false].map(|legacy| schema::discovery::aggregated(&TABLE, legacy, Aggregated::V2).to_string().into())
+});
+
+fn document(path: &str) -> Option<&'static Bytes> {
+    ["api", "apis"].iter().position(|of| *of == path.trim_matches('/')).map(|at| &DOCUMENTS[at])
 }
 
 fn whole(code: u16, value: &Value) -> Answer {
-    let body = Full::new(Bytes::from(value.to_string())).map_err(|never| match never {});
+    whole_text(code, value.to_string().into())
+}
+
+fn whole_text(code: u16, text: Bytes) -> Answer {
+    let body = Full::new(text).map_err(|never| match never {});
     Response::builder().status(code).body(body.boxed_unsync()).expect("a valid answer")
 }
 
@@ -234,12 +237,12 @@ fn watch(line: Arc<Line>, asked: Asked) -> impl Stream<Item = Bytes> {
     let watch = Watch { line, asked, next, ended: false };
     stream::unfold(watch, |mut watch| async move {
         let event = watch.event().await?;
-        Some((Bytes::from(format!("{event}\n")), watch))
+        Some((Bytes::from(event + "\n"), watch))
     })
 }
 
 impl Watch {
-    async fn event(&mut self) -> Option<Value> {
+    async fn event(&mut self) -> Option<String> {
         let world = self.line.world.clone();
         let mut grown = world.api.lock().store.follow(self.asked.kind);
         loop {
@@ -257,7 +260,7 @@ impl Watch {
         }
     }
 
-    fn next_in_log(&mut self) -> Option<Value> {
+    fn next_in_log(&mut self) -> Option<String> {
         let api = self.line.world.api.lock();
         let kind = rules::kind(self.asked.kind);
         while let Some(change) = api.store.log.get(self.next) {
@@ -273,12 +276,12 @@ impl Watch {
                 (Some(old), None) => ("DELETED", change.new.clone().unwrap_or(old)),
                 (None, None) => continue,
             };
-            return Some(json!({"type": word, "object": self.asked.shown(&object)}));
+            return Some(format!(r#"{{"type":"{word}","object":{}}}"#, self.asked.shown(&object)));
         }
         None
     }
 
-    async fn deliver(&mut self, event: Value) -> Option<Value> {
+    async fn deliver(&mut self, event: String) -> Option<String> {
         let (world, dice) = (&self.line.world, &self.line.world.dice);
         if !world.is_rough() {
             return Some(event);
@@ -292,7 +295,7 @@ impl Watch {
                 world.count("watches begun anew");
                 self.ended = true;
                 let status = ApiError::expired("too old resource version");
-                return Some(json!({"type": "ERROR", "object": status.status()}));
+                return Some(json!({"type": "ERROR", "object": status.status()}).to_string());
             }
             2..6 => {
                 world.count("watches late by seconds");

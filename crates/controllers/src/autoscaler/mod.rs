@@ -327,7 +327,13 @@ fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) ->
 }
 
 fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, String> {
-    let all = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get(resource));
+    if of_pod.is_some() && container.is_none() {
+        return Ok(parsed(of_pod));
+    }
+    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let sidecars = init.filter(|init| init.restart_policy.as_deref() == Some("Always"));
+    let all = pod.spec.iter().flat_map(|spec| &spec.containers).chain(sidecars);
     let mut all = all.filter(|one| container.is_none_or(|wanted| wanted == one.name)).peekable();
     if all.peek().is_none() {
         return Err(format!(

@@ -49,6 +49,10 @@ impl Memory {
     ) -> (i32, Option<&'static str>) {
         let up = rules(behavior.and_then(|behavior| behavior.scale_up.as_ref()), true);
         let down = rules(behavior.and_then(|behavior| behavior.scale_down.as_ref()), false);
+        // What was recommended before this controller began is not known: what there is stands for it.
+        if self.recommended.is_empty() {
+            self.recommended.push((now, current));
+        }
         self.recommended.retain(|(at, _)| *at > now - LONGEST);
         self.changes.retain(|(at, _)| *at > now - LONGEST);
         let within = |rules: &HPAScalingRules| {
@@ -125,6 +129,7 @@ mod tests {
         assert_eq!(memory.pace(None, 10, 12, at(0)), (12, None));
         assert_eq!(memory.pace(None, 12, 3, at(60)), (12, Some("ScaleDownStabilized")));
         assert_eq!(memory.pace(None, 12, 3, at(301)), (3, None));
+        assert_eq!(Memory::default().pace(None, 8, 1, at(0)), (8, Some("ScaleDownStabilized")), "also at first");
     }
 
     #[test]

@@ -38,7 +38,9 @@ fn run_with(spec: Value, replicas: i32, usage: Result<Usage, String>, custom: &C
     let pods: Vec<Arc<Pod>> = (0..replicas).map(|at| pod(&format!("p{at}"))).collect();
     let scale = Scale { wanted: replicas, current: replicas };
     let observed = Observed { scale: &scale, pods: &pods, usage: &usage, custom, tolerance: 0.1 };
-    plan(&autoscaler(spec), &observed, &mut Memory::default(), at(NOW))
+    let mut memory = Memory::default();
+    memory.pace(None, replicas, replicas, at(0));
+    plan(&autoscaler(spec), &observed, &mut memory, at(NOW))
 }
 
 fn condition(decision: &Decision, kind: &str) -> Value {
@@ -117,4 +119,15 @@ fn a_metric_that_nobody_serves_is_said() {
     let blind = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
     let shown = condition(&blind, "ScalingActive");
     assert_eq!((blind.replicas, &shown["reason"]), (None, &json!("FailedGetExternalMetric")));
+}
+
+#[test]
+fn a_pod_requests_what_all_that_keeps_running_does() {
+    let asking = |name: &str, policy: Option<&str>| json!({"name": name, "restartPolicy": policy, "resources": {"requests": {"cpu": "1"}}});
+    let mut spec =
+        json!({"initContainers": [asking("i", None), asking("s", Some("Always"))], "containers": [asking("c", None)]});
+    let asked = |spec: &Value, container| request(&object(json!({"spec": spec})), "cpu", container);
+    assert_eq!((asked(&spec, None), asked(&spec, Some("s"))), (Ok(2.0), Ok(1.0)));
+    spec["resources"] = json!({"requests": {"cpu": "5"}});
+    assert_eq!((asked(&spec, None), asked(&spec, Some("c"))), (Ok(5.0), Ok(1.0)));
 }

@@ -89,7 +89,7 @@ impl Rollout<'_> {
         }
         self.show_revision(number);
         if self.has_deadline() && self.status_condition(super::status::PROGRESSING).is_none() {
-            self.progress("True", "NewReplicaSetFound", format!("Found new replica set \"{name}\""));
+            self.progress("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\""));
         }
     }
 
@@ -169,9 +169,11 @@ fn fresh_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSe
     let labels = labels.clone();
     let mut selector = spec.selector;
     selector.match_labels.get_or_insert_default().insert(POD_TEMPLATE_HASH.into(), hash.clone());
+    // A name has at most 253 characters.
+    let prefix = deployment.name().get(..252 - hash.len()).unwrap_or(deployment.name());
     ReplicaSet {
         metadata: ObjectMeta {
-            name: Some(format!("{}-{hash}", deployment.name())),
+            name: Some(format!("{}-{hash}", prefix.trim_end_matches('.'))),
             namespace: deployment.meta().namespace.clone(),
             labels: Some(labels),
             owner_references: Some(vec![controller_reference(deployment)]),

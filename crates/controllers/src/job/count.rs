@@ -7,7 +7,7 @@ use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::policy::Verdict;
-use super::{TRACKING_FINALIZER, View, indexes, size, untrack};
+use super::{TRACKING_FINALIZER, View, indexes, is_let_go, size, untrack};
 use crate::meta::Meta;
 use crate::pods;
 
@@ -70,7 +70,7 @@ impl View<'_> {
     /// A pod being deleted will not succeed any more, unless the job waits for the end of every pod.
     pub(super) fn counts_as_failed(&self, pod: &Pod) -> bool {
         let only_failed = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
-        pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod)
+        !is_let_go(pod) && (pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod))
     }
 
     pub(super) fn note_uncounted(&mut self) {
@@ -84,7 +84,7 @@ impl View<'_> {
     /// Second step: finalizers of noted pods go, after the status that notes them.
     pub(super) fn release_noted(&mut self) {
         let noted = self.uncounted();
-        let latest = if self.is_judged() { BTreeMap::new() } else { self.latest_failures() };
+        let latest = if self.is_judged() || self.job.deleting() { BTreeMap::new() } else { self.latest_failures() };
         let release = |pod: &&Arc<Pod>| {
             let ignored = pods::is_failed(pod) && self.verdict(pod) == Verdict::Ignore;
             let by_index = self.indexed()
@@ -92,7 +92,7 @@ impl View<'_> {
                 && indexes::of(pod)
                     .is_none_or(|index| self.succeeded_indexes.contains(&index) || Some(index) >= self.completions());
             let counted = noted.contains(pod.uid()) || by_index || ignored;
-            pod.has_finalizer(TRACKING_FINALIZER) && counted && !self.is_remembered(pod, &latest)
+            pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };
         let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| untrack(pod)).collect();
         self.plan.ops.extend(ops);

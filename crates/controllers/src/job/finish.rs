@@ -30,6 +30,8 @@ impl View<'_> {
             self.judge();
         }
         if self.is_judged() {
+            // One that was suspended has none, and cannot end without.
+            self.status.start_time.get_or_insert_with(|| time(self.now));
             self.stop_all();
             self.finish();
         } else {
@@ -60,7 +62,7 @@ impl View<'_> {
     }
 
     fn failure(&mut self) -> Option<(&'static str, String)> {
-        let verdicts = self.pods.iter().map(|pod| self.verdict(pod));
+        let verdicts = self.pods.iter().filter(|pod| !super::is_let_go(pod)).map(|pod| self.verdict(pod));
         let failing = verdicts.into_iter().find_map(|verdict| match verdict {
             Verdict::FailJob(why) => Some(why),
             _ => None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 
-use super::{COMPLETION_INDEX, TRACKING_FINALIZER, View, indexes, size};
+use super::{COMPLETION_INDEX, TRACKING_FINALIZER, View, indexes, size, untrack};
 use crate::meta::{Meta, after_seconds};
 use crate::plan::{Op, normal, reference, warning};
 use crate::pods;
@@ -19,14 +19,15 @@ const MAX_BACKOFF_SECONDS: i64 = 600;
 impl View<'_> {
     pub(super) fn manage(&mut self) {
         if self.suspended() {
-            self.stop_all();
+            let active: Vec<Arc<Pod>> = self.active().take(MAX_CHANGES_PER_SYNC).cloned().collect();
+            self.dismiss(&active);
             return;
         }
         let active: Vec<Arc<Pod>> = self.active().cloned().collect();
         let wanted = self.wanted(size(active.len()));
         let surplus = self.surplus(&active, wanted);
         if !surplus.is_empty() {
-            self.delete(&surplus);
+            self.dismiss(&surplus);
             return;
         }
         let waits_for_end = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
@@ -39,7 +40,7 @@ impl View<'_> {
             self.start_indexes(missing);
             return;
         }
-        if let Some(at) = self.backoff_until().filter(|at| *at > self.now) {
+        if let Some(at) = self.backoff_until.filter(|at| *at > self.now) {
             self.plan.requeue_at(at, self.now);
             return;
         }
@@ -120,6 +121,13 @@ impl View<'_> {
         self.delete(&active);
     }
 
+    /// Pods that are only too many have not failed: they go uncounted.
+    fn dismiss(&mut self, pods: &[Arc<Pod>]) {
+        let tracked = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER));
+        self.plan.ops.extend(tracked.map(|pod| untrack(pod)));
+        self.delete(pods);
+    }
+
     fn delete(&mut self, victims: &[Arc<Pod>]) {
         let about = reference(self.job);
         let ops = victims.iter().map(|pod| {
@@ -128,20 +136,6 @@ impl View<'_> {
                 .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}"))
         });
         self.plan.ops.extend(ops);
-    }
-
-    /// Failures since the last success decide how long to wait, counted from the latest of them.
-    fn backoff_until(&self) -> Option<Timestamp> {
-        let last_success = self.pods.iter().filter(|pod| pods::is_succeeded(pod)).map(|pod| finished_at(pod)).max();
-        let failures: Vec<Timestamp> = self
-            .pods
-            .iter()
-            .filter(|pod| pods::is_failed(pod))
-            .map(|pod| finished_at(pod))
-            .filter(|at| last_success.is_none_or(|success| *at > success))
-            .collect();
-        let count = failures.len();
-        Some(backoff(failures.into_iter().max()?, count))
     }
 
     /// `failed` is the pod that this one follows.
@@ -201,7 +195,9 @@ pub(super) fn finished_at(pod: &Pod) -> Timestamp {
         .flat_map(|status| status.container_statuses.iter().flatten())
         .filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref())
         .max();
-    let ready = pods::condition(pod, "Ready").and_then(|condition| condition.last_transition_time.as_ref());
-    let deleted = pod.meta().deletion_timestamp.as_ref();
-    ended.or(ready).or(deleted).map_or_else(|| pod.created(), |time| time.0)
+    let unready = pods::condition(pod, "Ready").filter(|condition| condition.status == "False");
+    let known = ended.or(unready.and_then(|condition| condition.last_transition_time.as_ref())).map(|time| time.0);
+    let grace = pod.meta().deletion_grace_period_seconds.unwrap_or_default();
+    let deleted = pod.meta().deletion_timestamp.as_ref().map(|gone_by| after_seconds(gone_by.0, -grace));
+    known.or(deleted).unwrap_or_else(|| pod.created())
 }

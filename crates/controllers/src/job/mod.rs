@@ -16,6 +16,7 @@ use crate::meta::Meta;
 use crate::plan::{Op, Plan};
 use crate::{pods, selector};
 use policy::Verdict;
+pub use streak::Streak;
 
 mod count;
 mod finish;
@@ -23,6 +24,7 @@ pub mod indexes;
 mod manage;
 mod per_index;
 mod policy;
+mod streak;
 pub mod tally;
 #[cfg(test)]
 mod tests;
@@ -51,11 +53,12 @@ struct View<'a> {
     failed_indexes: BTreeSet<i32>,
     /// Some pod failed that had not been seen failing.
     new_failure: bool,
+    backoff_until: Option<jiff::Timestamp>,
     now: jiff::Timestamp,
     plan: Plan,
 }
 
-pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> Plan {
     let (job, Some(spec)) = (observed.job, &observed.job.spec) else { return Plan::default() };
     if spec.managed_by.as_deref().is_some_and(|manager| manager != "kubernetes.io/job-controller") {
         return Plan::default();
@@ -67,6 +70,8 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         spec.selector.as_ref().is_some_and(|wanted| !selector::is_empty(wanted) && selector::matches(wanted, labels))
     });
     let mut view = View::new(job, spec, claimed.mine, now);
+    streak.note(&view.pods);
+    view.backoff_until = streak.backoff_until();
     view.plan.ops.extend(claimed.ops);
     view.start();
     view.count_settled();
@@ -80,6 +85,11 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
 pub fn plan_orphans(pods: &[Arc<Pod>], orphaned: impl Fn(&Pod) -> bool) -> Plan {
     let held = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER) && orphaned(pod));
     Plan { ops: held.map(|pod| untrack(pod)).collect(), ..Plan::default() }
+}
+
+/// It was dismissed, or has been counted before it was deleted: how it ends says nothing any more.
+fn is_let_go(pod: &Pod) -> bool {
+    pod.deleting() && !pod.has_finalizer(TRACKING_FINALIZER)
 }
 
 fn untrack(pod: &Pod) -> Op {
@@ -108,6 +118,7 @@ impl<'a> View<'a> {
             succeeded_indexes,
             failed_indexes,
             new_failure: false,
+            backoff_until: None,
             status,
             now,
             plan: Plan::default(),

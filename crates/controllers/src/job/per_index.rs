@@ -11,7 +11,6 @@ use super::manage::{backoff, finished_at};
 use super::policy::Verdict;
 use super::{View, indexes, size};
 use crate::meta::Meta;
-use crate::pods;
 
 const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
@@ -92,10 +91,5 @@ impl View<'_> {
         if before.1 > 0 {
             annotations.insert(IGNORED.to_owned(), before.1.to_string());
         }
-    }
-
-    /// A pod whose count is still needed, or that is not to be released for another reason.
-    pub(super) fn is_remembered(&self, pod: &Pod, latest: &BTreeMap<i32, &Arc<Pod>>) -> bool {
-        pods::is_failed(pod) && latest.values().any(|kept| kept.uid() == pod.uid())
     }
 }

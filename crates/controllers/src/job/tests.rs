@@ -22,7 +22,7 @@ fn pod(name: &str, phase: &str, tracked: bool) -> Arc<Pod> {
 }
 
 fn run(job: &Job, pods: &[Arc<Pod>]) -> Plan {
-    plan(&Observed { job, pods }, at(100_000))
+    plan(&Observed { job, pods }, &mut Streak::default(), at(100_000))
 }
 
 fn check(spec: Value, pods: &[Arc<Pod>], expected: &[&str]) {
@@ -32,8 +32,8 @@ fn check(spec: Value, pods: &[Arc<Pod>], expected: &[&str]) {
 #[test]
 fn starting_and_stopping_pods() {
     check(json!({}), &[], &["create pods/j-", "create pods/j-"]);
-    check(json!({"parallelism": 0}), &[pod("a", "Running", true)], &["delete pods/a"]);
-    check(json!({"suspend": true}), &[pod("a", "Running", true)], &["delete pods/a"]);
+    check(json!({"parallelism": 0}), &[pod("a", "Running", true)], &["patch pods/a", "delete pods/a"]);
+    check(json!({"suspend": true}), &[pod("a", "Running", true)], &["patch pods/a", "delete pods/a"]);
     check(json!({"completions": 1}), &[pod("a", "Running", true)], &[]);
     check(json!({"completionMode": "Indexed"}), &[], &["create pods/j-0-", "create pods/j-1-"]);
 }
@@ -136,4 +136,18 @@ fn a_policy_ends_a_job_early() {
     let met = run(&job(enough, json!({"completedIndexes": "1"})), &[pod("a", "Running", true)]);
     assert_eq!(writes(&met), ["delete pods/a"]);
     assert_eq!(status(&met).expect("written")["conditions"][0]["reason"], "SuccessPolicy");
+}
+
+#[test]
+fn a_deleted_pod_counts_for_its_index_unless_it_was_dismissed() {
+    let spec = json!({"completionMode": "Indexed", "completions": 1, "backoffLimitPerIndex": 1});
+    let deleted = |failures: i32, is_tracked: bool| {
+        let mut pod = (*failed("a", 0, failures)).clone();
+        (pod.status, pod.metadata.deletion_timestamp) = (None, Some(crate::meta::time(at(99_999))));
+        pod.metadata.finalizers.take_if(|_| !is_tracked);
+        run(&job(spec.clone(), json!({})), &[Arc::new(pod)])
+    };
+    assert_eq!(writes(&deleted(0, true)), [""; 0], "it stays for its successor, who waits");
+    assert_eq!(status(&deleted(1, true)).expect("written")["failedIndexes"], "0");
+    assert_eq!(writes(&deleted(1, false)), ["create pods/j-0-"]);
 }

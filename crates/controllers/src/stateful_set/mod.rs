@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetStatus};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
 use crate::claim::claim;
 use crate::meta::{Meta, nonzero};
@@ -17,6 +17,7 @@ use crate::revision::{self, HASH_LABEL};
 use crate::{pods, selector};
 
 pub mod identity;
+mod retention;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -27,8 +28,8 @@ pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     pub revisions: &'a [Arc<ControllerRevision>],
     pub name_taken: &'a dyn Fn(&str) -> bool,
-    /// Whether a PersistentVolumeClaim of this name exists; always true where the API does not serve them.
-    pub claim_exists: &'a dyn Fn(&str) -> bool,
+    /// Of its namespace; none are needed for a set without templates for them.
+    pub claims: &'a [Arc<PersistentVolumeClaim>],
 }
 
 struct View<'a> {
@@ -39,7 +40,8 @@ struct View<'a> {
     condemned: BTreeMap<i32, &'a Arc<Pod>>,
     current: ControllerRevision,
     update: ControllerRevision,
-    claim_exists: &'a dyn Fn(&str) -> bool,
+    /// By name; all that may be its own.
+    claims: BTreeMap<&'a str, &'a PersistentVolumeClaim>,
     now: jiff::Timestamp,
 }
 
@@ -117,8 +119,10 @@ impl<'a> View<'a> {
             let Some(ordinal) = identity::ordinal_of(observed.set.name(), pod.name()) else { continue };
             if range.contains(&ordinal) { &mut replicas } else { &mut condemned }.insert(ordinal, pod);
         }
-        let (set, claim_exists) = (observed.set, observed.claim_exists);
-        Self { set, spec, replicas, condemned, current, update, claim_exists, now }
+        let (set, infix) = (observed.set, format!("-{}-", observed.set.name()));
+        let claims = observed.claims.iter().filter(|claim| claim.name().contains(&infix));
+        let claims = claims.map(|claim| (claim.name(), claim.as_ref())).collect();
+        Self { set, spec, replicas, condemned, current, update, claims, now }
     }
 
     fn ordered(&self) -> bool {
@@ -144,6 +148,7 @@ impl<'a> View<'a> {
     }
 
     fn step(&self, plan: &mut Plan) {
+        self.own_claims(plan);
         if self.fill(plan) && self.shrink(plan) {
             self.roll(plan);
         }
@@ -153,6 +158,7 @@ impl<'a> View<'a> {
     fn fill(&self, plan: &mut Plan) -> bool {
         for ordinal in identity::ordinals(self.spec) {
             let settled = match self.replicas.get(&ordinal) {
+                None if self.awaits_old_claims(ordinal) => false,
                 None => {
                     self.create(ordinal, plan);
                     false
@@ -252,7 +258,7 @@ impl<'a> View<'a> {
     fn create_claims(&self, ordinal: i32, plan: &mut Plan) {
         let about = reference(self.set);
         for claim in identity::claims(self.set, self.spec, ordinal) {
-            if (self.claim_exists)(claim.name()) {
+            if self.claims.contains_key(claim.name()) {
                 continue;
             }
             let pod = identity::pod_name(self.set.name(), ordinal);

@@ -7,6 +7,10 @@ use crate::testing::{at, object, said, writes};
 type Given<'a> = (i32, &'a str, bool, &'a str);
 
 fn check(spec: Value, pods: &[Given], expected: &[&str]) {
+    assert_eq!(writes(&run(spec, pods, &[])), expected);
+}
+
+fn run(spec: Value, pods: &[Given], claims: &[Arc<PersistentVolumeClaim>]) -> Plan {
     let mut full = json!({
         "selector": {"matchLabels": {"app": "db"}}, "serviceName": "db",
         "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": []}},
@@ -27,14 +31,9 @@ fn check(spec: Value, pods: &[Given], expected: &[&str]) {
             crate::testing::pod(&format!("db-{ordinal}"), "u", labels, phase, *ready)
         })
         .collect();
-    let observed = Observed {
-        set: &set,
-        pods: &pods,
-        revisions: &[Arc::new(revision)],
-        name_taken: &|_| false,
-        claim_exists: &|_| false,
-    };
-    assert_eq!(writes(&plan(&observed, at(1000))), expected);
+    let observed =
+        Observed { set: &set, pods: &pods, revisions: &[Arc::new(revision)], name_taken: &|_| false, claims };
+    plan(&observed, at(1000))
 }
 
 #[test]
@@ -68,6 +67,12 @@ fn updates_go_from_the_top_down_to_the_partition() {
 }
 
 #[test]
+fn pods_that_serve_and_are_not_available_yet_do_not_all_go_at_once() {
+    let old = [(0, "Running", true, "old"), (1, "Running", true, "old")];
+    check(json!({"replicas": 2, "podManagementPolicy": "Parallel", "minReadySeconds": 2000}), &old, &[]);
+}
+
+#[test]
 fn claims_come_before_the_pod() {
     let claims = json!([{"metadata": {"name": "data"}, "spec": {}}]);
     let expected = ["create persistentvolumeclaims/data-db-0", "create pods/db-0"];
@@ -98,7 +103,38 @@ fn creating_is_announced() {
         "spec": {"selector": {"matchLabels": {"app": "db"}}, "serviceName": "db", "replicas": 1,
             "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": []}}},
     }));
-    let observed = Observed { set: &set, pods: &[], revisions: &[], name_taken: &|_| false, claim_exists: &|_| true };
+    let observed = Observed { set: &set, pods: &[], revisions: &[], name_taken: &|_| false, claims: &[] };
     let expected = ["SuccessfulCreate: create Pod db-0 in StatefulSet db successful"];
     assert_eq!(said(&plan(&observed, at(0))), expected);
+}
+
+#[test]
+fn claims_are_owned_by_what_they_go_with() {
+    // The uid of the owner of the claim of ordinal 0, before and after; and what else is written.
+    let check = |[deleted, scaled]: [&str; 2], replicas: i32, has_pod: bool, before: &str, expected: &[&str]| {
+        let spec = json!({"replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
+            "persistentVolumeClaimRetentionPolicy": {"whenDeleted": deleted, "whenScaled": scaled}});
+        let (kind, name) = if before == "u" { ("StatefulSet", "db") } else { ("Pod", "db-0") };
+        let owner = json!({"apiVersion": "v1", "kind": kind, "name": name, "uid": before, "controller": true});
+        let owners = Vec::from_iter((!before.is_empty()).then_some(owner));
+        let claim = Arc::new(object(json!({"metadata": {"name": "d-db-0", "ownerReferences": owners}})));
+        let pods = Vec::from_iter(has_pod.then_some((0, "Running", true, "new")));
+        let told = |op: &Op| match &op.verb {
+            crate::plan::Verb::Update { object, subresource: None } => {
+                Some(format!("owner {}", object["metadata"]["ownerReferences"][0]["uid"].as_str().unwrap_or("none")))
+            }
+            crate::plan::Verb::Update { .. } => None,
+            _ => Some(crate::testing::line(op)),
+        };
+        assert_eq!(Vec::from_iter(run(spec, &pods, &[claim]).ops.iter().filter_map(told)), expected);
+    };
+    check(["Delete", "Retain"], 1, true, "", &["owner u"]);
+    check(["Delete", "Delete"], 1, true, "u", &[]);
+    check(["Retain", "Retain"], 1, true, "u", &["owner none"]);
+    check(["Retain", "Retain"], 0, false, "u", &["owner none"]);
+    check(["Delete", "Retain"], 0, false, "", &[]);
+    check(["Delete", "Delete"], 0, true, "u", &["owner uid-db-0", "delete pods/db-0"]);
+    check(["Retain", "Delete"], 1, true, "uid-db-0", &["owner none"]);
+    check(["Retain", "Delete"], 1, false, "uid-db-0", &[]);
+    check(["Delete", "Retain"], 1, true, "another", &[]);
 }

@@ -53,8 +53,8 @@ impl View<'_> {
             if self.is_updated(pod) || pod.deleting() {
                 continue;
             }
-            // A broken old pod is unavailable already; replacing it costs nothing.
-            if !broken(pod) {
+            // Replacing an old pod that does not serve costs nothing. One that has just become ready serves.
+            if matches!(self.health(pod), Health::Ready | Health::Available) {
                 if room == 0 {
                     return;
                 }

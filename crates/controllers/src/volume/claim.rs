@@ -1,10 +1,11 @@
 //! What becomes of a claim.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use api::volumes::{
-    BOUND, NO_PROVISIONER, SELECTED_NODE, candidates, claim_ref, class_of, is_promised, misfit, selected_node,
-    volume_name,
+    BOUND, DEFAULT_MARKS, NO_PROVISIONER, OLD_CLASS, SELECTED_NODE, candidates, claim_ref, class_of, is_promised,
+    misfit, selected_node, volume_name,
 };
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -18,6 +19,8 @@ pub struct Observed<'a> {
     pub volumes: &'a [Arc<PersistentVolume>],
     /// The class that the claim names.
     pub class: Option<&'a StorageClass>,
+    /// All of them, for a claim that names none.
+    pub classes: &'a [Arc<StorageClass>],
     /// The one that was selected for its first pod, if it is there.
     pub node: Option<&'a Node>,
 }
@@ -79,15 +82,20 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
     let selected = selected_node(claim);
     // Which volume is near the first pod is the scheduler's to say, unless somebody has said so already.
     let waits = observed.class.is_some_and(provision::waits_for_pod) && selected.is_none();
+    let made_by_hand = observed.class.is_some_and(|class| class.provisioner == NO_PROVISIONER);
     let near = |volume: &&Arc<PersistentVolume>| match selected {
         None => !waits || is_promised(volume, claim),
+        // The scheduler has asked for a new one, and may have counted on the free ones for others.
+        Some(_) if !made_by_hand && !is_promised(volume, claim) => false,
         Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
     };
     if let Some(volume) = candidates(claim, observed.volumes.iter()).into_iter().find(near) {
         return bind(claim, volume, plan);
     }
+    if let Some(classed) = with_default_class(claim, observed.classes) {
+        return plan.push(Op::update(&classed));
+    }
     set_phase(claim, "Pending", plan);
-    let made_by_hand = observed.class.is_some_and(|class| class.provisioner == NO_PROVISIONER);
     match (observed.class, selected) {
         (None, _) if class.is_empty() => {
             let message = "no persistent volumes available for this claim and no storage class is set";
@@ -113,6 +121,16 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
         }
         (Some(class), selected) => provision::plan(claim, class, selected, plan),
     }
+}
+
+/// For a claim that was made before there was a default (KEP-3333). Of several the newest counts, as at admission.
+fn with_default_class(claim: &PersistentVolumeClaim, classes: &[Arc<StorageClass>]) -> Option<PersistentVolumeClaim> {
+    let is_default =
+        |class: &&Arc<StorageClass>| DEFAULT_MARKS.iter().any(|mark| class.annotation(mark) == Some("true"));
+    let default = classes.iter().filter(is_default).max_by_key(|class| (class.created(), Reverse(class.name())))?;
+    let mut claim = Some(claim).filter(|claim| claim.annotation(OLD_CLASS).is_none())?.clone();
+    let named = claim.spec.as_mut()?.storage_class_name.replace(default.name().to_owned());
+    named.is_none().then_some(claim)
 }
 
 /// The next of the writes that are left.
@@ -185,7 +203,7 @@ mod tests {
     }
 
     fn check(claim: &PersistentVolumeClaim, volumes: &[Arc<PersistentVolume>], ops: &[&str], events: &[&str]) {
-        let plan = plan(claim, &Observed { volumes, class: None, node: None });
+        let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None });
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), ops);
         let said: Vec<String> =
             said(&plan).iter().map(|e| e.split(':').next().unwrap_or_default().to_owned()).collect();
@@ -221,7 +239,7 @@ mod tests {
             let node: Node = object(json!({"metadata": {"name": "here"}}));
             let claim = claim(json!({"annotations": selected}), Value::Null, "Pending");
             let volumes = [Arc::new(far.clone())];
-            let observed = Observed { volumes: &volumes, class: Some(&class), node: Some(&node) };
+            let observed = Observed { volumes: &volumes, class: Some(&class), classes: &[], node: Some(&node) };
             assert_eq!(plan(&claim, &observed).ops.iter().map(line).collect::<Vec<_>>(), expected, "{claim:?}");
         };
         let here = || json!({SELECTED_NODE: "here"});
@@ -241,5 +259,19 @@ mod tests {
         check(&claim(done(), json!("a"), "Bound"), &[], &status, &["ClaimLost"]);
         check(&claim(done(), json!("a"), "Bound"), &[volume("a", "3Gi", other)], &status, &["ClaimMisbound"]);
         check(&claim(done(), json!("a"), "Lost"), &[], &[], &[]);
+    }
+
+    #[test]
+    fn a_default_class_may_come_later() {
+        let classes = [Arc::new(object(
+            json!({"metadata": {"name": "d", "annotations": {DEFAULT_MARKS[0]: "true"}}, "provisioner": "p"}),
+        ))];
+        for (named, writes) in [(Value::Null, 1), (json!(""), 0)] {
+            let claim = object(json!({"spec": {"storageClassName": named}, "status": {"phase": "Pending"}}));
+            assert_eq!(
+                plan(&claim, &Observed { volumes: &[], class: None, classes: &classes, node: None }).ops.len(),
+                writes
+            );
+        }
     }
 }

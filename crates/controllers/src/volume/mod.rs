@@ -9,6 +9,6 @@ pub mod expand;
 pub mod provision;
 pub mod release;
 
-/// Nobody asked for this very one.
-const BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+use api::volumes::BY_CONTROLLER;
+
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";

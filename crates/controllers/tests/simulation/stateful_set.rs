@@ -39,7 +39,7 @@ fn sync(world: &mut World) {
         pods: &world.list::<Pod>(),
         revisions: &revisions,
         name_taken: &|name| revisions.iter().any(|revision| revision.name() == name),
-        claim_exists: &|name| claims.iter().any(|claim| claim.name() == name),
+        claims: &claims,
     };
     let plan = stateful_set::plan(&observed, world.now);
     world.apply(&plan);

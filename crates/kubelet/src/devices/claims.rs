@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::devices::{Named, allocation, entries, is_reserved_for, results};
+use api::extended;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use kube::api::{Api, DeleteParams, ListParams};
@@ -20,6 +21,9 @@ use crate::records::{self, BOOT, Record};
 const ASK: Duration = Duration::from_secs(45);
 /// A driver that is being replaced is back within this; its devices stay on offer meanwhile.
 const ABSENCE: Duration = Duration::from_secs(30);
+
+/// Stands for the entry of the claim for extended resources, which has none. No entry can have this name.
+const EXTENDED: &str = "_extended";
 
 /// A claim of a pod, kept by the name of its entry there.
 #[derive(Serialize, Deserialize)]
@@ -53,15 +57,17 @@ fn driver(ctx: &Context, name: &str) -> Result<DraDriver, String> {
 
 pub async fn prepare(ctx: &Context, pod: &Pod) -> Result<(), String> {
     let dir = ctx.settings.pod_dir(spec::uid(pod));
-    for (entry, named) in entries(pod) {
-        if records::read::<Held>(&dir, &entry.name).is_some_and(|held| held.devices().is_some()) {
+    let for_extended = extended::status(pod).map(|status| (EXTENDED, Named::Own(&status.resource_claim_name)));
+    let all = Vec::from_iter(entries(pod).map(|(entry, named)| (&*entry.name, named)).chain(for_extended));
+    for (entry, named) in all {
+        if records::read::<Held>(&dir, entry).is_some_and(|held| held.devices().is_some()) {
             continue;
         }
         let Some(mut held) = look_up(ctx, pod, named).await? else { continue };
         // A pod that no driver has heard of can go without one.
         let clients = held.drivers.iter().map(|name| driver(ctx, name)).collect::<Result<Vec<_>, _>>()?;
         let _turn = ctx.turns.take(&held.uid).await;
-        records::write(&dir, &entry.name, &held)?;
+        records::write(&dir, entry, &held)?;
         let mut devices = Vec::new();
         for mut client in clients {
             let asked = NodePrepareResourcesRequest { claims: held.claims() };
@@ -73,7 +79,7 @@ pub async fn prepare(ctx: &Context, pod: &Pod) -> Result<(), String> {
             devices.extend(answer.devices);
         }
         held.prepared = Some((BOOT.clone(), devices));
-        records::write(&dir, &entry.name, &held)?;
+        records::write(&dir, entry, &held)?;
     }
     Ok(())
 }
@@ -102,9 +108,13 @@ async fn look_up(ctx: &Context, pod: &Pod, named: Named<'_>) -> Result<Option<He
 /// The CDI names of what a container asks for: whole claims, or single requests of them.
 pub fn devices(ctx: &Context, pod: &Pod, container: &Container) -> Vec<String> {
     let (dir, mut names) = (ctx.settings.pod_dir(spec::uid(pod)), Vec::new());
-    for asked in container.resources.iter().flat_map(|resources| resources.claims.iter().flatten()) {
-        let Some(held) = records::read::<Held>(&dir, &asked.name) else { continue };
-        let devices = held.devices().into_iter().flatten().filter(|device| serves(device, asked.request.as_deref()));
+    let claims = container.resources.iter().flat_map(|resources| resources.claims.iter().flatten());
+    let mappings = extended::status(pod).into_iter().flat_map(|status| &status.request_mappings);
+    let mapped =
+        mappings.filter(|to| to.container_name == container.name).map(|to| (EXTENDED, Some(&*to.request_name)));
+    for (entry, request) in claims.map(|asked| (&*asked.name, asked.request.as_deref())).chain(mapped) {
+        let Some(held) = records::read::<Held>(&dir, entry) else { continue };
+        let devices = held.devices().into_iter().flatten().filter(|device| serves(device, request));
         names.extend(devices.flat_map(|device| device.cdi_device_ids.clone()));
     }
     names

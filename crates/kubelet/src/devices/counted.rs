@@ -54,6 +54,8 @@ pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
 /// All that the pod asks for, or nothing. Resources that no plugin has ever offered are only numbers.
 pub async fn allocate(ctx: &Context, pod: &Pod) -> Result<(), String> {
     let mut needs = needs(pod);
+    let claimed = api::extended::status(pod).map_or(&[][..], |status| &status.request_mappings);
+    needs.retain(|need| claimed.iter().all(|mapping| mapping.resource_name != need.resource));
     needs.retain(|need| ctx.plugins.devices.get(need.resource).is_some());
     if needs.is_empty() || granted(ctx, pod).is_some() {
         return Ok(());

@@ -117,6 +117,7 @@ impl Entry {
         // Readiness gates and the like are others' to say.
         conditions.extend(theirs.into_iter().filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())));
         own.resource_claim_statuses = shown.resource_claim_statuses;
+        own.extended_resource_claim_status = shown.extended_resource_claim_status;
         pod.status = Some(own);
         pod
     }

@@ -1,7 +1,10 @@
 //! ResourceClaims: how many there are, and how many devices of each class they may come to hold.
 
+use api::extended::{IMPLICIT, claim_name, class_of};
 use api::quantity::{Format, Quantity};
-use k8s_openapi::api::resource::v1::{DeviceRequest, ResourceClaim};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceRequest, ResourceClaim};
 
 use crate::amounts::Amounts;
 use crate::validation::text;
@@ -22,6 +25,25 @@ pub fn usage(claim: &ResourceClaim) -> Amounts {
         amounts.add(&at_most(request));
     }
     amounts
+}
+
+/// The same devices as the extended resources that their classes serve, or a claim would be a way around those quotas. A pod's own
+/// claim for them has been paid by the pod; `pod` is the one that the claim names as its owner.
+pub fn as_extended(claim: &ResourceClaim, classes: &[&DeviceClass], pod: Option<&Pod>, now: Timestamp) -> Amounts {
+    let (by_class, mut amounts) = (usage(claim), Amounts::default());
+    for (class, count) in by_class.iter().filter_map(|(name, count)| Some((name.strip_suffix(OF_CLASS)?, count))) {
+        amounts.set(format!("requests.{IMPLICIT}{class}"), count);
+        let served = classes.iter().filter_map(|class| class.spec.extended_resource_name.as_deref());
+        for resource in served.filter(|resource| class_of(resource, classes.iter().copied()) == Some(class)) {
+            amounts.set(format!("requests.{resource}"), count);
+        }
+    }
+    let is_its =
+        |pod: &&Pod| claim_name(text(&pod.metadata.name), text(&pod.metadata.uid)) == text(&claim.metadata.name);
+    if let Some(pod) = pod.filter(is_its) {
+        amounts.subtract(&super::pod::usage(pod, now));
+    }
+    amounts.filter(|_, amount| amount > Quantity::default())
 }
 
 /// Of alternatives only one is met, and nobody knows yet which.

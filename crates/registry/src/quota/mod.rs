@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde_json::{Error, Value};
 
+pub use self::devices::as_extended;
 use crate::amounts::Amounts;
 use crate::decode::from_value;
 use crate::validation::text;
@@ -48,6 +49,12 @@ impl<'a> Tracked<'a> {
             objects => Self::Objects(objects),
         }
     }
+
+    /// Extended resources are held by pods, and by claims for devices.
+    pub fn is_limited_by(self, name: &str) -> bool {
+        let is_extended = || name.starts_with("requests.") && name.contains('/');
+        tracked(name).is_some_and(|of| of == self || (of, self) == (Self::Pods, Self::DeviceClaims) && is_extended())
+    }
 }
 
 /// `None` for a name that nothing gives a meaning to.
@@ -71,7 +78,7 @@ pub fn resource_name(group: &str, plural: &str) -> String {
 /// Whether a quota limits anything of a resource.
 pub fn concerns(quota: &ResourceQuota, resource: &str) -> bool {
     let hard = quota.status.iter().flat_map(|s| s.hard.iter().flatten());
-    hard.into_iter().any(|(name, _)| tracked(name) == Some(Tracked::of(resource)))
+    hard.into_iter().any(|(name, _)| Tracked::of(resource).is_limited_by(name))
 }
 
 /// An object as quotas see it.
@@ -81,7 +88,8 @@ pub enum Subject<'a> {
     Pod(Cow<'a, Pod>),
     Service(Cow<'a, Service>),
     Claim(Cow<'a, PersistentVolumeClaim>),
-    DeviceClaim(Cow<'a, ResourceClaim>),
+    /// With what it counts [`as_extended`] resources.
+    DeviceClaim(Cow<'a, ResourceClaim>, Amounts),
     Object(Cow<'a, str>),
 }
 
@@ -92,7 +100,7 @@ impl Subject<'static> {
             "pods" => Self::Pod(Cow::Owned(from_value(object)?)),
             "services" => Self::Service(Cow::Owned(from_value(object)?)),
             "persistentvolumeclaims" => Self::Claim(Cow::Owned(from_value(object)?)),
-            DEVICE_CLAIMS => Self::DeviceClaim(Cow::Owned(from_value(object)?)),
+            DEVICE_CLAIMS => Self::DeviceClaim(Cow::Owned(from_value(object)?), Amounts::default()),
             other => Self::Object(Cow::Owned(other.to_owned())),
         })
     }
@@ -104,10 +112,10 @@ impl Subject<'_> {
             Self::Pod(_) => Tracked::Pods,
             Self::Service(_) => Tracked::Services,
             Self::Claim(_) => Tracked::Claims,
-            Self::DeviceClaim(_) => Tracked::DeviceClaims,
+            Self::DeviceClaim(..) => Tracked::DeviceClaims,
             Self::Object(resource) => Tracked::Objects(resource),
         };
-        tracked(name) == Some(own)
+        own.is_limited_by(name)
     }
 
     /// Everything that may be counted of it.
@@ -116,7 +124,11 @@ impl Subject<'_> {
             Self::Pod(pod) => pod::usage(pod, now),
             Self::Service(service) => service::usage(service),
             Self::Claim(claim) => claim::usage(claim),
-            Self::DeviceClaim(claim) => devices::usage(claim),
+            Self::DeviceClaim(claim, extended) => {
+                let mut amounts = devices::usage(claim);
+                amounts.add(extended);
+                amounts
+            }
             Self::Object(resource) => {
                 let mut amounts = Amounts::default();
                 amounts.set_count(format!("count/{resource}"), 1);
@@ -130,7 +142,7 @@ impl Subject<'_> {
         match self {
             Self::Pod(pod) => pod::is_in_scope(pod, scope),
             Self::Claim(claim) => claim::is_in_scope(claim, scope),
-            Self::Service(_) | Self::DeviceClaim(_) | Self::Object(_) => false,
+            Self::Service(_) | Self::DeviceClaim(..) | Self::Object(_) => false,
         }
     }
 

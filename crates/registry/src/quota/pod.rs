@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::extended::IMPLICIT;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     Container, Pod, PodAffinityTerm, PodSpec, ScopedResourceSelectorRequirement as Requirement,
@@ -34,7 +35,7 @@ pub fn is_measured(name: &str) -> bool {
     let requested = name.strip_prefix(REQUESTS);
     MEASURED.contains(&name)
         || name.starts_with(HUGE_PAGES)
-        || requested.is_some_and(|r| r.starts_with(HUGE_PAGES) || !is_native(r))
+        || requested.is_some_and(|r| r.starts_with(HUGE_PAGES) || r.starts_with(IMPLICIT) || !is_native(r))
 }
 
 pub fn usage(pod: &Pod, now: Timestamp) -> Amounts {
@@ -68,7 +69,7 @@ fn measured(amounts: &PodAmounts) -> Amounts {
         if is_compute {
             out.set(name, amount);
         }
-        if is_compute || is_extended(name) {
+        if is_compute || is_extended(name) || name.starts_with(IMPLICIT) {
             out.set(format!("{REQUESTS}{name}"), amount);
         }
     }

@@ -171,3 +171,24 @@ fn what_was_charged_is_given_back() {
     give_back(&mut quota, &one);
     assert_eq!(serde_json::to_value(&quota.status).expect("writes")["used"], json!({"pods": "1"}));
 }
+
+#[test]
+fn a_claim_counts_as_an_extended_resource_unless_its_pod_has() {
+    fn typed<T: serde::de::DeserializeOwned>(value: Value) -> T {
+        serde_json::from_value(value).expect("the right shape")
+    }
+    let class = typed(json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "x.io/gpu"}}));
+    let containers = json!([{"name": "c", "resources": {"requests": {"x.io/gpu": "2"}}}]);
+    let pod = typed(json!({"metadata": {"name": "p", "uid": "u"}, "spec": {"containers": containers}}));
+    let check = |name: &str, count: i64, expected: Option<&str>| {
+        let requests = json!([{"name": "r", "exactly": {"deviceClassName": "gpu", "count": count}}]);
+        let claim = typed(json!({"metadata": {"name": name}, "spec": {"devices": {"requests": requests}}}));
+        let amounts = as_extended(&claim, &[&class], Some(&pod), Timestamp::UNIX_EPOCH);
+        assert_eq!(amounts.get("requests.x.io/gpu").map(|amount| amount.to_string()).as_deref(), expected);
+        assert!(amounts.names().all(|name| Tracked::DeviceClaims.is_limited_by(name)), "{amounts}");
+    };
+    let own = api::extended::claim_name("p", "u");
+    check(&own, 2, None);
+    check(&own, 3, Some("1"));
+    check("another", 2, Some("2"));
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use k8s_openapi::api::resource::v1::ResourceClaim;
+use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use scheduling::devices::{Devices, Step};
 use scheduling::plugins::dynamic_resources::NAME;
 use scheduling::snapshot::Key;
@@ -40,9 +40,9 @@ impl Core {
             let assumed = match step {
                 Step::Allocate(_, allocation) => Some(allocation.clone()),
                 Step::Reserve(claim) => api::devices::allocation(claim).cloned().map(Arc::new),
-                Step::Await(_) | Step::Release(_) => continue,
+                Step::Await(_) | Step::Release(_) | Step::Discard(_) => continue,
             };
-            self.snapshot.devices.assume(&key(step.claim()), step.claim().metadata.uid.as_deref(), assumed);
+            self.snapshot.devices.assume(&key(step.claim()), step.claim(), assumed);
         }
         let claiming = Claiming { pod, steps };
         if claiming.only_waits() {
@@ -57,13 +57,18 @@ impl Core {
         match outcomes.iter().any(|outcome| outcome.error.is_some()) {
             _ if claiming.only_waits() => {}
             true => drop(self.queue.fail(uid, Failure::Error, now)),
+            // The watch will tell that it has gone.
+            false if matches!(&claiming.steps[..], [Step::Discard(of)] if self.snapshot.devices.is_current(&key(of), of)) =>
+            {
+                self.queue.fail(uid, Failure::Unschedulable(vec![NAME]), now);
+            }
             false => self.queue.resume(uid, now),
         }
         for (step, Claimed { claim, .. }) in claiming.steps.iter().zip(outcomes) {
             let (key, devices) = (key(step.claim()), &mut self.snapshot.devices);
             let freed = match (step, claim) {
                 (Step::Allocate(of, _) | Step::Reserve(of), claim) => {
-                    devices.hear(&key, claim) | devices.assume(&key, of.metadata.uid.as_deref(), None)
+                    devices.hear(&key, claim) | devices.assume(&key, of, None)
                 }
                 (_, None) => continue,
                 (_, claim) => devices.hear(&key, claim),
@@ -77,7 +82,12 @@ impl Core {
         self.wake(Event::DeviceClaimChanged { namespace: &key.0, name: &key.1, freed }, now);
     }
 
-    /// Slices or classes.
+    /// What was found out about nodes may hold no longer: a class decides who serves an extended resource.
+    pub fn device_class_changed(&mut self, name: &str, class: Option<&DeviceClass>, now: Instant) {
+        self.memory = Default::default();
+        self.devices_changed(|devices| devices.set_class(name, class), now);
+    }
+
     pub fn devices_changed(&mut self, change: impl FnOnce(&mut Devices), now: Instant) {
         change(&mut self.snapshot.devices);
         self.wake(Event::DevicesChanged, now);

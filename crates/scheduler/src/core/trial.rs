@@ -108,7 +108,7 @@ impl Core {
         for step in steps {
             if let Step::Allocate(claim, allocation) = step {
                 let allocation = are_taken.then(|| allocation.clone());
-                self.snapshot.devices.assume(&devices::key(claim), claim.metadata.uid.as_deref(), allocation);
+                self.snapshot.devices.assume(&devices::key(claim), claim, allocation);
             }
         }
     }

@@ -8,13 +8,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use scheduling::PodInfo;
 use scheduling::devices::Step;
 use serde_json::json;
 
 use super::{Writer, words};
-use crate::core::{Claimed, Claiming, Report};
+use crate::core::{Binding, Claimed, Claiming, Report};
 
 /// An API server that starts anew is back after so many reads.
 const READS: usize = 30;
@@ -42,6 +42,7 @@ impl Writer {
             Step::Allocate(_, allocation) => self.allocate(&claims, claim, allocation, pod).await,
             Step::Reserve(_) => self.put_status(&claims, reserved(claim, pod)).await,
             Step::Await(_) => return Claimed::default(),
+            Step::Discard(_) => return self.discard(&claims, &claim).await,
             Step::Release(_) => self.put_status(&claims, released(claim, pod)).await,
         };
         let Err(error) = written else { return Claimed { claim: written.ok().map(Arc::new), error: None } };
@@ -49,7 +50,9 @@ impl Writer {
         let claim = read_back(&claims, name).await.map(Arc::new);
         let has_changed =
             claim.as_ref().is_some_and(|now| now.metadata.resource_version != step.claim().metadata.resource_version);
-        let is_stale = has_changed && matches!(&error, kube::Error::Api(status) if status.code == 409);
+        let is_stale = has_changed
+            && step.claim().metadata.uid.is_some()
+            && matches!(&error, kube::Error::Api(status) if status.code == 409);
         Claimed { claim, error: (!is_stale).then(|| words(&error)) }
     }
 
@@ -60,6 +63,10 @@ impl Writer {
         allocation: &AllocationResult,
         pod: &PodInfo,
     ) -> kube::Result<ResourceClaim> {
+        if claim.metadata.uid.is_none() {
+            self.turn().await;
+            claim = claims.create(&PostParams::default(), &claim).await?;
+        }
         let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
         if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
             finalizers.push(FINALIZER.to_owned());
@@ -71,6 +78,25 @@ impl Writer {
         let allocation = AllocationResult { allocation_timestamp: Some(Time(Timestamp::now())), ..allocation.clone() };
         claim.status.get_or_insert_default().allocation = Some(allocation);
         self.put_status(claims, reserved(claim, pod)).await
+    }
+
+    /// If it has changed or gone, the watch will tell.
+    async fn discard(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> Claimed {
+        let (uid, resource_version) = (claim.metadata.uid.clone(), claim.metadata.resource_version.clone());
+        let params = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
+        self.turn().await;
+        let error = claims.delete(name(claim), &params).await.err();
+        let error =
+            error.filter(|error| !matches!(error, kube::Error::Api(status) if matches!(status.code, 404 | 409)));
+        Claimed { claim: None, error: error.as_ref().map(words) }
+    }
+
+    /// Tells the kubelet which claim has the pod's extended resources, or that none has.
+    pub(super) async fn name_extended_claim(&self, Binding { pod, extended, .. }: &Binding) -> kube::Result<()> {
+        let Some(status) = extended else { return Ok(()) };
+        let patch = json!({"metadata": {"uid": &*pod.uid}, "status": {"extendedResourceClaimStatus": status}});
+        self.turn().await;
+        self.pods(pod).patch_status(&pod.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
     }
 
     async fn put_status(&self, claims: &Api<ResourceClaim>, claim: ResourceClaim) -> kube::Result<ResourceClaim> {

@@ -1,11 +1,13 @@
 //! Devices that drivers publish, the claims for them, and who has which (KEP-4381).
 //!
 //! Invariants: `taken` follows from the allocations of `claims`, the assumed ones included; `near` counts the slices of
-//! `pools`. An allocation is assumed from the decision until its write has been answered.
+//! `pools`. An allocation is assumed from the decision until its write has been answered. A claim without a uid is one that
+//! the scheduler is making: it is here only while an allocation is assumed for it, or until it is seen.
 
 mod allocator;
 mod ask;
 mod capacity;
+mod extended;
 mod pool;
 mod recorded;
 mod steps;
@@ -19,11 +21,14 @@ use api::devices::{allocation, results};
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 
 use crate::node::NodeInfo;
+use crate::pod::PodInfo;
 use crate::snapshot::Key;
 pub(crate) use allocator::allocate;
 pub(crate) use ask::Wanted;
 use ask::{Ask, Class};
 use capacity::Amounts;
+pub(crate) use extended::counted;
+pub use extended::{Counted, extended_status};
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
 pub(crate) use steps::{Needs, release_deleted};
@@ -60,6 +65,21 @@ struct Share {
 }
 
 impl Claim {
+    fn new(object: Arc<ResourceClaim>) -> Self {
+        Self { object, assumed: None, asks: Arc::default() }
+    }
+
+    fn is_owned_by(&self, pod: &PodInfo) -> bool {
+        let mut owners = self.object.metadata.owner_references.iter().flatten();
+        owners.any(|owner| owner.controller == Some(true) && *owner.uid == *pod.uid)
+    }
+
+    /// The same object, or what was being made.
+    fn is(&self, other: &ResourceClaim) -> bool {
+        let own = &self.object;
+        own.metadata.uid == other.metadata.uid || (own.metadata.uid.is_none() && own.spec == other.spec)
+    }
+
     pub fn allocation(&self) -> Option<&AllocationResult> {
         allocation(&self.object).or(self.assumed.as_deref())
     }
@@ -70,30 +90,37 @@ impl Devices {
         self.claims.get(&(namespace.into(), name.into()))
     }
 
+    /// Whether nothing newer has been seen of it.
+    pub fn is_current(&self, key: &Key, claim: &Arc<ResourceClaim>) -> bool {
+        self.claims.get(key).is_some_and(|known| Arc::ptr_eq(&known.object, claim))
+    }
+
     /// A claim as it was seen; one that is older than the known one is passed over. Whether devices became free.
     pub fn set_claim(&mut self, key: &Key, seen: Option<Arc<ResourceClaim>>) -> bool {
         let known = self.claims.get(key).zip(seen.as_ref());
-        let known = known.filter(|(known, seen)| known.object.metadata.uid == seen.metadata.uid);
+        let known = known.filter(|(known, seen)| known.is(seen));
         let next = match known {
             Some((known, seen)) if version(seen) < version(&known.object) => return false,
             Some((known, seen)) => Some(Claim { object: seen.clone(), ..known.clone() }),
-            None => seen.map(|object| Claim { object, assumed: None, asks: Arc::default() }),
+            None => seen.map(Claim::new),
         };
         self.replace(key, next)
     }
 
     /// Counts on an allocation while its claim is being written, or no longer does. Whether devices became free.
-    pub fn assume(&mut self, key: &Key, uid: Option<&str>, assumed: Option<Arc<AllocationResult>>) -> bool {
-        let known = self.claims.get(key).filter(|known| known.object.metadata.uid.as_deref() == uid);
-        let Some(known) = known else { return false };
-        self.replace(key, Some(Claim { assumed, ..known.clone() }))
+    pub fn assume(&mut self, key: &Key, of: &Arc<ResourceClaim>, assumed: Option<Arc<AllocationResult>>) -> bool {
+        let is_new = of.metadata.uid.is_none();
+        let next = match self.claims.get(key) {
+            Some(known) if is_new || known.is(of) => Claim { assumed, ..known.clone() },
+            None if is_new => Claim { assumed, ..Claim::new(of.clone()) },
+            _ => return false,
+        };
+        self.replace(key, Some(next).filter(|next| next.object.metadata.uid.is_some() || next.assumed.is_some()))
     }
 
     /// As [`Devices::set_claim`], for the answer to a write: the watch may have seen the claim go meanwhile.
     pub fn hear(&mut self, key: &Key, answer: Option<Arc<ResourceClaim>>) -> bool {
-        let is_known = |answer: &Arc<ResourceClaim>| {
-            self.claims.get(key).is_some_and(|known| known.object.metadata.uid == answer.metadata.uid)
-        };
+        let is_known = |answer: &Arc<ResourceClaim>| self.claims.get(key).is_some_and(|known| known.is(answer));
         answer.filter(is_known).is_some_and(|answer| self.set_claim(key, Some(answer)))
     }
 

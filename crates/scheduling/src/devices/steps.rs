@@ -3,12 +3,14 @@
 //! A pod is bound once all of its claims are seen to be allocated, reserved for it and prepared. Each write before that
 //! leaves a state from which any scheduler can go on.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use api::devices::{MAX_CONSUMERS, consumers, is_reserved_for, results, tolerates};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 
+use super::extended::Extended;
 use super::{Claim, Devices, PoolId, Wanted, allocate};
 use crate::node::NodeInfo;
 use crate::pod::{DeviceClaim, PodInfo};
@@ -20,7 +22,7 @@ const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 /// What is still to be done about one claim.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// It gets these devices, and is reserved for the pod.
+    /// It gets these devices, and is reserved for the pod. One without a uid is made first.
     Allocate(Arc<ResourceClaim>, Arc<AllocationResult>),
     /// It has its devices.
     Reserve(Arc<ResourceClaim>),
@@ -28,11 +30,17 @@ pub enum Step {
     Await(Arc<ResourceClaim>),
     /// The pod lets go of it, for with its devices it can run nowhere. The last to do so gives them back.
     Release(Arc<ResourceClaim>),
+    /// It is deleted: it was made for the pod's extended resources on another kind of node.
+    Discard(Arc<ResourceClaim>),
 }
 
 impl Step {
     pub fn claim(&self) -> &Arc<ResourceClaim> {
-        let (Self::Allocate(claim, _) | Self::Reserve(claim) | Self::Await(claim) | Self::Release(claim)) = self;
+        let (Self::Allocate(claim, _)
+        | Self::Reserve(claim)
+        | Self::Await(claim)
+        | Self::Release(claim)
+        | Self::Discard(claim)) = self;
         claim
     }
 }
@@ -40,6 +48,8 @@ impl Step {
 /// The claims of a pod.
 pub(crate) struct Needs<'a> {
     pub devices: &'a Devices,
+    pod: &'a PodInfo,
+    extended: Option<Extended<'a>>,
     pub allocated: Vec<Allocated<'a>>,
     pub wanted: Vec<Wanted<'a>>,
     /// One for each of `wanted`.
@@ -54,24 +64,69 @@ pub(crate) struct Allocated<'a> {
 
 impl<'a> Needs<'a> {
     /// The error says why the pod can run nowhere for now.
-    pub fn new(devices: &'a Devices, pod: &PodInfo) -> Result<Self, String> {
-        let mut needs = Needs { devices, allocated: Vec::new(), wanted: Vec::new(), unallocated: Vec::new() };
+    pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
+        Ok(Self { extended: Extended::new(devices, pod), ..Self::named(devices, pod)? })
+    }
+
+    fn named(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
+        let (allocated, wanted, unallocated) = Default::default();
+        let mut needs = Needs { devices, pod, extended: None, allocated, wanted, unallocated };
         for (at, named) in pod.device_claims.iter().enumerate() {
             let claim = find(devices, pod, named)?;
-            if pod.device_claims[..at].iter().any(|earlier| earlier.name == named.name) {
-                continue;
-            }
-            match claim.allocation() {
-                Some(allocation) => {
-                    needs.allocated.push(Allocated { claim, terms: terms(devices, pod, claim, allocation) })
-                }
-                None => {
-                    needs.wanted.push(Wanted::new(claim, devices)?);
-                    needs.unallocated.push(claim);
-                }
+            if pod.device_claims[..at].iter().all(|earlier| earlier.name != named.name) {
+                needs.add(claim)?;
             }
         }
         Ok(needs)
+    }
+
+    fn add(&mut self, claim: &'a Claim) -> Result<(), String> {
+        match claim.allocation() {
+            Some(allocation) => {
+                self.allocated.push(Allocated { claim, terms: terms(self.devices, self.pod, claim, allocation) });
+            }
+            None => {
+                self.wanted.push(Wanted::new(claim, self.devices)?);
+                self.unallocated.push(claim);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.pod.device_claims.is_empty() && self.extended.is_none()
+    }
+
+    /// Looks at them together with the claim for extended resources that the pod would have on a node.
+    pub fn on<T>(&self, node: &NodeInfo, look: impl FnOnce(&Needs<'_>) -> T) -> Result<T, String> {
+        let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
+            return Ok(look(self));
+        };
+        let mut all = Needs::named(self.devices, self.pod)?;
+        all.add(&claim)?;
+        Ok(look(&all))
+    }
+
+    /// Of the devices that an earlier attempt has taken for extended resources.
+    pub fn release_extended(&self) -> Option<Step> {
+        release(self.extended.as_ref()?.known.filter(|known| known.allocation().is_some())?, self.pod)
+    }
+
+    /// The next step to be rid of what an earlier attempt has made, unless it does for this node.
+    fn undo_extended(&self, node: &NodeInfo) -> Option<Step> {
+        let extended = self.extended.as_ref()?;
+        let known = extended.known.filter(|_| !matches!(extended.claim(node), Some(Cow::Borrowed(_))))?;
+        let is_idle = known.allocation().is_none() && known.object.metadata.deletion_timestamp.is_none();
+        let otherwise = if is_idle { Step::Discard } else { Step::Await };
+        Some(self.release_extended().unwrap_or_else(|| otherwise(known.object.clone())))
+    }
+
+    fn steps(&self, node: &NodeInfo, seed: u64, now: Timestamp) -> Result<Vec<Step>, String> {
+        let found = allocate(self.devices, &self.wanted, node)?.ok_or("cannot allocate all claims")?;
+        let new = self.unallocated.iter().enumerate();
+        let new =
+            new.map(|(at, claim)| Step::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into()));
+        Ok(new.chain(self.allocated.iter().filter_map(|allocated| allocated.step(self.pod, now))).collect())
     }
 }
 
@@ -80,10 +135,9 @@ fn find<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<
     let claim = devices.claim(&pod.namespace, name);
     let claim = claim.ok_or_else(|| format!("could not find ResourceClaim \"{}/{name}\"", pod.namespace))?;
     let object = &claim.object;
-    let mut owners = object.metadata.owner_references.iter().flatten();
     if object.metadata.deletion_timestamp.is_some() {
         Err(format!("resourceclaim {name:?} is being deleted"))
-    } else if named.is_own && !owners.any(|owner| owner.controller == Some(true) && *owner.uid == *pod.uid) {
+    } else if named.is_own && !claim.is_owned_by(pod) {
         let namespace = &pod.namespace;
         Err(format!("ResourceClaim {namespace}/{name} was not created for pod {} (pod is not owner)", pod.key()))
     } else if consumers(object).len() >= MAX_CONSUMERS && !is_reserved_for(object, &pod.uid) {
@@ -171,13 +225,10 @@ pub fn steps(
     seed: u64,
     now: Timestamp,
 ) -> Result<Vec<Step>, String> {
-    if pod.device_claims.is_empty() {
-        return Ok(Vec::new());
-    }
     let needs = Needs::new(devices, pod)?;
-    let found = allocate(devices, &needs.wanted, node)?.ok_or("cannot allocate all claims")?;
-    let new = needs.unallocated.iter().enumerate();
-    let new =
-        new.map(|(at, claim)| Step::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into()));
-    Ok(new.chain(needs.allocated.iter().filter_map(|allocated| allocated.step(pod, now))).collect())
+    match needs.undo_extended(node) {
+        _ if needs.is_empty() => Ok(Vec::new()),
+        Some(step) => Ok(vec![step]),
+        None => needs.on(node, |all| all.steps(node, seed, now))?,
+    }
 }

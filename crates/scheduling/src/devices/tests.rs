@@ -74,8 +74,8 @@ impl Rig {
     fn allocate(&mut self, devices: Value) -> Result<Arc<AllocationResult>, String> {
         let name = format!("claim-{}", self.0.devices.claims.len());
         self.claim(&name, devices, Value::Null);
-        let Step::Allocate(_, allocation) = self.steps(&name)?.remove(0) else { panic!("it has no devices yet") };
-        self.0.devices.assume(&key(&name), Some(&name), Some(allocation.clone()));
+        let Step::Allocate(claim, allocation) = self.steps(&name)?.remove(0) else { panic!("it has no devices yet") };
+        self.0.devices.assume(&key(&name), &claim, Some(allocation.clone()));
         Ok(allocation)
     }
 
@@ -89,6 +89,11 @@ impl Rig {
         let got =
             self.allocate(devices).map(|allocation| Vec::from_iter(results(&allocation).iter().map(told)).join(" "));
         assert_eq!(got.unwrap_or_else(|why| why), expected);
+    }
+
+    fn assume_nothing(&mut self, name: &str) -> bool {
+        let claim = self.0.devices.claims[&key(name)].object.clone();
+        self.0.devices.assume(&key(name), &claim, None)
     }
 
     fn fits(&self, claim: &str) -> Vec<bool> {
@@ -219,7 +224,7 @@ fn a_pod_is_bound_when_its_claim_is_written_reserved_and_prepared() {
     let allocation = json!(*rig.allocate(only(json!({}))).expect("one is free"));
     assert!(matches!(rig.steps("claim-0").as_deref(), Ok([Step::Await(_)])));
     assert!(!rig.claim("claim-0", only(json!({})), json!({"allocation": allocation})));
-    assert!(!rig.0.devices.assume(&key("claim-0"), Some("claim-0"), None));
+    assert!(!rig.assume_nothing("claim-0"));
     assert!(matches!(rig.steps("claim-0").as_deref(), Ok([Step::Reserve(_)])));
     let mut report = |condition: &str, consumer: &str| {
         let said = json!({"type": condition, "status": "True", "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
@@ -249,7 +254,7 @@ fn a_watch_that_lags_does_not_undo_an_answer() {
         )))
     };
     rig.0.devices.hear(&key("claim-0"), at("9", json!({"allocation": allocation})));
-    rig.0.devices.assume(&key("claim-0"), Some("claim-0"), None);
+    rig.assume_nothing("claim-0");
     assert!(!rig.0.devices.set_claim(&key("claim-0"), at("8", Value::Null)));
     rig.check(only(json!({})), NONE);
     assert!(rig.0.devices.set_claim(&key("claim-0"), at("10", Value::Null)));
@@ -296,4 +301,61 @@ fn a_record_knows_who_has_which() {
     assert!(crate::record::tests::replayed(&rig.0, &user("mine")).contains("goes to a"));
     rig.check(only(json!({})), "r=x");
     assert!(crate::record::tests::replayed(&rig.0, &user("mine")).iter().all(|said| said.contains(NONE)));
+}
+
+/// The class serves `x.io/gpu`.
+fn serving(devices: Value) -> Rig {
+    let mut rig = Rig::new(devices);
+    let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "x.io/gpu"}});
+    rig.0.devices.set_class("gpu", Some(&typed(class)));
+    rig
+}
+
+fn counting(name: &str, gpus: i64) -> Value {
+    json!({"name": name, "resources": {"requests": {"cpu": "0", "x.io/gpu": gpus.to_string()}}})
+}
+
+#[test]
+fn init_containers_borrow_the_devices_of_those_after_them() {
+    let rig = serving(json!([]));
+    let sidecar = with(counting("side", 1), json!({"restartPolicy": "Always"}));
+    let init = [counting("early", 2), sidecar, counting("late", 5)];
+    let pod = pod("p", json!({"spec": {"initContainers": init, "containers": [counting("c", 2)]}}));
+    let node = &rig.0.nodes()[0];
+    let claim = extended::Extended::new(&rig.0.devices, &pod).and_then(|of| of.claim(node)).expect("a claim");
+    let requests = claim.object.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+    let counts = requests.filter_map(|request| Some(format!("{}={}", request.name, request.exactly.as_ref()?.count?)));
+    assert_eq!(
+        Vec::from_iter(counts),
+        ["container-1-request-1=1", "container-3-request-1=2", "container-2-request-1=3"]
+    );
+    let given = extended_status(&rig.0.devices, &pod, node).flatten().expect("a status").request_mappings;
+    let given = Vec::from_iter(given.iter().map(|to| format!("{}:{}", to.container_name, &to.request_name[10..11])));
+    assert_eq!(given, ["early:1", "early:3", "side:1", "late:3", "c:3", "late:2"]);
+}
+
+#[test]
+fn a_claim_is_made_where_no_plugin_serves_and_discarded_where_one_does() {
+    let mut rig = serving(json!([gpu("x", 0)]));
+    let [p, q] = ["p", "q"].map(|name| pod(name, json!({"spec": {"containers": [counting("c", 1)]}})));
+    let fits =
+        |rig: &Rig, plugin, pod| Vec::from_iter(verdicts(plugin, Value::Null, &rig.0, pod).iter().map(Option::is_none));
+    assert_eq!([fits(&rig, "NodeResourcesFit", &p), fits(&rig, "DynamicResources", &p)], [[true, true], [true, false]]);
+    let (bare, now) = (rig.0.nodes()[0].clone(), jiff::Timestamp::UNIX_EPOCH);
+    let next = |rig: &Rig, node: &NodeInfo| steps(&rig.0.devices, &p, node, 1, now).expect("it fits").remove(0);
+    let Step::Allocate(new, allocation) = next(&rig, &bare) else { panic!("it has no claim yet") };
+    let name = key(new.metadata.name.as_deref().expect("a name"));
+    rig.0.devices.assume(&name, &new, Some(allocation));
+    assert_eq!(fits(&rig, "DynamicResources", &q), [false, false], "taken before the claim is made");
+    let mut made = ResourceClaim::clone(&new);
+    made.metadata.uid = Some("u".into());
+    rig.0.devices.set_claim(&name, Some(Arc::new(made)));
+    assert_eq!(fits(&rig, "DynamicResources", &q), [false, false], "and when it is seen");
+    assert!(rig.0.devices.assume(&name, &new, None), "the allocation was not written");
+    assert!(matches!(next(&rig, &bare), Step::Allocate(again, _) if again.metadata.uid.is_some()));
+
+    let mut with_plugin = NodeInfo::clone(&bare);
+    with_plugin.allocatable.scalars.insert("x.io/gpu".into(), 1);
+    assert!(matches!(next(&rig, &with_plugin), Step::Discard(_)));
+    assert_eq!(extended_status(&rig.0.devices, &p, &with_plugin), Some(None));
 }

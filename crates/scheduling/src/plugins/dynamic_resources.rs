@@ -1,6 +1,7 @@
 //! DynamicResources: a pod runs where its claims have their devices, or can get them.
 //! https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
 
+use api::extended::claim_name;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -50,10 +51,11 @@ impl Plugin for DynamicResources {
     }
 
     fn pre_filter<'a>(&'a self, Cycle { snapshot, pod }: Cycle<'a>) -> PreFilter<'a> {
-        if pod.device_claims.is_empty() {
+        if !pod.may_claim_devices() {
             return PreFilter::Skip;
         }
         match Needs::new(&snapshot.devices, pod) {
+            Ok(needs) if needs.is_empty() => PreFilter::Skip,
             Ok(needs) => PreFilter::Check(Box::new(needs)),
             Err(why) => PreFilter::Reject(Rejection::unresolvable(why)),
         }
@@ -71,7 +73,7 @@ impl Plugin for DynamicResources {
         let release = match Needs::new(&snapshot.devices, pod) {
             Ok(needs) => {
                 let mut ties = needs.allocated.iter().filter(|claim| lost().any(|node| !claim.reaches(node)));
-                ties.find_map(|claim| claim.release(pod))
+                ties.find_map(|claim| claim.release(pod)).or_else(|| lost().next().and(needs.release_extended()))
             }
             Err(_) => release_deleted(&snapshot.devices, pod),
         };
@@ -87,25 +89,26 @@ impl Plugin for DynamicResources {
         match event {
             Event::DeviceClaimChanged { namespace, name, freed } => {
                 let mut own = pod.device_claims.iter().filter_map(|claim| claim.name.as_deref());
-                freed || (*pod.namespace == *namespace && own.any(|own| own == name))
+                let is_extended = || !pod.extended.is_empty() && name == claim_name(&pod.name, &pod.uid);
+                freed || (*pod.namespace == *namespace && (own.any(|own| own == name) || is_extended()))
             }
             Event::DevicesChanged => true,
-            _ => event.node_changed(|node| &node.labels),
+            _ => event.node_changed(|node| (&node.labels, &node.allocatable.scalars)),
         }
     }
 }
 
 impl Filter for Needs<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if !self.allocated.iter().all(|claim| claim.reaches(node)) {
-            return Err(Rejection::unresolvable("resourceclaim not available on the node"));
-        }
-        match allocate(self.devices, &self.wanted, node) {
-            Ok(Some(_)) => Ok(()),
-            Ok(None) => Err(Rejection::unresolvable("cannot allocate all claims")),
-            Err(why) => Err(Rejection::unresolvable(why)),
-        }
+        self.on(node, |all| are_met(all, node)).flatten().map_err(Rejection::unresolvable)
     }
+}
+
+fn are_met(needs: &Needs<'_>, node: &NodeInfo) -> Result<(), String> {
+    if !needs.allocated.iter().all(|claim| claim.reaches(node)) {
+        return Err("resourceclaim not available on the node".into());
+    }
+    allocate(needs.devices, &needs.wanted, node)?.map(drop).ok_or_else(|| "cannot allocate all claims".into())
 }
 
 impl Score for Needs<'_> {

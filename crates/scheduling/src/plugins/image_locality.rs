@@ -12,8 +12,9 @@ const MIN_THRESHOLD: i64 = 23 * MIB;
 const MAX_CONTAINER_THRESHOLD: i64 = 1000 * MIB;
 
 struct Images<'a> {
-    cycle: Cycle<'a>,
-    all_nodes: f64,
+    /// Those of the pod's that some node has, and which share of the nodes.
+    spread: Vec<(&'a str, f64)>,
+    max: i64,
 }
 
 impl Plugin for ImageLocality {
@@ -22,7 +23,10 @@ impl Plugin for ImageLocality {
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        Some(Box::new(Images { cycle, all_nodes: cycle.snapshot.nodes().len() as f64 }))
+        let (images, snapshot) = (&cycle.pod.images, cycle.snapshot);
+        let share = |image| snapshot.nodes_with_image(image) as f64 / snapshot.nodes().len() as f64;
+        let spread = images.iter().map(|image| (&**image, share(image))).filter(|(_, share)| *share > 0.0).collect();
+        Some(Box::new(Images { spread, max: MAX_CONTAINER_THRESHOLD * images.len().max(1) as i64 }))
     }
 
     fn hint(&self, _pod: &crate::PodInfo, _event: crate::Event<'_>) -> bool {
@@ -32,14 +36,9 @@ impl Plugin for ImageLocality {
 
 impl Score for Images<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
-        let images = &self.cycle.pod.images;
-        let weigh = |image: &str, size: i64| {
-            let spread = self.cycle.snapshot.nodes_with_image(image) as f64 / self.all_nodes;
-            (size as f64 * spread) as i64
-        };
-        let sum: i64 = images.iter().filter_map(|i| node.images.get(i).map(|size| weigh(i, *size))).sum();
-        let max = MAX_CONTAINER_THRESHOLD * images.len().max(1) as i64;
-        MAX_NODE_SCORE * (sum.clamp(MIN_THRESHOLD, max) - MIN_THRESHOLD) / (max - MIN_THRESHOLD)
+        let weigh = |(image, share): &(&str, f64)| Some((*node.images.get(*image)? as f64 * share) as i64);
+        let sum: i64 = self.spread.iter().filter_map(weigh).sum();
+        MAX_NODE_SCORE * (sum.clamp(MIN_THRESHOLD, self.max) - MIN_THRESHOLD) / (self.max - MIN_THRESHOLD)
     }
 }
 

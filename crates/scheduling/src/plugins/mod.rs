@@ -16,7 +16,7 @@ mod pod_topology_spread;
 mod resource_scoring;
 mod scheduling_gates;
 mod taint_toleration;
-mod volume_binding;
+pub mod volume_binding;
 mod volume_restrictions;
 mod volume_zone;
 

@@ -93,6 +93,8 @@ fn validate_shape(shape: &[ShapePoint]) -> Result<(), ArgsError> {
 struct Fit<'a> {
     pod: &'a PodInfo,
     args: &'a Args,
+    /// By a DeviceClass, on the nodes that have none of it.
+    served: Vec<&'a str>,
 }
 
 struct Fullness<'a> {
@@ -106,7 +108,8 @@ impl Plugin for NodeResourcesFit {
     }
 
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        PreFilter::Check(Box::new(Fit { pod: cycle.pod, args: &self.args }))
+        let served = scalars(cycle.pod).filter(|name| cycle.snapshot.devices.class_of(name).is_some()).collect();
+        PreFilter::Check(Box::new(Fit { pod: cycle.pod, args: &self.args, served }))
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
@@ -115,11 +118,13 @@ impl Plugin for NodeResourcesFit {
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let could_hold = |node: &NodeInfo| {
-            let nothing = Resources::default();
-            insufficient(pod, &self.args, &node.allocatable, &nothing).is_empty() && node.allowed_pods > 0
+            let served = scalars(pod).filter(|name| name.contains('/')).collect();
+            let fit = Fit { pod, args: &self.args, served };
+            fit.insufficient(&node.allocatable, &Resources::default()).is_empty() && node.allowed_pods > 0
         };
         match event {
             Event::AssignedPodDeleted(_) => true,
+            Event::DevicesChanged => !pod.extended.is_empty(),
             Event::AssignedPodUpdated { old, new } => old.requests.exact != new.requests.exact,
             _ => event.node_changed(|n| (&n.allocatable, n.allowed_pods)) && event.node().is_some_and(could_hold),
         }
@@ -132,7 +137,7 @@ impl Filter for Fit<'_> {
     }
 
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        let mut reasons = insufficient(self.pod, self.args, &node.allocatable, &node.requested);
+        let mut reasons = self.insufficient(&node.allocatable, &node.requested);
         if node.pods.len() as i64 + 1 > node.allowed_pods {
             reasons.insert(0, ("Too many pods".into(), true));
         }
@@ -144,16 +149,22 @@ impl Filter for Fit<'_> {
     }
 }
 
-/// What there is too little of, and whether evicting pods could free enough of it.
-fn insufficient(pod: &PodInfo, args: &Args, allocatable: &Resources, used: &Resources) -> Vec<(String, bool)> {
-    let wanted = &pod.requests.exact;
-    let native = [CPU, MEMORY, EPHEMERAL_STORAGE].into_iter();
-    let extended = wanted.scalars.keys().map(|name| &**name).filter(|name| !ignored(args, name));
-    native
-        .chain(extended)
-        .filter(|name| wanted.get(name) > 0 && wanted.get(name) > allocatable.get(name).saturating_sub(used.get(name)))
-        .map(|name| (format!("Insufficient {name}"), wanted.get(name) <= allocatable.get(name)))
-        .collect()
+impl Fit<'_> {
+    /// What there is too little of, and whether evicting pods could free enough of it.
+    fn insufficient(&self, allocatable: &Resources, used: &Resources) -> Vec<(String, bool)> {
+        let wanted = &self.pod.requests.exact;
+        let is_claimed = |name: &&str| self.served.contains(name) && allocatable.get(name) == 0;
+        let extended = scalars(self.pod).filter(|name| !ignored(self.args, name) && !is_claimed(name));
+        let lacks = |name: &&str| wanted.get(name) > allocatable.get(name).saturating_sub(used.get(name)).max(0);
+        let all = [CPU, MEMORY, EPHEMERAL_STORAGE].into_iter().chain(extended);
+        all.filter(lacks)
+            .map(|name| (format!("Insufficient {name}"), wanted.get(name) <= allocatable.get(name)))
+            .collect()
+    }
+}
+
+fn scalars(pod: &PodInfo) -> impl Iterator<Item = &str> {
+    pod.requests.exact.scalars.keys().map(|name| &**name)
 }
 
 fn ignored(args: &Args, name: &str) -> bool {

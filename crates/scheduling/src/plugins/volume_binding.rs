@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::volumes::{NO_PROVISIONER, candidates, class_of, is_bound, selected_node, volume_name};
+use api::volumes::{NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
 
@@ -27,24 +27,56 @@ struct Needs<'a> {
 
 /// A claim that follows the pod.
 struct Waiting<'a> {
+    claim: &'a Arc<PersistentVolumeClaim>,
     selected: Option<&'a str>,
-    /// Of the volumes that it could have.
-    free: Vec<Places>,
+    /// The volumes that it could have, the best first.
+    free: Vec<(&'a Arc<PersistentVolume>, Places)>,
     /// The class that a new one can be made by.
     made_by: Option<&'a StorageClass>,
     /// Where there is room for a new one; `None`: its driver does not say.
     room: Option<Vec<&'a Selector>>,
 }
 
+/// A claim, and the volume that it is to have.
+pub type Match = (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>);
+
+const NONE: &str = "node(s) didn't find available persistent volumes to bind";
+
+impl<'a> Needs<'a> {
+    fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
+        let mut needs = Needs { bound: Vec::new(), waiting: Vec::new() };
+        for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
+            need(storage, name, storage.claim(pod, name), &mut needs)?;
+        }
+        // Each takes the smallest that will do, which leaves the most for those after it.
+        needs.waiting.sort_by_key(|waiting| bytes(waiting.claim));
+        Ok(needs)
+    }
+
+    /// No two have the same volume. The claims that have none can have a new one.
+    fn matches(&self, node: &NodeInfo) -> Result<Vec<Match>, &'static str> {
+        let mut matches: Vec<Match> = Vec::new();
+        for waiting in &self.waiting {
+            if waiting.selected.is_some_and(|selected| *selected != *node.name) {
+                return Err(NONE);
+            }
+            let is_free = |volume| matches.iter().all(|(_, taken)| !Arc::ptr_eq(taken, volume));
+            match waiting.free.iter().find(|(volume, places)| reaches(places, node) && is_free(volume)) {
+                Some((volume, _)) => matches.push((waiting.claim.clone(), Arc::clone(volume))),
+                None => waiting.can_be_made(node)?,
+            }
+        }
+        Ok(matches)
+    }
+}
+
+/// The volumes that a pod's claims get on a node which the filter has let through.
+pub fn matches(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Vec<Match> {
+    Needs::new(storage, pod).ok().and_then(|needs| needs.matches(node).ok()).unwrap_or_default()
+}
+
 impl Waiting<'_> {
-    fn filter(&self, node: &NodeInfo) -> Result<(), &'static str> {
-        const NONE: &str = "node(s) didn't find available persistent volumes to bind";
-        if self.selected.is_some_and(|selected| *selected != *node.name) {
-            return Err(NONE);
-        }
-        if self.free.iter().any(|places| reaches(places, node)) {
-            return Ok(());
-        }
+    fn can_be_made(&self, node: &NodeInfo) -> Result<(), &'static str> {
         if !self.made_by.is_some_and(|class| allows(class, node)) {
             return Err(NONE);
         }
@@ -66,9 +98,13 @@ fn allows(class: &StorageClass, node: &NodeInfo) -> bool {
     terms.is_empty() || lists.any(|all| !all.is_empty() && all.iter().all(holds))
 }
 
+fn bytes(claim: &PersistentVolumeClaim) -> Option<i64> {
+    claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").map(quantity::value)
+}
+
 fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolumeClaim) -> Option<Vec<&'a Selector>> {
     storage.measured.get(&*class.provisioner)?;
-    let bytes = quantity::value(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?);
+    let bytes = bytes(claim)?;
     let enough = |capacity: &&Capacity| *capacity.class == *class_of(claim) && capacity.largest >= Some(bytes);
     Some(storage.capacities.values().filter(enough).map(|capacity| &capacity.nodes).collect())
 }
@@ -92,14 +128,10 @@ impl Plugin for VolumeBinding {
         if pod.claims.is_empty() {
             return PreFilter::Skip;
         }
-        let mut needs = Needs { bound: Vec::new(), waiting: Vec::new() };
-        for name in &pod.claims {
-            let claim = snapshot.storage.claim(pod, name);
-            if let Err(reason) = need(&snapshot.storage, name, claim, &mut needs) {
-                return PreFilter::Reject(Rejection::unresolvable(reason));
-            }
+        match Needs::new(&snapshot.storage, pod) {
+            Ok(needs) => PreFilter::Check(Box::new(needs)),
+            Err(reason) => PreFilter::Reject(Rejection::unresolvable(reason)),
         }
-        PreFilter::Check(Box::new(needs))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -136,12 +168,16 @@ fn need<'a>(
     let Some(class) = class.filter(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")) else {
         return Err("pod has unbound immediate PersistentVolumeClaims".to_owned());
     };
-    needs.waiting.push(Waiting {
-        selected: selected_node(claim),
-        free: candidates(claim, storage.volumes.values()).into_iter().map(|volume| places(volume)).collect(),
-        made_by: (class.provisioner != NO_PROVISIONER).then_some(class),
-        room: room(storage, class, claim),
-    });
+    let (selected, mut free) = (selected_node(claim), candidates(claim, storage.volumes.values()));
+    let mut made_by = (class.provisioner != NO_PROVISIONER).then_some(&**class);
+    if free.first().is_some_and(|first| claim_ref(first).is_some()) {
+        // It gets the one that is promised to it, and no other.
+        (free, made_by) = (vec![free[0]], None);
+    } else if selected.is_some() && made_by.is_some() {
+        free.clear();
+    }
+    let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
+    needs.waiting.push(Waiting { claim, selected, free, made_by, room: room(storage, class, claim) });
     Ok(())
 }
 
@@ -150,7 +186,7 @@ impl Filter for Needs<'_> {
         if !self.bound.iter().all(|places| reaches(places, node)) {
             return Err(Rejection::unresolvable("node(s) had volume node affinity conflict"));
         }
-        self.waiting.iter().try_for_each(|claim| claim.filter(node)).map_err(Rejection::unresolvable)
+        self.matches(node).map(drop).map_err(Rejection::unresolvable)
     }
 }
 
@@ -232,5 +268,22 @@ mod tests {
             found(&snapshot),
             [None, Some("node(s) did not have enough free storage".into()), Some(NONE.into())]
         );
+    }
+
+    #[test]
+    fn two_claims_need_two_volumes() {
+        let claim = json!({"spec": {"storageClassName": "c"}});
+        let mut snapshot = snapshot(claim, "kubernetes.io/no-provisioner", "WaitForFirstConsumer");
+        let same = snapshot.storage.claims.values().next().cloned().expect("one");
+        snapshot.storage.claims.insert(("default".into(), "y".into()), same);
+        let fits = |snapshot: &Snapshot, claims: [&str; 2]| {
+            let volumes = claims.map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+            verdicts("VolumeBinding", Value::Null, snapshot, &pod("p", json!({"spec": {"volumes": volumes}})))[0]
+                .is_none()
+        };
+        assert_eq!((fits(&snapshot, ["x", "x"]), fits(&snapshot, ["x", "y"])), (true, false));
+        let second = Arc::new((*snapshot.storage.volumes["v"]).clone());
+        snapshot.storage.volumes.insert("w".into(), second);
+        assert!(fits(&snapshot, ["x", "y"]));
     }
 }

@@ -1,4 +1,4 @@
-//! VolumeRestrictions: a claim of mode ReadWriteOncePod is one pod's at a time.
+//! VolumeRestrictions: a claim of mode ReadWriteOncePod is one pod's at a time, and so is, on a node, a disk that is written to.
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
@@ -38,7 +38,7 @@ impl Plugin for VolumeRestrictions {
             modes.is_some_and(|modes| modes.iter().any(|mode| mode == "ReadWriteOncePod"))
         };
         let claims: Vec<&str> = pod.claims.iter().map(|name| &**name).filter(exclusive).collect();
-        if claims.is_empty() {
+        if claims.is_empty() && pod.disks.is_empty() {
             return PreFilter::Skip;
         }
         let mut found = Exclusive { pod, claims, users: 0 };
@@ -47,13 +47,20 @@ impl Plugin for VolumeRestrictions {
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
-        let freed = event.freed().is_some_and(|gone| gone.claims.iter().any(|claim| pod.claims.contains(claim)));
-        freed || matches!(event, Event::ClaimChanged { .. })
+        let had_it = |gone: &PodInfo| gone.claims.iter().any(|claim| pod.claims.contains(claim)) || clash(pod, gone);
+        event.freed().is_some_and(had_it) || matches!(event, Event::ClaimChanged { .. } | Event::NodeAdded(_))
     }
 }
 
+fn clash(one: &PodInfo, other: &PodInfo) -> bool {
+    one.uid != other.uid && one.disks.iter().any(|disk| other.disks.iter().any(|theirs| disk.clashes(theirs)))
+}
+
 impl Filter for Exclusive<'_> {
-    fn filter(&self, _node: &NodeInfo) -> Result<(), Rejection> {
+    fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
+        if node.pods.iter().any(|other| clash(self.pod, other)) {
+            return Err(Rejection::unschedulable("node(s) had no available disk"));
+        }
         if self.users > 0 { Err(Rejection::unschedulable(IN_USE)) } else { Ok(()) }
     }
 

@@ -9,7 +9,9 @@ use crate::cluster::{Background, Cluster, PATIENCE, contains, eventually};
 const ONE_DEVICE: &str = "apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata: {name: gpu}
-spec: {selectors: [{cel: {expression: \"device.attributes['gpu.example.com'].model == 'large'\"}}]}
+spec:
+  extendedResourceName: example.com/large
+  selectors: [{cel: {expression: \"device.attributes['gpu.example.com'].model == 'large'\"}}]
 ---
 apiVersion: resource.k8s.io/v1
 kind: ResourceSlice
@@ -117,10 +119,7 @@ pub fn a_device_goes_from_one_pod_to_the_next(c: &Cluster) -> anyhow::Result<()>
     eventually(PATIENCE, || contains(&c.k("describe pod first")?, &["DRA driver gpu.example.com is not registered"]))?;
     let driver = plugin(c, "claims")?;
     runs(c, "first")?;
-    // Before 1.7 containerd does not know CDI.
-    if !c.k("get node node-2 -o=jsonpath={.status.nodeInfo.containerRuntimeVersion}")?.contains("://1.6") {
-        contains(&c.k("exec first -- env")?, &["GPU=gpu-0"])?;
-    }
+    has_the_device(c, "first")?;
     c.apply(&pod("second", uses, claims))?;
     eventually(PATIENCE, || contains(&c.k("get pod second -o=yaml")?, &["2 cannot allocate all claims"]))?;
 
@@ -134,6 +133,37 @@ pub fn a_device_goes_from_one_pod_to_the_next(c: &Cluster) -> anyhow::Result<()>
     c.await_json("pods --field-selector=metadata.name=second", "{.items[*].metadata.name}", "")?;
     c.await_json("resourceclaims", "{.items[*].metadata.name}", "")?;
     c.k("delete resourceslice/gpus deviceclass/gpu --ignore-not-found")?;
+    driver.stop()
+}
+
+fn has_the_device(c: &Cluster, pod: &str) -> anyhow::Result<()> {
+    // Before 1.7 containerd does not know CDI.
+    if c.k("get node node-2 -o=jsonpath={.status.nodeInfo.containerRuntimeVersion}")?.contains("://1.6") {
+        return Ok(());
+    }
+    contains(&c.k(&format!("exec {pod} -- env"))?, &["GPU=gpu-0"])
+}
+
+pub fn a_class_serves_an_extended_resource(c: &Cluster) -> anyhow::Result<()> {
+    let (driver, used) = (plugin(c, "claims")?, "{.status.used.*}");
+    c.k("create quota gpus --hard=requests.example.com/large=1")?;
+    c.await_json("quota gpus", used, "0")?;
+    c.apply(&pod("counting", "resources: {limits: {example.com/large: 1}}", ""))?;
+    eventually(PATIENCE, || contains(&c.k("get pod counting -o=yaml")?, &["Insufficient example.com/large"]))?;
+    c.apply(ONE_DEVICE)?;
+    runs(c, "counting")?;
+    has_the_device(c, "counting")?;
+    c.await_json("resourceclaims", "{.items[*].spec.devices.requests[*].name}", "container-0-request-0")?;
+
+    c.k("delete pod counting")?;
+    driver.await_text("NodeUnprepareResources")?;
+    c.await_json("resourceclaims", "{.items[*].metadata.name}", "")?;
+    c.await_json("quota gpus", used, "0")?;
+    let two = "{apiVersion: resource.k8s.io/v1, kind: ResourceClaim, metadata: {name: two},
+        spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu, count: 2}}]}}}";
+    let refused = c.apply(&format!("---\n{two}")).err().map(|error| format!("{error:#}")).unwrap_or_default();
+    contains(&refused, &["exceeded quota: gpus, requested: requests.example.com/large=2"])?;
+    c.k("delete quota/gpus resourceslice/gpus deviceclass/gpu")?;
     driver.stop()
 }
 

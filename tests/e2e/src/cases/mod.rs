@@ -90,6 +90,7 @@ cases![ALL:
     storage::an_image_is_a_volume,
     devices::a_device_plugin_gives_each_device_to_one_pod,
     devices::a_device_goes_from_one_pod_to_the_next,
+    devices::a_class_serves_an_extended_resource,
     devices::a_volume_is_attached_for_as_long_as_it_is_used,
     workloads::an_autoscaler_follows_the_load,
     workloads::daemon_sets_cover_the_nodes,

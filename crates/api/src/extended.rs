@@ -1,0 +1,65 @@
+//! Extended resources that a DeviceClass serves (KEP-5004): a pod asks for `example.com/gpu: 2`, and on a node where no device
+//! plugin offers that, the scheduler makes a claim for it.
+
+use std::cmp::Reverse;
+
+use k8s_openapi::api::core::v1::{Pod, PodExtendedResourceClaimStatus};
+use k8s_openapi::api::resource::v1::DeviceClass;
+
+use crate::names;
+
+/// On such a claim, with the value `true`.
+pub const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
+/// Before the name of a class: the resource that it serves without saying so.
+pub const IMPLICIT: &str = "deviceclass.resource.kubernetes.io/";
+/// Of a pod's name in that of its claim.
+const MAX_PREFIX: usize = 200;
+
+/// The name of the class that serves a resource. Of several that say so it is the youngest, and then the first by name.
+pub fn class_of<'a>(resource: &str, classes: impl Iterator<Item = &'a DeviceClass>) -> Option<&'a str> {
+    let serves = |class: &&DeviceClass| match resource.strip_prefix(IMPLICIT) {
+        Some(name) => class.metadata.name.as_deref() == Some(name),
+        None => class.spec.extended_resource_name.as_deref() == Some(resource),
+    };
+    let rank = |class: &&'a DeviceClass| {
+        (class.metadata.creation_timestamp.as_ref().map(|at| at.0), Reverse(class.metadata.name.as_deref()))
+    };
+    classes.filter(serves).max_by_key(rank)?.metadata.name.as_deref()
+}
+
+/// It looks generated, but a pod has only the one: no scheduler can make a second.
+pub fn claim_name(pod: &str, uid: &str) -> String {
+    let seed = uid.bytes().fold(0u64, |seed, byte| seed.wrapping_mul(131).wrapping_add(byte.into()));
+    let prefix = pod.get(..MAX_PREFIX).unwrap_or(pod).trim_end_matches('.');
+    format!("{prefix}-extended-resources-{}", names::random_suffix(5, seed))
+}
+
+/// Which claim it is, and which of its requests each container gets. The scheduler says so before it binds.
+pub fn status(pod: &Pod) -> Option<&PodExtendedResourceClaimStatus> {
+    pod.status.as_ref()?.extended_resource_claim_status.as_ref()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_youngest_class_serves() {
+        let classes = [("a", 2025), ("c", 2026), ("b", 2026)].map(|(name, year)| {
+            let metadata = json!({"name": name, "creationTimestamp": format!("{year}-01-01T00:00:00Z")});
+            let class = json!({"metadata": metadata, "spec": {"extendedResourceName": "x.io/gpu"}});
+            serde_json::from_value(class).expect("a class")
+        });
+        let asked = ["x.io/gpu", "x.io/nic", &format!("{IMPLICIT}a"), &format!("{IMPLICIT}d")];
+        assert_eq!(asked.map(|resource| class_of(resource, classes.iter())), [Some("b"), None, Some("a"), None]);
+    }
+
+    #[test]
+    fn a_namesake_has_another_claim() {
+        let pod = "a.".repeat(120) + "b";
+        assert_ne!(claim_name(&pod, "1"), claim_name(&pod, "2"));
+        assert_eq!(names::dns_1123_subdomain(&claim_name(&pod, "1")), Vec::<String>::new());
+    }
+}

@@ -1,0 +1,48 @@
+//! The `scale` of an object of any kind, which autoscalers and budgets go by. Errors are in words for people.
+
+use client::kube::Client;
+use controllers::Kind;
+use controllers::plan::Target;
+use serde_json::Value;
+
+use crate::request::{self, words};
+
+/// Which need not be looked up.
+const KNOWN: [(&str, &str, &str); 4] = [
+    ("apps/v1", "Deployment", "deployments"),
+    ("apps/v1", "ReplicaSet", "replicasets"),
+    ("apps/v1", "StatefulSet", "statefulsets"),
+    ("v1", "ReplicationController", "replicationcontrollers"),
+];
+
+/// Where the object is, and its scale.
+pub async fn read(
+    client: &Client,
+    namespace: &str,
+    version: &str,
+    kind: &str,
+    name: &str,
+) -> Result<(Target, Value), String> {
+    let (group, number) = version.split_once('/').unwrap_or(("", version));
+    let kind = Kind {
+        group: group.to_owned().into(),
+        version: number.to_owned().into(),
+        kind: kind.to_owned().into(),
+        plural: plural(client, version, kind).await?.into(),
+    };
+    let target = Target { kind, namespace: Some(namespace.to_owned()), name: name.to_owned() };
+    let scale = request::read(client, &request::path(&target, Some("scale"))).await.map_err(|error| words(&error))?;
+    Ok((target, scale))
+}
+
+pub async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
+    if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && *named == kind) {
+        return Ok((*plural).to_owned());
+    }
+    let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
+    let listed = request::read(client, &path).await.map_err(|error| words(&error))?;
+    let mut all = listed["resources"].as_array().into_iter().flatten();
+    let found = all.find(|one| one["kind"] == kind && one["name"].as_str().is_some_and(|name| !name.contains('/')));
+    let found = found.and_then(|one| one["name"].as_str()).map(str::to_owned);
+    found.ok_or_else(|| format!("no matches for kind {kind:?} in version {version:?}"))
+}

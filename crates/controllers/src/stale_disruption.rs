@@ -1,0 +1,59 @@
+//! A pod is told why it is about to be deleted, and then deleted. If who told it fails in between, the condition
+//! `DisruptionTarget` would stay for good, and a Job would take any later failure of the pod for a disruption (KEP-3329).
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+
+use crate::meta::{Meta, after_seconds, time};
+use crate::plan::{Op, PatchType, Plan, Target};
+use crate::pods;
+
+const STALE_AFTER_SECONDS: i64 = 120;
+
+/// When the condition is taken back, unless the pod is deleted before. A kubelet ends pods without deleting them.
+pub fn stale_at(pod: &Pod) -> Option<Timestamp> {
+    let told = pods::condition(pod, "DisruptionTarget").filter(|told| told.status == "True")?;
+    let since = told.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |since| since.0);
+    let waits = pods::is_active(pod) && told.reason.as_deref() != Some("TerminationByKubelet");
+    waits.then(|| after_seconds(since, STALE_AFTER_SECONDS))
+}
+
+pub fn plan(pod: &Pod, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    match stale_at(pod) {
+        Some(at) if at > now => plan.requeue_at(at, now),
+        Some(_) => {
+            let condition = json!({
+                "type": "DisruptionTarget", "status": "False", "reason": null, "message": null,
+                "lastTransitionTime": time(now),
+            });
+            let read = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
+            let patch = json!({"metadata": read, "status": {"conditions": [condition]}});
+            plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
+        }
+        None => {}
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{at, object};
+
+    #[test]
+    fn only_a_threat_that_came_to_nothing_is_taken_back() {
+        for (phase, reason, now, writes) in [
+            ("Running", "PreemptionByScheduler", 119, 0),
+            ("Running", "PreemptionByScheduler", 120, 1),
+            ("Running", "TerminationByKubelet", 120, 0),
+            ("Failed", "PreemptionByScheduler", 120, 0),
+        ] {
+            let told =
+                json!({"type": "DisruptionTarget", "status": "True", "reason": reason, "lastTransitionTime": at(0)});
+            let pod: Pod = object(json!({"metadata": {"name": "p"}, "status": {"phase": phase, "conditions": [told]}}));
+            assert_eq!(plan(&pod, at(now)).ops.len(), writes, "{phase} {reason} {now}");
+        }
+    }
+}
