@@ -1,5 +1,6 @@
 //! The node's last word before a pod runs: does it fit, and is it meant for this node.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
@@ -9,6 +10,8 @@ use scheduling::taints::{self, Effect};
 use scheduling::{NodeInfo, PodInfo};
 
 use crate::plan::Reason;
+use crate::qos::Qos;
+use crate::victim::may_end;
 use crate::{pod as spec, qos, quantity, resources, sysctl};
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -32,6 +35,28 @@ pub fn admit<'a>(
         return Err(failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
     }
     Ok(())
+}
+
+/// The reason of a pod that has made room for a critical one.
+pub const PREEMPTING: &str = "Preempting";
+
+/// For a critical pod that does not fit: who is to end for it, of the lowest class and priority first, and no more than it takes.
+/// None when that would not do.
+pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
+    let (mut victims, mut staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| may_end(other));
+    if may_end(pod) || fits(pod, staying.iter().copied(), allocatable).is_err() {
+        return Vec::new();
+    }
+    let priority = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.priority);
+    victims.sort_by_key(|other| {
+        Reverse((qos::class(other) != Qos::BestEffort, qos::class(other) == Qos::Guaranteed, priority(other)))
+    });
+    victims.retain(|&other| {
+        let is_spared = fits(pod, staying.iter().copied().chain([other]), allocatable).is_ok();
+        staying.extend(is_spared.then_some(other));
+        !is_spared
+    });
+    victims
 }
 
 pub(crate) fn fits<'a>(
@@ -170,5 +195,19 @@ mod tests {
         assert_eq!(status.reason.as_deref(), Some("NodePorts"));
         assert_eq!(status.message.as_deref(), Some("Pod was rejected: taken"));
         assert_eq!(status.container_statuses, None);
+    }
+
+    #[test]
+    fn only_a_critical_pod_has_room_made() {
+        let (allocatable, running) = ([("cpu".to_owned(), Quantity("3".into()))].into(), [pod("2"), pod("1")]);
+        let check = |cpu: &str, priority: i32, expected: &[&Pod]| {
+            let mut new = pod(cpu);
+            new.spec.get_or_insert_default().priority = Some(priority);
+            assert_eq!(victims(&new, &running.each_ref(), &allocatable), expected);
+        };
+        check("1", 1_000, &[]);
+        check("1", 2_000_000_000, &[&running[1]]);
+        check("3", 2_000_000_000, &running.each_ref());
+        check("4", 2_000_000_000, &[]);
     }
 }

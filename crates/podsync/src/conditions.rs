@@ -7,7 +7,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::phase::Phase;
 use crate::plan::Reason;
 use crate::pod;
-use crate::victim::EVICTED;
 
 struct Verdict {
     status: bool,
@@ -77,7 +76,11 @@ pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let told = Verdict { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
     let one = || condition(old, "DisruptionTarget", told, pod.metadata.generation, now);
-    (why.reason == EVICTED || why.reason == crate::shutdown::TERMINATED).then(one)
+    // Who has gone over a limit of its own is no victim.
+    (why.message.starts_with(crate::victim::LOW)
+        || why.reason == crate::admit::PREEMPTING
+        || why.reason == crate::shutdown::TERMINATED)
+        .then(one)
 }
 
 fn condition(

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::backoff::Backoff;
-use crate::plan::{Reason, Start};
+use crate::plan::{Plan, Reason, Start};
+use crate::pod;
 use crate::resize::Group;
 use crate::runtime::PodRuntime;
 
@@ -22,6 +24,14 @@ pub struct Memory {
     pub failures: BTreeMap<String, Reason>,
     /// Containers a kill is under way for, by id.
     pub killing: BTreeSet<String>,
+    /// Containers that were killed to start again, by id.
+    pub restarting: BTreeSet<String>,
+    /// Sidecars whose preStop hook has run, by id.
+    pub hooked: BTreeSet<String>,
+    /// When all that runs was first to stop.
+    pub stopping_since: Option<Timestamp>,
+    /// The image that each container's back-offs are about.
+    pub images: BTreeMap<String, Option<String>>,
     /// A sandbox or containers are being started.
     pub busy: bool,
     /// The containers whose turn has come in the job under way: their back-off is over. One that runs already is in
@@ -69,6 +79,26 @@ impl Memory {
     /// The job failed before any container's turn came.
     pub fn record_job_failure(&mut self, now: Timestamp) {
         self.retry_at = Some(now + RETRY);
+    }
+
+    /// Another image gets a try at once.
+    pub fn record_images(&mut self, of: &Pod) {
+        for Container { name, image, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
+            if self.images.get(name) != Some(image) {
+                self.images.insert(name.clone(), image.clone());
+                self.crashes.reset(name);
+                self.pulls.reset(name);
+            }
+        }
+    }
+
+    /// Notes what a plan's kills are for.
+    pub fn record_kills(&mut self, plan: &Plan, runtime: &PodRuntime, now: Timestamp) {
+        for ids in [&mut self.restarting, &mut self.hooked] {
+            ids.retain(|id| runtime.containers.iter().any(|c| c.id == *id));
+        }
+        self.restarting.extend(plan.restarting.iter().cloned());
+        self.stopping_since = plan.tears_down.then(|| self.stopping_since.unwrap_or(now));
     }
 
     /// Notes what a plan found displaced, and forgets what the runtime has forgotten.

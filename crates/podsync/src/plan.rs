@@ -75,11 +75,24 @@ pub struct Kill {
     pub name: String,
     pub message: String,
     pub grace_seconds: i64,
+    pub part: Part,
+}
+
+/// A sidecar's preStop hook runs when those of all others do, and its signal comes when they have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Whole,
+    Hook,
+    Signal,
 }
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
     pub kills: Vec<Kill>,
+    /// Those of them that are to start again, for [`Memory::restarting`].
+    pub restarting: Vec<String>,
+    /// All that runs is to stop, within one grace period.
+    pub tears_down: bool,
     /// Containers that run on with other resources.
     pub resizes: Vec<Resize>,
     /// The pod's own cgroup is not as it should be.
@@ -162,6 +175,7 @@ fn first_starts(input: &Input) -> Vec<Start> {
     let is_new = input.runtime.sandboxes.is_empty() || input.runtime.containers.is_empty() || is_beginning_again(input);
     let wanted = |spec: &&Spec| {
         let latest = input.runtime.latest(&spec.name).filter(|c| !is_displaced(input, c) && !is_void(input, c));
+        let latest = latest.filter(|c| !is_restarting(input, c));
         match latest.and_then(Container::exit) {
             Some(exit) => restart::follows(input.pod, spec, exit.code),
             None => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
@@ -203,6 +217,11 @@ pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
             .and_then(Container::exit)
             .is_some_and(|exit| exit.code != 0 && !restart::follows(input.pod, spec, exit.code))
     })
+}
+
+/// However it ends, that is no success: it was told to.
+pub(crate) fn is_restarting(input: &Input, container: &Container) -> bool {
+    input.memory.restarting.contains(&container.id)
 }
 
 fn is_displaced(input: &Input, container: &Container) -> bool {
@@ -310,7 +329,8 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
                 kept += 1;
                 kill_if_bad(input, plan, spec, c);
             }
-            Some((_, State::Exited(exit))) if !restart::follows(input.pod, spec, exit.code) => {}
+            Some((c, State::Exited(exit)))
+                if !restart::follows(input.pod, spec, exit.code) && !is_restarting(input, c) => {}
             Some((c, State::Unknown)) => {
                 kept += 1;
                 kill(
@@ -405,44 +425,52 @@ fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Containe
     } else if probed.liveness == Some(Outcome::Failure) {
         (spec.liveness_probe.as_ref(), format!("Container {name} failed liveness probe"))
     } else if resize::needs_restart(spec, container) {
-        return kill(
-            input,
-            plan,
-            container,
-            pod::grace_period(input.pod),
-            &format!("Container {name} resize requires restart"),
-        );
+        plan.restarting.push(container.id.clone());
+        let message = format!("Container {name} resize requires restart");
+        return kill(input, plan, container, pod::grace_period(input.pod), &message);
     } else {
         plan.resizes.extend(resize::due(spec, container));
         return;
     };
     let restarted = restart::policy(input.pod, spec) != RestartPolicy::Never;
+    plan.restarting.extend(restarted.then(|| container.id.clone()));
     let message = if restarted { format!("{message}, will be restarted") } else { message };
     let own = probe.and_then(|p| p.termination_grace_period_seconds);
     kill(input, plan, container, own.unwrap_or_else(|| pod::grace_period(input.pod)), &message);
 }
 
 fn kill(input: &Input, plan: &mut Plan, container: &Container, grace_seconds: i64, message: &str) {
-    if input.memory.killing.contains(&container.id) {
-        return;
-    }
-    let message =
-        if message.is_empty() { format!("Stopping container {}", container.name) } else { message.to_owned() };
-    plan.kills.push(Kill { id: container.id.clone(), name: container.name.clone(), message, grace_seconds });
+    plan.kills.extend(whole_kill(input, container, grace_seconds, message));
 }
 
-/// Main containers stop first, then sidecars from the last to the first, then the sandboxes.
+/// `None` while one is under way.
+fn whole_kill(input: &Input, container: &Container, grace_seconds: i64, message: &str) -> Option<Kill> {
+    let (id, name) = (container.id.clone(), container.name.clone());
+    let message = if message.is_empty() { format!("Stopping container {name}") } else { message.to_owned() };
+    (!input.memory.killing.contains(&id)).then_some(Kill { id, name, message, grace_seconds, part: Part::Whole })
+}
+
+/// Main containers stop first, then sidecars from the last to the first with what is left of the time, then the sandboxes.
 fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) {
-    let sidecars: Vec<&str> =
-        pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).map(|c| c.name.as_str()).collect();
+    plan.tears_down = true;
+    let sidecars: Vec<&Spec> = pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).collect();
     let running = || input.runtime.containers.iter().filter(|c| c.may_run());
-    let main: Vec<&Container> = running().filter(|c| !sidecars.contains(&c.name.as_str())).collect();
-    if !main.is_empty() {
-        main.into_iter().for_each(|c| kill(input, plan, c, grace_seconds, message));
-        return;
+    let mut others_run = false;
+    for main in running().filter(|c| sidecars.iter().all(|spec| spec.name != c.name)) {
+        kill(input, plan, main, grace_seconds, message);
+        others_run = true;
     }
-    if let Some(last) = sidecars.iter().rev().find(|name| running().any(|c| c.name == **name)) {
-        running().filter(|c| c.name == *last).for_each(|c| kill(input, plan, c, grace_seconds, message));
+    let used = input.memory.stopping_since.map_or(0, |since| input.now.duration_since(since).as_secs());
+    for spec in sidecars.iter().rev() {
+        let has_hook = spec.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some());
+        for sidecar in running().filter(|c| c.name == spec.name) {
+            let part = if has_hook && !input.memory.hooked.contains(&sidecar.id) { Part::Hook } else { Part::Signal };
+            let kill = whole_kill(input, sidecar, (grace_seconds - used).max(0), message);
+            plan.kills.extend(kill.filter(|_| part == Part::Hook || !others_run).map(|kill| Kill { part, ..kill }));
+            others_run = true;
+        }
+    }
+    if others_run {
         return;
     }
     if input.memory.busy {

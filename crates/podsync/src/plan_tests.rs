@@ -368,3 +368,37 @@ fn what_is_never_restarted_does_not_follow_into_a_new_sandbox() {
     moved.memory.displaced.insert("b-0".into(), None);
     check(moved, "");
 }
+
+#[test]
+fn who_is_killed_by_its_probe_has_not_succeeded() {
+    let mut hung = case(with_policy("OnFailure")).with(vec![running("a", 0)]);
+    hung.probes.insert("a-0".into(), Probed { liveness: Some(Outcome::Failure), ..Probed::default() });
+    hung.memory.record_kills(&hung.plan(), &hung.runtime, at(100));
+    check(hung.with(vec![exited("a", 0, 0, 100)]), "start a#1");
+}
+
+#[test]
+fn a_sidecar_has_its_hook_at_once_and_what_is_left_of_the_time() {
+    let sidecar = json!({"name": "s", "image": "i", "restartPolicy": "Always", "lifecycle": {"preStop": {}}});
+    let mut ending = case(json!({"initContainers": [sidecar], "containers": [{"name": "a", "image": "i"}]}));
+    ending = ending.with(vec![running("a", 0), running("s", 0)]);
+    ending.stage = Stage::Terminate { grace_seconds: 8, failed: None };
+    let kills = |case: &Case| Vec::from_iter(case.plan().kills.iter().map(|kill| (kill.part, kill.grace_seconds)));
+    assert_eq!(kills(&ending), [(Part::Whole, 8), (Part::Hook, 8)]);
+    ending.memory.record_kills(&ending.plan(), &ending.runtime, at(100));
+    (ending.memory.hooked, ending.second) = (["s-0".to_owned()].into(), 105);
+    assert_eq!(kills(&ending), [(Part::Whole, 8)]);
+    assert_eq!(kills(&ending.with(vec![running("s", 0)])), [(Part::Signal, 3)]);
+}
+
+#[test]
+fn another_image_is_pulled_at_once() {
+    let mut wrong = case(with_policy("Always"));
+    wrong.memory.record_images(&wrong.pod);
+    wrong.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(100));
+    wrong.memory.record_images(&wrong.pod);
+    assert_eq!(wrong.words(), "a: ImagePullBackOff");
+    wrong.pod.spec.get_or_insert_default().containers[0].image = Some("right".into());
+    wrong.memory.record_images(&wrong.pod);
+    check(wrong, "start a#0");
+}

@@ -8,7 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::conditions;
 use crate::phase::{Phase, phase};
-use crate::plan::{Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_started, is_void};
+use crate::plan::{
+    Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_restarting, is_started, is_void,
+};
 use crate::pod;
 use crate::probe::Outcome;
 use crate::restart::{self, Cut};
@@ -43,6 +45,13 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         true => Phase::Pending,
         false => phase(pod, &init, &main),
     };
+    // A pod that has ended has given back its ports and its room: not before its sidecars have.
+    let by_containers = match by_containers.is_terminal() && input.runtime.containers.iter().any(Container::is_running)
+    {
+        true if old.phase.as_deref() == Some("Pending") && has_failed_to_initialize(input) => Phase::Pending,
+        true => Phase::Running,
+        false => by_containers,
+    };
     let phase = overall(pod, &old, failed, plan, by_containers, &main);
     let (ips, host_ips) = (one_per_family(&pod_ips(input, host_ips)), one_per_family(host_ips));
     let sandbox_ready = input.runtime.current_sandbox(pod::host_network(pod)).is_some();
@@ -53,8 +62,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
     conditions.extend(conditions::resizes(pod, pending, resizes, input.now));
     if let Some(cut) = Cut::of(pod, input.runtime).filter(|_| matches!(input.stage, Stage::Run)) {
-        let is_restarting = input.runtime.containers.iter().all(|instance| cut.voids(instance));
-        conditions.push(conditions::restarting(pod, is_restarting, input.now));
+        let is_anew = input.runtime.containers.iter().all(|instance| cut.voids(instance));
+        conditions.push(conditions::restarting(pod, is_anew, input.now));
     }
     let init = init.into_iter().map(|now| once_through(pod, now, &old)).collect::<Vec<_>>();
     PodStatus {
@@ -205,6 +214,12 @@ impl View<'_> {
                 let reason =
                     self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(container, exit)))
+            }
+            // The API server lets nothing that has ended well run again.
+            State::Exited(exit)
+                if matches!(self.input.stage, Stage::Run) && exit.code == 0 && is_restarting(self.input, container) =>
+            {
+                (self.waiting(spec), Some(terminated(container, exit)))
             }
             State::Exited(exit) => match self.wait_reason(spec, false) {
                 Some(reason) if self.will_restart(spec, exit) => (waiting(reason), Some(terminated(container, exit))),

@@ -161,3 +161,16 @@ fn an_init_container_that_runs_again_is_reported_so_only_where_the_api_takes_it(
     };
     assert_eq!((reported("Always"), reported("OnFailure")), (1, 0));
 }
+
+#[test]
+fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
+    let phase = |case: &Case| case.status().phase.unwrap_or_default();
+    let mut spec = one("OnFailure");
+    spec["initContainers"] = json!([{"name": "s", "image": "i", "restartPolicy": "Always"}]);
+    let mut done = case(spec, vec![exited("a", 0, 0, 50), running("s", 0)]);
+    assert_eq!(phase(&done), "Running");
+    done.containers[1] = exited("s", 0, 0, 60);
+    assert_eq!(phase(&done), "Succeeded");
+    done.memory.restarting.insert("a-0".into());
+    assert_eq!(phase(&done), "Running");
+}

@@ -41,7 +41,11 @@ impl Signal {
     }
 }
 
-fn may_end(pod: &Pod) -> bool {
+/// How the message of an eviction for the node's sake begins.
+pub(crate) const LOW: &str = "The node was low on resource";
+
+/// Static and critical pods are never evicted.
+pub fn may_end(pod: &Pod) -> bool {
     let priority = pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
     !pod::is_static(pod) && !pod::is_mirror(pod) && priority < CRITICAL_PRIORITY
 }
@@ -79,7 +83,7 @@ fn bytes(amount: u64) -> String {
 pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
     let resource = crossed.signal.resource();
     let mut text = format!(
-        "The node was low on resource: {resource}. Threshold quantity: {}, available: {}. ",
+        "{LOW}: {resource}. Threshold quantity: {}, available: {}. ",
         bytes(crossed.threshold),
         bytes(crossed.available)
     );

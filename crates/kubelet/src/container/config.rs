@@ -111,7 +111,7 @@ async fn environment(ctx: &Context, wanted: &Wanted<'_>) -> Result<env::Environm
         _ => Default::default(),
     };
     let facts = facts(ctx, wanted.pod_ips);
-    env::build(wanted.pod, wanted.container, services, &ctx.objects, &facts).await
+    env::build(wanted.pod, wanted.container, services, &ctx.objects, &facts, wanted.volumes).await
 }
 
 pub fn facts(ctx: &Context, pod_ips: &[String]) -> Facts {

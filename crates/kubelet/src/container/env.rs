@@ -9,6 +9,7 @@ use podsync::expand::expand;
 
 use crate::container::downward::{self, Facts};
 use crate::objects::Objects;
+use crate::volumes::Volumes;
 
 /// In the order the container sees them; later ones hide earlier ones of the same name.
 #[derive(Debug, Default)]
@@ -59,6 +60,7 @@ pub async fn build(
     services: BTreeMap<String, String>,
     objects: &Objects,
     facts: &Facts,
+    volumes: &Volumes,
 ) -> Result<Environment, String> {
     let mut env = Environment::default();
     env_from(pod, container, objects, &mut env).await?;
@@ -67,7 +69,11 @@ pub async fn build(
     services.iter().for_each(|(name, value)| known.set(name, value.clone()));
     env.values.iter().for_each(|(name, value)| known.set(name, value.clone()));
     for var in container.env.iter().flatten() {
-        if let Some(value) = value_of(pod, container, var, objects, facts, &known).await? {
+        let value = match var.value_from.as_ref().and_then(|source| source.file_key_ref.as_ref()) {
+            Some(file) => super::env_file::value(file, volumes)?,
+            None => value_of(pod, container, var, objects, facts, &known).await?,
+        };
+        if let Some(value) = value {
             known.set(&var.name, value.clone());
             env.set(&var.name, value);
         }

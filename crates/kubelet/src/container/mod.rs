@@ -4,6 +4,7 @@ pub mod config;
 pub mod dns;
 pub mod downward;
 pub mod env;
+mod env_file;
 pub mod hosts;
 pub mod isolation;
 pub mod sandbox;

@@ -44,7 +44,11 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
 
 /// Pods that wrote more to the node's disk than they may, whether it is full or not.
 async fn hold_to_limits(ctx: &Context, pods: &Pods) {
-    let limited: Vec<_> = pods.active_except("").into_iter().filter(|pod| disk_limits::has_any(pod)).collect();
+    let limited: Vec<_> = pods
+        .active_except("")
+        .into_iter()
+        .filter(|pod| disk_limits::has_any(pod) && podsync::victim::may_end(pod))
+        .collect();
     if limited.is_empty() {
         return;
     }

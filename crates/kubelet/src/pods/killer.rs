@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
 use podsync::Kill;
+use podsync::plan::Part;
 
 use crate::context::Context;
 use crate::pods::hooks;
@@ -13,10 +14,15 @@ use crate::pods::hooks;
 const MINIMUM_GRACE_SECONDS: i64 = 2;
 
 pub async fn run(ctx: &Context, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) -> cri::Result<()> {
-    ctx.events.container(pod, &kill.name, Type::Normal, "Killing", &kill.message);
+    if kill.part != Part::Hook {
+        ctx.events.container(pod, &kill.name, Type::Normal, "Killing", &kill.message);
+    }
     let began = Instant::now();
-    if kill.grace_seconds > 0 {
+    if kill.grace_seconds > 0 && kill.part != Part::Signal {
         pre_stop(ctx, pod, kill, pod_ip).await;
+    }
+    if kill.part == Part::Hook {
+        return Ok(());
     }
     let used = i64::try_from(began.elapsed().as_secs()).unwrap_or(i64::MAX);
     let left = kill.grace_seconds.saturating_sub(used).max(MINIMUM_GRACE_SECONDS);

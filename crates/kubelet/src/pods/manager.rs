@@ -22,11 +22,17 @@ struct Table {
     mirrors: BTreeMap<(String, String), Arc<Pod>>,
     /// Pods whose volumes are made of something that changed.
     stale: BTreeSet<String>,
+    /// The static pods in the directory, one of each name.
+    manifests: Vec<Arc<Pod>>,
+    /// Pods that their source has no more, and of which nothing runs.
+    ended: BTreeSet<String>,
 }
 
 #[derive(Default)]
 pub struct Pods {
     table: Mutex<Table>,
+    /// Held while static pods are started.
+    starting: Mutex<()>,
     /// Every source has said once which pods there are.
     sources_ready: AtomicBool,
 }
@@ -60,7 +66,10 @@ impl Pods {
     }
 
     /// The static pods now in the directory. What is not among them any more ends.
-    pub fn apply_static(self: &Arc<Self>, ctx: &Arc<Context>, pods: Vec<Pod>) {
+    pub fn apply_static(self: &Arc<Self>, ctx: &Arc<Context>, mut pods: Vec<Pod>) {
+        let mut names = BTreeSet::new();
+        pods.retain(|pod| names.insert(key(pod)));
+        let starting = self.starting.lock();
         let wanted: BTreeSet<String> = pods.iter().map(|p| spec::uid(p).to_owned()).collect();
         for entry in self.all() {
             let desired = entry.desired();
@@ -68,11 +77,30 @@ impl Pods {
                 entry.update(|desired| desired.removed = true);
             }
         }
-        for pod in pods {
-            if self.get(spec::uid(&pod)).is_none() {
-                self.start(ctx, Arc::new(pod));
+        self.table.lock().manifests = pods.into_iter().map(Arc::new).collect();
+        drop(starting);
+        self.start_static(ctx);
+    }
+
+    /// Each once nothing of its predecessor runs: they may have the same files on the host.
+    fn start_static(self: &Arc<Self>, ctx: &Arc<Context>) {
+        let _starting = self.starting.lock();
+        let (manifests, ended) = {
+            let table = self.table.lock();
+            (table.manifests.clone(), table.ended.clone())
+        };
+        for pod in manifests.into_iter().filter(|pod| self.get(spec::uid(pod)).is_none()) {
+            let is_in_the_way = |other: &Pod| spec::is_static(other) && key(other) == key(&pod);
+            if !self.all().iter().any(|other| !ended.contains(&other.uid) && is_in_the_way(&other.desired().pod)) {
+                self.start(ctx, pod);
             }
         }
+    }
+
+    /// Nothing runs of a pod that was removed. Its successor does not wait for the rest, which takes an API server.
+    pub fn make_way(self: &Arc<Self>, ctx: &Arc<Context>, entry: &Entry) {
+        self.table.lock().ended.insert(entry.uid.clone());
+        self.start_static(ctx);
     }
 
     fn start(self: &Arc<Self>, ctx: &Arc<Context>, pod: Arc<Pod>) {
@@ -170,10 +198,14 @@ impl Pods {
     }
 
     /// Called by the worker when nothing of the pod is left.
-    pub fn forget(&self, uid: &str) {
+    pub fn forget(self: &Arc<Self>, ctx: &Arc<Context>, uid: &str) {
         let mut table = self.table.lock();
         table.entries.remove(uid);
         table.stale.remove(uid);
+        table.ended.remove(uid);
+        drop(table);
+        // Its manifest may have come back meanwhile.
+        self.start_static(ctx);
     }
 
     /// An API object changed: the pods made of it bring their volumes up to date, and what failed for its lack is tried

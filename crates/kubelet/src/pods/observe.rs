@@ -1,6 +1,7 @@
 //! Reads one pod's state back from the runtime.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
 
 use cri::v1::{
@@ -16,7 +17,7 @@ use crate::context::Context;
 use crate::server::logs::tail;
 
 /// Upstream's bounds on last words.
-const MAX_MESSAGE_BYTES: usize = 4096;
+const MAX_MESSAGE_BYTES: u64 = 4096;
 const MAX_LOG_MESSAGE_BYTES: usize = 2048;
 const MAX_LOG_MESSAGE_LINES: usize = 80;
 
@@ -154,15 +155,35 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
 
 /// The termination message: from its file, or from the log's end if the container failed silently.
 fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &ContainerStatus) -> String {
-    let written = std::fs::read(termination_file(pod_dir, name, restart_count)).unwrap_or_default();
+    let written = end_of(&termination_file(pod_dir, name, restart_count)).unwrap_or_default();
     let policy = status.annotations.get(labels::TERMINATION_MESSAGE_POLICY).map(String::as_str);
     if !written.is_empty() {
-        let kept = &written[..written.len().min(MAX_MESSAGE_BYTES)];
-        return String::from_utf8_lossy(kept).into_owned();
+        return String::from_utf8_lossy(&written).into_owned();
     }
     let fall_back = policy == Some("FallbackToLogsOnError") && status.exit_code != 0;
     if fall_back && !status.log_path.is_empty() {
         return tail(Path::new(&status.log_path), MAX_LOG_MESSAGE_LINES, MAX_LOG_MESSAGE_BYTES);
     }
     status.message.clone()
+}
+
+/// A container can make the file as long as it likes, at no cost.
+fn end_of(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut end) = (std::fs::File::open(path)?, Vec::new());
+    file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
+    file.take(MAX_MESSAGE_BYTES).read_to_end(&mut end)?;
+    Ok(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt as _;
+
+    #[test]
+    fn of_a_terabyte_the_end_is_read() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file().write_all_at(b"bye", 1 << 40).expect("a sparse file");
+        let end = super::end_of(file.path()).expect("read");
+        assert!(end.len() == 4096 && end.ends_with(b"bye"));
+    }
 }

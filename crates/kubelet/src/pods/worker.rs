@@ -12,7 +12,7 @@ use cri::v1::StopPodSandboxRequest;
 use daemon::CancellationToken;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use podsync::plan::deadline;
+use podsync::plan::{Part, deadline};
 use podsync::{Group, Input, Job, Kill, Memory, Plan, PodRuntime, Reason, Resize, Stage, labels, pod as spec};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -23,7 +23,7 @@ use crate::pods::entry::View;
 use crate::pods::housekeeping::{remove_container, remove_sandbox};
 use crate::pods::observe::Observer;
 use crate::pods::starter::{Note, Starter};
-use crate::pods::{Entry, Pods, killer, publish, resizer};
+use crate::pods::{Entry, Pods, admission, killer, publish, resizer};
 use crate::probes;
 use crate::volumes;
 
@@ -39,9 +39,7 @@ const FINISH_RETRY: Duration = Duration::from_secs(1);
 
 enum Done {
     Job,
-    Killed {
-        id: String,
-    },
+    Killed(Kill),
     /// The sandboxes that were.
     Stopped(Vec<String>),
     Refreshed(volumes::Result<volumes::Volumes>),
@@ -169,7 +167,8 @@ impl Worker {
 
     fn take_done(&mut self, done: Option<Done>) {
         match done {
-            Some(Done::Killed { id }) => {
+            Some(Done::Killed(Kill { id, part, .. })) => {
+                self.memory.hooked.extend((part == Part::Hook).then(|| id.clone()));
                 self.memory.killing.remove(&id);
                 self.kills.remove(&id);
             }
@@ -238,6 +237,7 @@ impl Worker {
             // What the last job lacked may be there now.
             self.memory.retry_at = None;
         }
+        self.memory.record_images(&pod);
         let stage = self.stage(&pod, &runtime, now);
         let pod = self.granted(pod, &runtime);
         let verdicts = self.entry.probes.lock().clone();
@@ -264,7 +264,8 @@ impl Worker {
     fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
         let desired = self.entry.desired();
         if !self.admitted && self.rejected.is_none() {
-            self.admit(pod, runtime);
+            self.admitted = true;
+            self.rejected = admission::refusal(&self.ctx, &self.pods, pod, runtime);
         }
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         if let Some(reason) = &self.rejected {
@@ -290,26 +291,6 @@ impl Worker {
                 let grace_seconds = given.max(1);
                 Stage::Terminate { grace_seconds, failed: failed.clone() }
             }
-        }
-    }
-
-    /// A pod that already has something running here was admitted by an earlier kubelet.
-    fn admit(&mut self, pod: &Pod, runtime: &PodRuntime) {
-        self.admitted = true;
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-        let over = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
-        if over || !runtime.sandboxes.is_empty() || spec::is_static(pod) {
-            return;
-        }
-        let others = self.pods.staying_except(&self.entry.uid);
-        let node = self.ctx.node.get();
-        let (allocatable, sysctls) = (&self.ctx.machine.allocatable, &self.ctx.settings.config.allowed_unsafe_sysctls);
-        let others = others.iter().map(AsRef::as_ref);
-        let is_too_late = self.ctx.is_shutting_down.load(std::sync::atomic::Ordering::Relaxed);
-        let admitted = podsync::admit::admit(pod, others, allocatable, node.as_deref(), sysctls);
-        if let Some(reason) = is_too_late.then(podsync::shutdown::refused).or(admitted.err()) {
-            self.ctx.events.pod(pod, Type::Warning, &reason.reason, &reason.message);
-            self.rejected = Some(reason);
         }
     }
 
@@ -355,6 +336,7 @@ impl Worker {
         for (name, reason) in plan.held_back.drain(..) {
             self.tell_back_off(pod, &name, &reason);
         }
+        self.memory.record_kills(plan, runtime, Timestamp::now());
         self.memory.record_displaced(std::mem::take(&mut plan.displaced), runtime);
         if let Some(id) = plan.lost_sandbox.take() {
             self.tell_lost(pod, id);
@@ -427,7 +409,7 @@ impl Worker {
                 kill.abort();
                 self.memory.killing.remove(&id);
             }
-            self.kill_grace = Some(grace_seconds);
+            (self.kill_grace, self.memory.stopping_since) = (Some(grace_seconds), None);
         }
     }
 
@@ -441,7 +423,7 @@ impl Worker {
                 tracing::warn!(%error, container = kill.id, "cannot stop the container");
                 tokio::time::sleep(RUNTIME_RETRY).await;
             }
-            Done::Killed { id: kill.id }
+            Done::Killed(kill)
         });
         self.kills.insert(id, handle);
     }
@@ -521,6 +503,9 @@ impl Worker {
     /// Nothing runs any more. Resources go; the pod itself only when its source wants it gone.
     async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> Next {
         let desired = self.entry.desired();
+        if desired.removed {
+            self.pods.make_way(&self.ctx, &self.entry);
+        }
         // The object stays for as long as a driver has anything of it: that keeps its volumes attached and its devices its own.
         let is_released = self.released || self.release(pod).await;
         self.publish(&self.shown(status));
@@ -553,7 +538,7 @@ impl Worker {
         }
         let logs = crate::container::sandbox::log_dir(&self.ctx, pod);
         let _ = std::fs::remove_dir_all(logs);
-        self.pods.forget(&self.entry.uid);
+        self.pods.forget(&self.ctx, &self.entry.uid);
         Next::Gone
     }
 

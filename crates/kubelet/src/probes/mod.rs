@@ -164,7 +164,11 @@ impl Task {
 
     async fn probe(&self, timeout: Duration) -> Result<Report, String> {
         if let Some(exec) = &self.probe.exec {
-            let command = exec.command.clone().unwrap_or_default();
+            // Only by variables whose values stand in the pod.
+            let variables = || self.container.env.iter().flatten();
+            let value = |name: &str| Some(variables().rfind(|var| var.name == name)?.value.clone().unwrap_or_default());
+            let command =
+                Vec::from_iter(exec.command.iter().flatten().map(|word| podsync::expand::expand(word, value)));
             let answer = self.ctx.cri.exec_sync(&self.id, command.clone(), timeout).await;
             return judge_exec(answer, &command, timeout);
         }

@@ -54,13 +54,26 @@ fn list(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default()
 }
 
+/// One that no container names is not set up, and cannot hold the pod up.
+fn used(pod: &Pod) -> Vec<String> {
+    let (ephemeral, mut names) = (spec::ephemeral_containers(pod), Vec::new());
+    for container in spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&ephemeral) {
+        let files = container.env.iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
+        names.extend(files.map(|file| file.volume_name.clone()));
+        names.extend(container.volume_mounts.iter().flatten().map(|mount| mount.name.clone()));
+        names.extend(container.volume_devices.iter().flatten().map(|device| device.name.clone()));
+    }
+    names
+}
+
 /// Sets up what is new and brings the rest up to date. A volume that was set up before stays as it is when it cannot be
 /// brought up to date: only one that never was holds the pod up. `earlier` is what the last call answered.
 pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Volumes>) -> Result<Volumes> {
     let dir = ctx.settings.pod_dir(spec::uid(pod));
     std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
-    for volume in list(pod) {
+    let used = used(pod);
+    for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
         if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;

@@ -4,7 +4,7 @@
 //! what was opened is bind-mounted by its descriptor: nobody can swap it in between.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -59,6 +59,17 @@ fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
 fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     openat2(root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))
+}
+
+/// The beginning of a plain file in a volume; a pipe would hold its reader for ever.
+pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
+    let found = beneath(&File::open(volume)?.into(), Path::new(sub))?;
+    let (path, mut read) = (format!("/proc/self/fd/{}", found.as_raw_fd()), Vec::new());
+    if !std::fs::metadata(&path)?.is_file() {
+        return Err(io::Error::other("it is no plain file"));
+    }
+    File::open(path)?.take(limit).read_to_end(&mut read)?;
+    Ok(read)
 }
 
 /// Permissions, and the bit by which what is made in the pod's group stays there.

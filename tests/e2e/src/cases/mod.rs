@@ -9,6 +9,7 @@ mod devices;
 mod down;
 mod faults;
 mod hostile;
+mod lifecycle;
 mod namespaces;
 mod nodes;
 mod output;
@@ -61,6 +62,10 @@ cases![ALL:
     pods::one_container_makes_all_begin_again,
     pods::probes_decide_readiness_and_restarts,
     pods::static_pods_are_mirrored,
+    lifecycle::variables_come_from_a_file_and_reach_probes,
+    lifecycle::who_leaves_politely_when_its_probe_fails_is_restarted,
+    lifecycle::a_sidecar_hears_of_the_end_with_the_others,
+    lifecycle::a_changed_static_pod_waits_for_its_predecessor,
     pods::a_pod_that_was_called_failed_ends,
     sizes::a_pod_is_resized_while_it_runs,
     sizes::a_whole_pod_is_resized,

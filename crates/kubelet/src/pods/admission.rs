@@ -1,0 +1,38 @@
+//! Whether this node takes a pod.
+
+use std::sync::atomic::Ordering;
+
+use client::recorder::Type;
+use k8s_openapi::api::core::v1::Pod;
+use podsync::admit::{PREEMPTING, admit, victims};
+use podsync::{PodRuntime, Reason, pod as spec};
+
+use crate::context::Context;
+use crate::pods::Pods;
+
+/// Why it does not. A pod that already has something running here was admitted by an earlier kubelet; for a critical one
+/// others are ended.
+pub fn refusal(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> Option<Reason> {
+    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+    let over = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
+    if over || !runtime.sandboxes.is_empty() || spec::is_static(pod) {
+        return None;
+    }
+    let (others, node) = (pods.staying_except(spec::uid(pod)), ctx.node.get());
+    let (allocatable, sysctls) = (&ctx.machine.allocatable, &ctx.settings.config.allowed_unsafe_sysctls);
+    let others = Vec::from_iter(others.iter().map(AsRef::as_ref));
+    let victims = victims(pod, &others, allocatable);
+    let staying =
+        others.iter().copied().filter(|other| victims.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
+    let too_late = ctx.is_shutting_down.load(Ordering::Relaxed).then(podsync::shutdown::refused);
+    if let Some(reason) = too_late.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
+        ctx.events.pod(pod, Type::Warning, &reason.reason, &reason.message);
+        return Some(reason);
+    }
+    for (victim, entry) in victims.iter().filter_map(|victim| Some((victim, pods.get(spec::uid(victim))?))) {
+        let reason = Reason::new(PREEMPTING, "Preempted in order to admit critical pod");
+        ctx.events.pod(victim, Type::Warning, &reason.reason, &reason.message);
+        entry.evict(reason, spec::grace_period(victim));
+    }
+    None
+}

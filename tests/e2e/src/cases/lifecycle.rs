@@ -1,0 +1,103 @@
+//! In which order things begin and end in a pod, and between pods.
+
+use anyhow::ensure;
+
+use crate::cluster::{Cluster, PATIENCE, contains, eventually};
+
+pub fn variables_come_from_a_file_and_reach_probes(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        r#"apiVersion: v1
+kind: Pod
+metadata: {name: filed}
+spec:
+  terminationGracePeriodSeconds: 0
+  volumes: [{name: v, emptyDir: {}}, {name: unused, configMap: {name: never-made}}]
+  initContainers:
+  - {name: write, image: 'busybox:1.36', command: [sh, -c, "echo \"A='b c'\" >/v/env"], volumeMounts: [{name: v, mountPath: /v}]}
+  containers:
+  - name: read
+    image: busybox:1.36
+    command: [sleep, infinity]
+    env: [{name: X, valueFrom: {fileKeyRef: {volumeName: v, path: env, key: A}}}, {name: W, value: z}]
+    readinessProbe: {periodSeconds: 1, exec: {command: [test, '$(W)', '=', z]}}
+"#,
+    )?;
+    c.k("wait pod/filed --for=condition=Ready --timeout=60s")?;
+    contains(&c.k("exec filed -c read -- env")?, &["X=b c\n"])?;
+    c.k("delete pod filed --now").map(drop)
+}
+
+pub fn who_leaves_politely_when_its_probe_fails_is_restarted(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: Pod
+metadata: {name: polite}
+spec:
+  restartPolicy: OnFailure
+  containers:
+  - name: shell
+    image: busybox:1.36
+    command: [sh, -c, 'trap \"exit 0\" TERM; sleep infinity & wait']
+    livenessProbe: {periodSeconds: 1, failureThreshold: 1, exec: {command: [test, '!', -e, /tmp/hung]}}
+",
+    )?;
+    c.k("wait pod/polite --for=condition=Ready --timeout=60s")?;
+    c.k("exec polite -- touch /tmp/hung")?;
+    c.await_json("pod polite", "{.status.phase} {..restartCount} {..lastState.terminated.exitCode}", "Running 1 0")?;
+    c.k("delete pod polite").map(drop)
+}
+
+/// The main container ends only when the sidecar's hook has run, and the grace period is longer than anybody waits.
+pub fn a_sidecar_hears_of_the_end_with_the_others(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: Pod
+metadata: {name: drained}
+spec:
+  terminationGracePeriodSeconds: 600
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers:
+  - name: side
+    image: busybox:1.36
+    restartPolicy: Always
+    command: [sh, -c, 'trap \"exit 0\" TERM; sleep infinity & wait']
+    lifecycle: {preStop: {exec: {command: [sh, -c, 'echo >/v/told']}}}
+    volumeMounts: [{name: v, mountPath: /v}]
+  containers:
+  - {name: main, image: 'busybox:1.36', command: [sh, -c, 'mkfifo /v/told; cat /v/told'], volumeMounts: [{name: v, mountPath: /v}]}
+",
+    )?;
+    eventually(PATIENCE, || c.k("exec drained -c main -- test -p /v/told"))?;
+    c.k("delete pod drained --timeout=60s").map(drop)
+}
+
+pub fn a_changed_static_pod_waits_for_its_predecessor(c: &Cluster) -> anyhow::Result<()> {
+    let (manifest, dir) = (c.dir().join("nodes/node-1/manifests/heir.yaml"), c.dir().join("heir"));
+    let pod = |name: &str| {
+        format!(
+            "apiVersion: v1
+kind: Pod
+metadata: {{name: heir}}
+spec:
+  terminationGracePeriodSeconds: 3
+  hostPID: true
+  volumes: [{{name: v, hostPath: {{path: {}, type: DirectoryOrCreate}}}}]
+  containers:
+  - name: shell
+    image: busybox:1.36
+    command: [sh, -c, 'kill -0 `cat /v/pid` && echo both >>/v/log; echo $$$$ >/v/pid; trap \"\" TERM; echo {name} >>/v/log; exec sleep infinity']
+    volumeMounts: [{{name: v, mountPath: /v}}]
+",
+            dir.display()
+        )
+    };
+    let log = || anyhow::Ok(std::fs::read_to_string(dir.join("log"))?);
+    for name in ["old", "new"] {
+        std::fs::write(&manifest, pod(name))?;
+        eventually(PATIENCE, || contains(&log()?, &[name]))?;
+    }
+    ensure!(log()? == "old\nnew\n", "{}", log()?);
+    c.await_json("pod heir-node-1 --ignore-not-found", "{.status.phase}", "Running")?;
+    std::fs::remove_file(&manifest)?;
+    eventually(PATIENCE, || contains(&c.refused(&["get", "pod", "heir-node-1"])?, &["not found"]))
+}
