@@ -8,6 +8,10 @@ use anyhow::{Context, bail};
 
 use crate::cluster::{Cluster, MAX_NODES, Node};
 
+const NAMESPACES: &str = "/run/netns";
+/// iproute2 mounts [`NAMESPACES`] for a host's first namespace, and leaves it mounted. This file says that it was one of ours.
+const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
+
 /// Runs a command; its words are the error when it fails.
 pub fn run(program: &str, args: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
@@ -77,7 +81,11 @@ fn iptables(table: &str, action: &str, rule: &[String]) -> anyhow::Result<()> {
 /// A namespace with a link to the bridge, an address and a default route.
 pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (ns, link, bridge) = (&node.netns, &node.link, cluster.bridge());
-    if !Path::new("/run/netns").join(ns).exists() {
+    if !Path::new(NAMESPACES).join(ns).exists() {
+        let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot list mounts")?;
+        if !mounts.lines().any(|line| line.split(' ').nth(4) == Some(NAMESPACES)) {
+            fs::write(MOUNTED_FOR_US, "").with_context(|| format!("cannot write {MOUNTED_FOR_US}"))?;
+        }
         ip(&format!("netns add {ns}"))?;
     }
     if !link_exists(link) {
@@ -99,12 +107,15 @@ pub fn route_pods(node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
 /// Everything `ensure_bridge` and `ensure_node` made. A namespace takes its links, routes and rules with it.
 pub fn remove(cluster: &Cluster) -> anyhow::Result<()> {
     let prefix = format!("{}-node-", cluster.bridge());
-    if let Ok(entries) = fs::read_dir("/run/netns") {
+    if let Ok(entries) = fs::read_dir(NAMESPACES) {
         for name in entries.flatten().map(|e| e.file_name().to_string_lossy().into_owned()) {
             if name.starts_with(&prefix) {
                 ip(&format!("netns delete {name}"))?;
             }
         }
+    }
+    if fs::read_dir(NAMESPACES).is_ok_and(|mut left| left.next().is_none()) && fs::remove_file(MOUNTED_FOR_US).is_ok() {
+        let _ = run("umount", &[NAMESPACES]);
     }
     let bridge = cluster.bridge();
     let owner = owner(&bridge);

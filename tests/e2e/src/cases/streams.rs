@@ -64,10 +64,13 @@ pub fn attach_and_copy(c: &Cluster) -> anyhow::Result<()> {
 pub fn a_debugger_joins_a_pod(c: &Cluster) -> anyhow::Result<()> {
     c.apply(&client("ailing"))?;
     c.k("wait pod/ailing --for=condition=Ready --timeout=60s")?;
-    // Who attaches is not told what was said before: the debugger waits for a line, from a pipe that stays open.
-    // Its input may be connected a moment before its output is.
-    let joined = "exec 3<> <(:); echo >&3; $KUBECTL debug ailing --image=busybox:1.36 --target=shell -q -i \
-        -- sh -c 'read -t 60 line && sleep 1 && hostname && ps | grep infinity' <&3";
+    // Who attaches is not told what was said before, and containerd connects the input before the output: the debugger
+    // is called until it is heard, and then says the rest and ends at once.
+    let joined = r#"coproc { $KUBECTL debug ailing --image=busybox:1.36 --target=shell -q -i -- sh -c \
+            'while read -t 60 line && [ -z "$line" ]; do echo; done; hostname && ps | grep infinity'; }
+        exec 3<&${COPROC[0]} 4>&${COPROC[1]}
+        until read -t 0.2 <&3 || [ $? = 1 ]; do echo >&4; done
+        echo end >&4; cat <&3"#;
     contains(&sh(c, joined)?, &["ailing", "sleep infinity"])?;
     let container = "{.status.ephemeralContainerStatuses[0].state.terminated.exitCode}";
     c.await_json("pod ailing", container, "0")?;
