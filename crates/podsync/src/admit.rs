@@ -43,13 +43,15 @@ pub const PREEMPTING: &str = "Preempting";
 /// For a critical pod that does not fit: who is to end for it, of the lowest class and priority first, and no more than it takes.
 /// None when that would not do.
 pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
-    let (mut victims, mut staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| may_end(other));
+    let priority = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.priority);
+    let yields = |other: &Pod| may_end(other) || !spec::is_static(other) && priority(other) < priority(pod);
+    let (mut victims, mut staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| yields(other));
     if may_end(pod) || fits(pod, staying.iter().copied(), allocatable).is_err() {
         return Vec::new();
     }
-    let priority = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.priority);
     victims.sort_by_key(|other| {
-        Reverse((qos::class(other) != Qos::BestEffort, qos::class(other) == Qos::Guaranteed, priority(other)))
+        let class = qos::class(other);
+        Reverse((!may_end(other), class != Qos::BestEffort, class == Qos::Guaranteed, priority(other)))
     });
     victims.retain(|&other| {
         let is_spared = fits(pod, staying.iter().copied().chain([other]), allocatable).is_ok();
@@ -209,5 +211,17 @@ mod tests {
         check("1", 2_000_000_000, &[&running[1]]);
         check("3", 2_000_000_000, &running.each_ref());
         check("4", 2_000_000_000, &[]);
+    }
+
+    #[test]
+    fn of_two_critical_pods_the_lower_yields() {
+        let [low, high] = [2_000_000_000, 2_000_001_000].map(|priority| {
+            let mut critical = pod("1");
+            critical.spec.get_or_insert_default().priority = Some(priority);
+            critical
+        });
+        let allocatable = [("cpu".to_owned(), Quantity("1".into()))].into();
+        assert_eq!(victims(&high, &[&low], &allocatable), [&low]);
+        assert!(victims(&low, &[&low], &allocatable).is_empty());
     }
 }

@@ -313,6 +313,9 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
 fn finish(input: &Input, plan: &mut Plan) {
     plan.waiting.clear();
     plan.held_back.clear();
+    // A sidecar that drains may well fail its probe.
+    plan.kills.clear();
+    plan.restarting.clear();
     tear_down(input, plan, pod::grace_period(input.pod), "");
 }
 
@@ -451,6 +454,7 @@ fn whole_kill(input: &Input, container: &Container, grace_seconds: i64, message:
 }
 
 /// Main containers stop first, then sidecars from the last to the first with what is left of the time, then the sandboxes.
+/// When the time is up nobody waits for another.
 fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) {
     plan.tears_down = true;
     let sidecars: Vec<&Spec> = pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).collect();
@@ -460,13 +464,17 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) 
         kill(input, plan, main, grace_seconds, message);
         others_run = true;
     }
-    let used = input.memory.stopping_since.map_or(0, |since| input.now.duration_since(since).as_secs());
+    let since = input.memory.stopping_since.unwrap_or(input.now);
+    let left = grace_seconds.saturating_sub(input.now.duration_since(since).as_secs()).max(0);
     for spec in sidecars.iter().rev() {
-        let has_hook = spec.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some());
+        let has_hook = left > 0 && spec.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some());
         for sidecar in running().filter(|c| c.name == spec.name) {
             let part = if has_hook && !input.memory.hooked.contains(&sidecar.id) { Part::Hook } else { Part::Signal };
-            let kill = whole_kill(input, sidecar, (grace_seconds - used).max(0), message);
-            plan.kills.extend(kill.filter(|_| part == Part::Hook || !others_run).map(|kill| Kill { part, ..kill }));
+            if part == Part::Hook || !others_run || left == 0 {
+                plan.kills.extend(whole_kill(input, sidecar, left, message).map(|kill| Kill { part, ..kill }));
+            } else if let Ok(end) = since.checked_add(SignedDuration::from_secs(grace_seconds)) {
+                plan.wake(end);
+            }
             others_run = true;
         }
     }

@@ -402,3 +402,15 @@ fn another_image_is_pulled_at_once() {
     wrong.memory.record_images(&wrong.pod);
     check(wrong, "start a#0");
 }
+
+#[test]
+fn sidecars_stop_in_turn_whatever_their_probes_say_until_the_time_is_up() {
+    let sidecars = ["s", "t"].map(|name| json!({"name": name, "image": "i", "restartPolicy": "Always"}));
+    let spec =
+        json!({"restartPolicy": "Never", "initContainers": sidecars, "containers": [{"name": "a", "image": "i"}]});
+    let mut done = case(spec).with(vec![exited("a", 0, 0, 100), running("s", 0), running("t", 0)]);
+    done.probes.insert("s-0".into(), Probed { liveness: Some(Outcome::Failure), ..Probed::default() });
+    assert_eq!((done.words().as_str(), done.plan().wake_at), ("kill t-0", Some(at(130))));
+    (done.memory.stopping_since, done.second) = (Some(at(100)), 130);
+    assert_eq!((done.words().as_str(), done.plan().wake_at), ("kill t-0, kill s-0", None));
+}

@@ -20,6 +20,9 @@ use crate::{qos, resources};
 /// containerd's ids, as every client parses them.
 const ID_PREFIX: &str = "containerd://";
 
+/// For the termination messages of a pod, in equal shares.
+const MESSAGE_BYTES: usize = 12 << 10;
+
 /// The node's addresses, IPv4 or the preferred family first.
 pub type HostIps<'a> = &'a [String];
 
@@ -33,7 +36,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     let view = View { input, plan };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
-    let ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
+    let mut ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
+    ephemeral.iter_mut().for_each(|status| status.ready = false);
     let failed = match input.stage {
         Stage::Terminate { failed, .. } => failed.as_ref(),
         Stage::Run => None,
@@ -153,7 +157,20 @@ struct View<'a> {
 impl View<'_> {
     fn statuses(&self, specs: &[Spec], old: Option<&[ContainerStatus]>) -> Vec<ContainerStatus> {
         let old = old.unwrap_or_default();
-        specs.iter().map(|spec| self.status(spec, old.iter().find(|s| s.name == spec.name))).collect()
+        specs.iter().map(|spec| self.shortened(self.status(spec, old.iter().find(|s| s.name == spec.name)))).collect()
+    }
+
+    fn shortened(&self, mut status: ContainerStatus) -> ContainerStatus {
+        let of = self.input.pod;
+        let states = status.state.iter_mut().chain(&mut status.last_state);
+        for message in states.filter_map(|state| state.terminated.as_mut()?.message.as_mut()) {
+            let shares =
+                pod::init_containers(of).len() + pod::containers(of).len() + pod::ephemeral_containers(of).len();
+            while message.len() > MESSAGE_BYTES / shares {
+                message.pop();
+            }
+        }
+        status
     }
 
     fn status(&self, spec: &Spec, old: Option<&ContainerStatus>) -> ContainerStatus {

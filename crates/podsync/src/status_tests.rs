@@ -174,3 +174,23 @@ fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
     done.memory.restarting.insert("a-0".into());
     assert_eq!(phase(&done), "Running");
 }
+
+#[test]
+fn the_next_kubelet_knows_who_is_to_return() {
+    let mut killed = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
+    let recalled = |case: &Case| Memory::recalled(&Pod { status: Some(case.status()), ..Pod::default() }).restarting;
+    assert!(recalled(&killed).is_empty());
+    killed.memory.restarting.insert("a-0".into());
+    assert_eq!(recalled(&killed), killed.memory.restarting);
+}
+
+#[test]
+fn containers_share_the_room_for_last_words() {
+    let mut talker = exited("a", 0, 1, 50);
+    let State::Exited(exit) = &mut talker.state else { panic!("it has exited") };
+    exit.message = "ä".repeat(2048);
+    let containers = ["a", "b", "c", "d", "e"].map(|name| json!({"name": name, "image": "i"}));
+    let status = case(json!({"restartPolicy": "Never", "containers": containers}), vec![talker]).status();
+    let status = serde_json::to_value(status).expect("plain data");
+    assert_eq!(status["containerStatuses"][0]["state"]["terminated"]["message"], "ä".repeat(1228));
+}

@@ -8,7 +8,7 @@ use crate::volumes::{Volumes, sub_path};
 
 const MAX_BYTES: u64 = 1 << 20;
 
-/// `None`: it is optional, and not there.
+/// `None`: it is optional, and not there or empty.
 pub fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u8>>, String> {
     let FileKeySelector { key, path, volume_name, optional } = wanted;
     let volume = volumes.path(volume_name).ok_or_else(|| format!("cannot find the volume {volume_name:?}"))?;
@@ -17,7 +17,8 @@ pub fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u
         read => read.map_err(|error| format!("cannot read the env file {path:?}: {error}"))?,
     };
     let text = String::from_utf8_lossy(&text);
-    match find(&text, key).map_err(|why| format!("couldn't parse env file {path:?}: {why}"))? {
+    match find(&text, key).map_err(|why| format!("couldn't parse env file {path:?}: {why}"))?.filter(|v| !v.is_empty())
+    {
         None if *optional != Some(true) => Err(format!("environment variable key {key:?} not found in file {path:?}")),
         found => Ok(found.map(Into::into)),
     }

@@ -1,5 +1,6 @@
 //! Whether this node takes a pod.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use client::recorder::Type;
@@ -8,15 +9,21 @@ use podsync::admit::{PREEMPTING, admit, victims};
 use podsync::{PodRuntime, Reason, pod as spec};
 
 use crate::context::Context;
-use crate::pods::Pods;
+use crate::pods::{Entry, Pods, housekeeping};
 
-/// Why it does not. A pod that already has something running here was admitted by an earlier kubelet; for a critical one
-/// others are ended.
-pub fn refusal(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> Option<Reason> {
+/// The pods that are being ended to make room for it, or why it is refused. A pod that already has something running here
+/// was admitted by an earlier kubelet.
+pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> Result<Vec<Arc<Entry>>, Reason> {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     let over = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
-    if over || !runtime.sandboxes.is_empty() || spec::is_static(pod) {
-        return None;
+    if over || !runtime.sandboxes.is_empty() {
+        return Ok(Vec::new());
+    }
+    if spec::is_static(pod) {
+        if let Err(error) = housekeeping::end_predecessors(ctx, pods, pod).await {
+            tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
+        }
+        return Ok(Vec::new());
     }
     let (others, node) = (pods.staying_except(spec::uid(pod)), ctx.node.get());
     let (allocatable, sysctls) = (&ctx.machine.allocatable, &ctx.settings.config.allowed_unsafe_sysctls);
@@ -27,12 +34,14 @@ pub fn refusal(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> O
     let too_late = ctx.is_shutting_down.load(Ordering::Relaxed).then(podsync::shutdown::refused);
     if let Some(reason) = too_late.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
         ctx.events.pod(pod, Type::Warning, &reason.reason, &reason.message);
-        return Some(reason);
+        return Err(reason);
     }
-    for (victim, entry) in victims.iter().filter_map(|victim| Some((victim, pods.get(spec::uid(victim))?))) {
+    let preempt = |victim: &Pod| {
+        let entry = pods.get(spec::uid(victim))?;
         let reason = Reason::new(PREEMPTING, "Preempted in order to admit critical pod");
         ctx.events.pod(victim, Type::Warning, &reason.reason, &reason.message);
         entry.evict(reason, spec::grace_period(victim));
-    }
-    None
+        Some(entry)
+    };
+    Ok(victims.into_iter().filter_map(preempt).collect())
 }

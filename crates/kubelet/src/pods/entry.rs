@@ -1,7 +1,7 @@
 //! What is known about one pod, shared between its worker, its sources and the HTTPS API.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::Mutex;
@@ -49,6 +49,8 @@ pub struct Entry {
     pub written: Mutex<Option<(PodStatus, u64)>>,
     /// Why the node ends the pod, and how many seconds it has for that.
     eviction: Mutex<Option<(Reason, i64)>>,
+    /// Pods that are to have its room, by their uids.
+    heirs: Mutex<BTreeMap<String, Weak<Entry>>>,
     wake: Notify,
 }
 
@@ -64,6 +66,7 @@ impl Entry {
             view: Mutex::new(view),
             written: Mutex::default(),
             eviction: Mutex::default(),
+            heirs: Mutex::default(),
             wake: Notify::new(),
         }
     }
@@ -99,7 +102,17 @@ impl Entry {
     }
 
     pub fn set_view(&self, view: View) {
+        let runs = view.runtime.any_running();
         *self.view.lock() = view;
+        if !runs {
+            std::mem::take(&mut *self.heirs.lock()).values().filter_map(Weak::upgrade).for_each(|heir| heir.wake());
+        }
+    }
+
+    /// Whether anything of it runs; the heir is woken when nothing does.
+    pub fn holds_up(&self, heir: &Arc<Entry>) -> bool {
+        self.heirs.lock().insert(heir.uid.clone(), Arc::downgrade(heir));
+        self.view.lock().runtime.any_running()
     }
 
     /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.

@@ -8,6 +8,7 @@ use cri::v1::{
     ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandboxFilter, RemoveContainerRequest,
     RemovePodSandboxRequest, StopPodSandboxRequest,
 };
+use k8s_openapi::api::core::v1::Pod;
 use podsync::labels;
 
 use crate::context::Context;
@@ -24,7 +25,7 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
     let known: BTreeSet<String> = pods.all().iter().map(|entry| entry.uid.clone()).collect();
     let orphans: BTreeSet<&String> = running.filter(|uid| !known.contains(*uid)).collect();
     futures::future::join_all(orphans.iter().map(|uid| async move {
-        if let Err(error) = remove_runtime(ctx, uid).await {
+        if let Err(error) = remove_runtime(ctx, uid, ORPHAN_GRACE_SECONDS).await {
             tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod");
         }
     }))
@@ -54,7 +55,7 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
 }
 
 /// Everything a pod may read: its volumes, environment and pull secrets.
-pub fn references(pod: &k8s_openapi::api::core::v1::Pod) -> Vec<crate::objects::Reference> {
+pub fn references(pod: &Pod) -> Vec<crate::objects::Reference> {
     use crate::objects::Kind::{ConfigMap, Secret};
     use client::Key;
     let namespace = podsync::pod::namespace(pod);
@@ -75,12 +76,27 @@ pub fn references(pod: &k8s_openapi::api::core::v1::Pod) -> Vec<crate::objects::
     all
 }
 
-async fn remove_runtime(ctx: &Context, uid: &str) -> cri::Result<()> {
+/// Ends what a static pod was before its manifest changed while no kubelet ran. That needs no word of the API server, which
+/// may be this very pod.
+pub async fn end_predecessors(ctx: &Context, pods: &Pods, pod: &Pod) -> cri::Result<()> {
+    let name = [(labels::POD_NAMESPACE, podsync::pod::namespace(pod)), (labels::POD_NAME, podsync::pod::name(pod))];
+    let label_selector = name.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let filter = Some(PodSandboxFilter { label_selector, ..PodSandboxFilter::default() });
+    for sandbox in ctx.cri.list_pod_sandbox(ListPodSandboxRequest { filter }).await?.items {
+        let is_static = sandbox.annotations.get(labels::CONFIG_SOURCE).is_some_and(|source| source == "file");
+        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| is_static && pods.get(uid).is_none()) {
+            remove_runtime(ctx, uid, podsync::pod::grace_period(pod)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove_runtime(ctx: &Context, uid: &str, grace_seconds: i64) -> cri::Result<()> {
     let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
     let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
     let containers = ctx.cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;
     for container in &containers {
-        ctx.cri.stop_container(&container.id, ORPHAN_GRACE_SECONDS).await?;
+        ctx.cri.stop_container(&container.id, grace_seconds).await?;
         remove_container(ctx, &container.id).await;
     }
     let filter = PodSandboxFilter { label_selector: selector, ..PodSandboxFilter::default() };

@@ -73,6 +73,8 @@ pub struct Worker {
     /// Why this node would not take the pod.
     rejected: Option<Reason>,
     admitted: bool,
+    /// The pods whose room it gets, for as long as they run.
+    preempted: Vec<Arc<Entry>>,
     /// Once it is to end, it is to end.
     ending: Option<Option<Reason>>,
     released: bool,
@@ -91,10 +93,10 @@ impl Worker {
         tokio::spawn(publish::run(ctx.clone(), entry.clone(), receiver));
         Worker {
             probes: probes::Manager::new(ctx.clone(), entry.clone()),
+            memory: Memory::recalled(&entry.desired().pod),
             ctx,
             pods,
             entry,
-            memory: Memory::default(),
             observer: Observer::default(),
             tasks: JoinSet::new(),
             job: None,
@@ -112,6 +114,7 @@ impl Worker {
             published_to: None,
             rejected: None,
             admitted: false,
+            preempted: Vec::new(),
             ending: None,
             released: false,
             release_pause: FINISH_RETRY,
@@ -229,6 +232,7 @@ impl Worker {
                 return Next::At(Some(Timestamp::now() + RUNTIME_RETRY));
             }
         };
+        self.admit(&runtime).await;
         let now = Timestamp::now();
         let pod = Arc::new(self.entry.pod());
         // Whatever is under way may have read what was before: the mark stays until the end of that.
@@ -238,7 +242,7 @@ impl Worker {
             self.memory.retry_at = None;
         }
         self.memory.record_images(&pod);
-        let stage = self.stage(&pod, &runtime, now);
+        let stage = self.stage(&pod, now);
         let pod = self.granted(pod, &runtime);
         let verdicts = self.entry.probes.lock().clone();
         let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
@@ -249,7 +253,7 @@ impl Worker {
         };
         self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.shown(&status));
-        self.probes.sync(&pod, &runtime, &self.memory.launching, matches!(stage, Stage::Run));
+        self.probes.sync(&pod, &runtime, &self.memory.launching, !plan.tears_down);
         self.act(&pod, &stage, &runtime, &mut plan).await;
         if plan.finished && self.tasks.is_empty() {
             return self.finish(&pod, &runtime, &status).await;
@@ -261,12 +265,18 @@ impl Worker {
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
-    fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
-        let desired = self.entry.desired();
-        if !self.admitted && self.rejected.is_none() {
-            self.admitted = true;
-            self.rejected = admission::refusal(&self.ctx, &self.pods, pod, runtime);
+    async fn admit(&mut self, runtime: &PodRuntime) {
+        if !std::mem::replace(&mut self.admitted, true) {
+            match admission::take(&self.ctx, &self.pods, &self.entry.pod(), runtime).await {
+                Ok(preempted) => self.preempted = preempted,
+                Err(why) => self.rejected = Some(why),
+            }
         }
+        self.preempted.retain(|other| other.holds_up(&self.entry));
+    }
+
+    fn stage(&mut self, pod: &Pod, now: Timestamp) -> Stage {
+        let desired = self.entry.desired();
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         if let Some(reason) = &self.rejected {
             self.ending = Some(Some(reason.clone()));
@@ -284,14 +294,11 @@ impl Worker {
                 self.ending = Some(None);
             }
         }
-        match &self.ending {
-            None => Stage::Run,
-            Some(failed) => {
-                let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
-                let grace_seconds = given.max(1);
-                Stage::Terminate { grace_seconds, failed: failed.clone() }
-            }
-        }
+        let Some(failed) = self.ending.clone() else { return Stage::Run };
+        let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
+        let grace_seconds = given.min(pod.metadata.deletion_grace_period_seconds.unwrap_or(given)).max(1);
+        self.hurry(grace_seconds);
+        Stage::Terminate { grace_seconds, failed }
     }
 
     /// What runs keeps the resources that it has while the node has no room for those that the pod asks for.
@@ -329,9 +336,9 @@ impl Worker {
     }
 
     async fn act(&mut self, pod: &Arc<Pod>, stage: &Stage, runtime: &PodRuntime, plan: &mut Plan) {
-        if let Stage::Terminate { grace_seconds, .. } = stage {
-            self.hurry(*grace_seconds);
-            self.cancel.cancel();
+        match stage {
+            Stage::Terminate { .. } => self.cancel.cancel(),
+            Stage::Run => self.kill_grace = plan.tears_down.then(|| spec::grace_period(pod)),
         }
         for (name, reason) in plan.held_back.drain(..) {
             self.tell_back_off(pod, &name, &reason);
@@ -357,7 +364,7 @@ impl Worker {
             self.stop_sandboxes(std::mem::take(&mut plan.stop_sandboxes));
         }
         self.collect(pod, runtime, plan).await;
-        if let Some(job) = plan.job.take() {
+        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty()) {
             self.start(pod, runtime, job);
         }
     }
@@ -404,7 +411,7 @@ impl Worker {
 
     /// A termination with less grace than the one under way replaces it.
     fn hurry(&mut self, grace_seconds: i64) {
-        if self.kill_grace.is_some_and(|given| grace_seconds < given) || self.kill_grace.is_none() {
+        if self.kill_grace.is_none_or(|given| grace_seconds < given) {
             for (id, kill) in std::mem::take(&mut self.kills) {
                 kill.abort();
                 self.memory.killing.remove(&id);

@@ -96,8 +96,44 @@ spec:
         std::fs::write(&manifest, pod(name))?;
         eventually(PATIENCE, || contains(&log()?, &[name]))?;
     }
-    ensure!(log()? == "old\nnew\n", "{}", log()?);
+    c.kill("node-1.kubelet")?;
+    std::fs::write(&manifest, pod("newest"))?;
+    c.xtask_up(&[])?;
+    eventually(PATIENCE, || contains(&log()?, &["newest"]))?;
+    ensure!(log()? == "old\nnew\nnewest\n", "{}", log()?);
     c.await_json("pod heir-node-1 --ignore-not-found", "{.status.phase}", "Running")?;
     std::fs::remove_file(&manifest)?;
     eventually(PATIENCE, || contains(&c.refused(&["get", "pod", "heir-node-1"])?, &["not found"]))
+}
+
+/// The victim would take ten minutes to end, were it not deleted with less.
+pub fn a_critical_pod_gets_the_room_when_it_is_free(c: &Cluster) -> anyhow::Result<()> {
+    let room = c.k("get node node-1 -o jsonpath={.status.allocatable.ephemeral-storage}")?;
+    let pod = |name: &str, class: &str, seconds: u32| {
+        format!(
+            "apiVersion: v1
+kind: Pod
+metadata: {{name: {name}}}
+spec:
+  nodeName: node-1
+  priorityClassName: '{class}'
+  terminationGracePeriodSeconds: {seconds}
+  containers: [{{name: c, image: 'busybox:1.36', command: [sleep, infinity], resources: {{requests: {{ephemeral-storage: '{room}'}}}}}}]
+"
+        )
+    };
+    c.apply(&pod("victim", "", 600))?;
+    c.k("wait pod/victim --for=condition=Ready --timeout=60s")?;
+    c.apply(&pod("critical", "system-node-critical", 0))?;
+    c.await_json("pod victim", "{.status.conditions[?(@.type==\"DisruptionTarget\")].status}", "True")?;
+    // It stays to tell when it has ended.
+    c.k(r#"patch pod victim -p {"metadata":{"finalizers":["example.com/kept"]}}"#)?;
+    c.k("delete pod victim --grace-period=3 --wait=false")?;
+    c.await_json("pod victim", "{.status.phase} {.status.reason}", "Failed Preempting")?;
+    let end = c.k("get pod victim -o jsonpath={..state.terminated.finishedAt}")?;
+    c.k(r#"patch pod victim -p {"metadata":{"finalizers":null}}"#)?;
+    c.k("wait pod/critical --for=condition=Ready --timeout=60s")?;
+    let started = c.k("get pod critical -o jsonpath={..running.startedAt}")?;
+    ensure!(started >= end, "it began at {started}, and the other ended at {end}");
+    c.k("delete pod critical victim --now --ignore-not-found").map(drop)
 }

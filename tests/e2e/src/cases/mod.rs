@@ -65,6 +65,7 @@ cases![ALL:
     lifecycle::variables_come_from_a_file_and_reach_probes,
     lifecycle::who_leaves_politely_when_its_probe_fails_is_restarted,
     lifecycle::a_sidecar_hears_of_the_end_with_the_others,
+    lifecycle::a_critical_pod_gets_the_room_when_it_is_free,
     lifecycle::a_changed_static_pod_waits_for_its_predecessor,
     pods::a_pod_that_was_called_failed_ends,
     sizes::a_pod_is_resized_while_it_runs,
