@@ -13,7 +13,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
 use serde_json::{Value, json};
 
-use crate::eviction_rate::Turn;
+use crate::eviction_rate::{Turn, Zone};
 use crate::meta::{Meta, time};
 use crate::metrics::NODE_EVICTIONS;
 use crate::plan::{EventType, Op, PatchType, Plan, Target, normal, reference, warning};
@@ -21,6 +21,7 @@ use crate::pods;
 
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
 /// Conditions a silent kubelet can no longer vouch for.
@@ -106,9 +107,15 @@ pub fn is_ready(node: &Node) -> bool {
     ready_status(node) == "True"
 }
 
-/// Whether its silence says something about its zone, or about the cluster.
-pub fn is_witness(node: &Node) -> bool {
-    node.label("node.kubernetes.io/exclude-disruption").is_none()
+/// The nodes of that zone, without those that are labelled as saying nothing of it. `None`: no such node is ready anywhere.
+pub fn census(nodes: &[Arc<Node>], name: &str) -> Option<Zone> {
+    let witnesses = || nodes.iter().filter(|node| node.label(EXCLUDE_DISRUPTION).is_none());
+    witnesses().find(|node| is_ready(node))?;
+    let mut zone = Zone::default();
+    for node in witnesses().filter(|node| zone_of(node) == name) {
+        *(if is_ready(node) { &mut zone.ready } else { &mut zone.silent }) += 1;
+    }
+    Some(zone)
 }
 
 /// Whether its pods have been told to go already.
@@ -307,5 +314,19 @@ mod tests {
         let mut node = node("True", json!([]));
         node.metadata.deletion_timestamp = Some(time(at(1)));
         check(&node, 950, Turn::Now, &["update nodes/n/status", "patch pods/p/status"]);
+    }
+
+    #[test]
+    fn an_excluded_node_says_nothing_of_its_zone() {
+        let count = |nodes: &[(&str, &str)]| {
+            let labelled = |(ready, label): &(&str, &str)| {
+                let mut node = node(ready, json!([]));
+                node.metadata.labels = Some([((*label).to_owned(), String::new())].into());
+                Arc::new(node)
+            };
+            census(&Vec::from_iter(nodes.iter().map(labelled)), "").map(|zone| (zone.ready, zone.silent))
+        };
+        assert_eq!(count(&[("True", "x"), ("Unknown", "x"), ("Unknown", EXCLUDE_DISRUPTION)]), Some((1, 1)));
+        assert_eq!(count(&[("True", EXCLUDE_DISRUPTION), ("Unknown", "x")]), None);
     }
 }

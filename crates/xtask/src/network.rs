@@ -12,6 +12,23 @@ const NAMESPACES: &str = "/run/netns";
 /// iproute2 mounts [`NAMESPACES`] for a host's first namespace, and leaves it mounted. This file says that it was one of ours.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 
+fn is_mounted() -> anyhow::Result<bool> {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot list mounts")?;
+    Ok(mounts.lines().any(|line| line.split(' ').nth(4) == Some(NAMESPACES)))
+}
+
+/// If it was mounted for us, and nobody has a namespace there.
+fn unmount() -> anyhow::Result<()> {
+    let is_used = fs::read_dir(NAMESPACES).is_ok_and(|mut left| left.next().is_some());
+    if is_used || !Path::new(MOUNTED_FOR_US).exists() {
+        return Ok(());
+    }
+    if is_mounted()? {
+        run("umount", &["--lazy", NAMESPACES])?;
+    }
+    fs::remove_file(MOUNTED_FOR_US).with_context(|| format!("cannot remove {MOUNTED_FOR_US}"))
+}
+
 /// Runs a command; its words are the error when it fails.
 pub fn run(program: &str, args: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
@@ -82,8 +99,7 @@ fn iptables(table: &str, action: &str, rule: &[String]) -> anyhow::Result<()> {
 pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (ns, link, bridge) = (&node.netns, &node.link, cluster.bridge());
     if !Path::new(NAMESPACES).join(ns).exists() {
-        let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot list mounts")?;
-        if !mounts.lines().any(|line| line.split(' ').nth(4) == Some(NAMESPACES)) {
+        if !is_mounted()? {
             fs::write(MOUNTED_FOR_US, "").with_context(|| format!("cannot write {MOUNTED_FOR_US}"))?;
         }
         ip(&format!("netns add {ns}"))?;
@@ -114,9 +130,7 @@ pub fn remove(cluster: &Cluster) -> anyhow::Result<()> {
             }
         }
     }
-    if fs::read_dir(NAMESPACES).is_ok_and(|mut left| left.next().is_none()) && fs::remove_file(MOUNTED_FOR_US).is_ok() {
-        let _ = run("umount", &[NAMESPACES]);
-    }
+    unmount()?;
     let bridge = cluster.bridge();
     let owner = owner(&bridge);
     if owner.as_ref().is_some_and(|owner| *owner != cluster.dir.display().to_string()) {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use client::{Change, Key};
-use controllers::eviction_rate::{Rates, Turn, Turns, Zone};
+use controllers::eviction_rate::{Rates, Turn, Turns};
 use controllers::meta::Meta;
 use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_driven_out, is_ready, zone_of};
 use controllers::{Failure, Plan};
@@ -74,17 +74,9 @@ impl Shell {
         if is_ready(node) {
             return Turn::Now;
         }
-        let mut nodes = self.caches.nodes.list();
-        nodes.retain(|other| node_lifecycle::is_witness(other));
-        if !nodes.iter().any(|other| is_ready(other)) {
-            return Turn::Nobody;
-        }
+        let Some(zone) = node_lifecycle::census(&self.caches.nodes.list(), &zone_of(node)) else { return Turn::Nobody };
         if is_driven_out(node) {
             return Turn::Later(None);
-        }
-        let mut zone = Zone::default();
-        for other in nodes.iter().filter(|other| zone_of(other) == zone_of(node)) {
-            *(if is_ready(other) { &mut zone.ready } else { &mut zone.silent }) += 1;
         }
         self.turns.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now)
     }
