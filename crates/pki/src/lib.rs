@@ -22,6 +22,8 @@ pub enum Error {
     Name(String),
     #[error("not a certificate: {0}")]
     Parse(String),
+    #[error("not a certificate request: {0}")]
+    Request(String),
     #[error("the key belongs to none of the certificates")]
     Unpaired,
     #[error("the time is out of the range of X.509")]

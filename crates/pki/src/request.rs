@@ -1,13 +1,27 @@
 //! Certificates for keys that others keep: what a request asks for, and signing it.
 
+mod strict;
+
+use std::net::IpAddr;
+
+use base64::Engine as _;
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
-    CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose,
-    IsCa, KeyPair, KeyUsagePurpose, SanType,
+    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    PublicKeyData, SanType, SerialNumber, SignatureAlgorithm, SigningKey as _,
 };
+use ring::rand::{SecureRandom as _, SystemRandom};
+use x509_parser::pem::parse_x509_pem;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509CertificationRequest, X509Name};
 
 use crate::Error;
 use crate::authority::{self, Authority, Leaf};
+
+/// Places in a TBSCertificate (RFC 5280, 4.1).
+const ALGORITHM: usize = 2;
+const ISSUER: usize = 3;
+const SUBJECT: usize = 5;
+const KEY: usize = 6;
 
 /// What a certificate may be used for, in the API's words.
 const KEY_USAGES: [(&str, KeyUsagePurpose); 9] = [
@@ -42,21 +56,80 @@ pub struct Subject {
     pub others: usize,
 }
 
+/// What is taken from a request. All other extensions are passed over.
+struct Request {
+    subject: Subject,
+    names: Vec<SanType>,
+    /// In DER.
+    raw_subject: Vec<u8>,
+    raw_key: Vec<u8>,
+}
+
+fn unreadable(why: impl ToString) -> Error {
+    Error::Request(why.to_string())
+}
+
+/// Whether a request in DER is signed by the key which it is for, and says the same to all who read it.
+pub fn check(der: &[u8]) -> Result<(), Error> {
+    decode(der).map(drop)
+}
+
+fn read(pem: &str) -> Result<Request, Error> {
+    decode(&parse_x509_pem(pem.as_bytes()).map_err(unreadable)?.1.contents)
+}
+
+fn decode(der: &[u8]) -> Result<Request, Error> {
+    let (_, request) = X509CertificationRequest::from_der(der).map_err(unreadable)?;
+    request.verify_signature().map_err(unreadable)?;
+    let info = &request.certification_request_info;
+    let (raw_subject, raw_key) = (info.subject.as_raw().to_vec(), info.subject_pki.raw.to_vec());
+    if strict::attributes(&raw_subject) != Ok(info.subject.iter_attributes().count()) {
+        return Err(unreadable("its subject is malformed, or has a user or group that is not in UTF-8"));
+    }
+    let fields = members(info.raw)?;
+    if fields.get(1..3) != Some(&[raw_subject.clone(), raw_key.clone()]) || members(&raw_key)?.len() != 2 {
+        return Err(unreadable("its key is malformed"));
+    }
+    let asked = fields.get(3).map(|attributes| strict::alternative_names(attributes)).transpose();
+    let mut names = Vec::new();
+    for der in asked.map_err(|_| unreadable("its extensions are malformed or there twice"))?.unwrap_or_default() {
+        names.extend(name(&GeneralName::from_der(&der).map_err(unreadable)?.1)?);
+    }
+    Ok(Request { subject: describe(&info.subject, &names), names, raw_subject, raw_key })
+}
+
+fn describe(subject: &X509Name, names: &[SanType]) -> Subject {
+    let hosts = names.iter().filter(|name| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_))).count();
+    let common_name = match Vec::from_iter(subject.iter_common_name())[..] {
+        [] => String::new(),
+        [one] => text(one),
+        // Readers differ in which of them they believe.
+        _ => char::REPLACEMENT_CHARACTER.to_string(),
+    };
+    Subject {
+        common_name,
+        organizations: subject.iter_organization().map(text).collect(),
+        hosts,
+        others: names.len() - hosts,
+    }
+}
+
+fn name(name: &GeneralName) -> Result<Option<SanType>, Error> {
+    Ok(Some(match *name {
+        GeneralName::DNSName(name) => SanType::DnsName(name.try_into()?),
+        GeneralName::RFC822Name(name) => SanType::Rfc822Name(name.try_into()?),
+        GeneralName::URI(name) => SanType::URI(name.try_into()?),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            SanType::IpAddress(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).map_err(unreadable)?)
+        }
+        _ => return Ok(None),
+    }))
+}
+
 /// Reads a PEM text; the signature must be that of the key which it is for.
 pub fn subject(pem: &str) -> Result<Subject, Error> {
-    let params = CertificateSigningRequestParams::from_pem(pem)?.params;
-    let texts = |wanted: &DnType| -> Vec<String> {
-        let named = params.distinguished_name.iter().filter(|(kind, _)| *kind == wanted);
-        named.map(|(_, value)| text(value)).collect()
-    };
-    let is_host = |name: &&SanType| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_));
-    let hosts = params.subject_alt_names.iter().filter(is_host).count();
-    Ok(Subject {
-        common_name: texts(&DnType::CommonName).into_iter().next().unwrap_or_default(),
-        organizations: texts(&DnType::OrganizationName),
-        hosts,
-        others: params.subject_alt_names.len() - hosts,
-    })
+    read(pem).map(|request| request.subject)
 }
 
 /// The DNS names and IP addresses that a request asks for.
@@ -66,7 +139,7 @@ pub fn hosts(pem: &str) -> Result<Vec<String>, Error> {
         SanType::IpAddress(address) => Some(address.to_string()),
         _ => None,
     };
-    Ok(CertificateSigningRequestParams::from_pem(pem)?.params.subject_alt_names.into_iter().filter_map(host).collect())
+    Ok(read(pem)?.names.into_iter().filter_map(host).collect())
 }
 
 /// A request for a new key, and that key; both in PEM.
@@ -82,13 +155,44 @@ pub fn make(leaf: &Leaf) -> Result<(String, String), Error> {
 }
 
 /// What is spelt in another way is not nothing: whoever approves must see that it is there.
-fn text(value: &DnValue) -> String {
-    match value {
-        DnValue::Utf8String(text) => text.clone(),
-        DnValue::PrintableString(text) => text.as_str().to_owned(),
-        DnValue::Ia5String(text) => text.as_str().to_owned(),
-        _ => char::REPLACEMENT_CHARACTER.to_string(),
+fn text(value: &AttributeTypeAndValue) -> String {
+    value.as_str().map_or_else(|_| char::REPLACEMENT_CHARACTER.to_string(), str::to_owned)
+}
+
+/// Enough for rcgen to derive the key's identifier. What it writes as the key itself is replaced.
+impl PublicKeyData for Request {
+    fn subject_public_key_info(&self) -> Vec<u8> {
+        self.raw_key.clone()
     }
+
+    fn der_bytes(&self) -> &[u8] {
+        &self.raw_key
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &rcgen::PKCS_ED25519
+    }
+}
+
+fn serial_number() -> Result<SerialNumber, Error> {
+    let mut bytes = [0; 16];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| rcgen::Error::RingUnspecified)?;
+    Ok(SerialNumber::from_slice(&bytes))
+}
+
+/// The members of a DER sequence.
+fn members(der: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    let all = yasna::parse_der(der, |reader| reader.collect_sequence_of(|member| member.read_der()));
+    all.map_err(|error| Error::Parse(error.to_string()))
+}
+
+fn sequence(members: &[Vec<u8>]) -> Vec<u8> {
+    yasna::construct_der(|writer| writer.write_sequence(|all| members.iter().for_each(|der| all.next().write_der(der))))
+}
+
+fn in_pem(der: &[u8]) -> String {
+    let lines: String = der.chunks(48).map(|line| base64::prelude::BASE64_STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
 
 impl Authority {
@@ -100,8 +204,12 @@ impl Authority {
         lifetime: SignedDuration,
         now: Timestamp,
     ) -> Result<String, Error> {
-        let mut request = CertificateSigningRequestParams::from_pem(pem)?;
-        let params = &mut request.params;
+        let (request, mut params) = (read(pem)?, CertificateParams::default());
+        // Without a subject the names are marked as critical.
+        if request.raw_subject == sequence(&[]) {
+            params.distinguished_name = DistinguishedName::new();
+        }
+        (params.subject_alt_names, params.serial_number) = (request.names.clone(), Some(serial_number()?));
         let wanted = |name: &str| usages.iter().any(|usage| usage == name);
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
@@ -109,8 +217,25 @@ impl Authority {
         params.key_usages.dedup();
         params.extended_key_usages =
             EXTENDED.into_iter().filter(|(name, _)| wanted(name)).map(|(_, usage)| usage).collect();
-        self.valid(params, lifetime, now)?;
-        Ok(request.signed_by(&self.issuer)?.pem())
+        self.valid(&mut params, lifetime, now)?;
+        self.sign_again(params.signed_by(&request, &self.issuer)?.der(), request).map(|der| in_pem(&der))
+    }
+
+    /// With the very bytes of the names and of the key: docs/decisions/0209.
+    fn sign_again(&self, draft: &[u8], request: Request) -> Result<Vec<u8>, Error> {
+        let unparsed = |why: String| Error::Parse(why);
+        let (_, own) = parse_x509_pem(self.cert_pem().as_bytes()).map_err(|error| unparsed(error.to_string()))?;
+        let issuer = own.parse_x509().map_err(|error| unparsed(error.to_string()))?.subject().as_raw().to_vec();
+        let mut fields = members(&members(draft)?[0])?;
+        (fields[ISSUER], fields[SUBJECT], fields[KEY]) = (issuer, request.raw_subject, request.raw_key);
+        let signed = sequence(&fields);
+        // A field whose length lied would have the requester's next bytes read as extensions.
+        if members(&signed)? != fields {
+            return Err(unreadable("a field reaches into the next"));
+        }
+        let signature = self.issuer.key().sign(&signed)?;
+        let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
+        Ok(sequence(&[signed, fields.swap_remove(ALGORITHM), signature]))
     }
 }
 
@@ -140,5 +265,69 @@ mod tests {
         assert!(facts.is_signed_by(ca.cert_pem()));
         assert_eq!((&*facts.common_name, facts.not_after.duration_since(now)), ("ann", SignedDuration::from_hours(1)));
         assert!(super::subject("nonsense").is_err());
+    }
+
+    /// By openssl: for `/CN=ann/O=dev/O=ops`, a key on P-384 under SHA-256, and with an identifier of the key.
+    const BY_OPENSSL: &str = "\
+-----BEGIN CERTIFICATE REQUEST-----
+MIIBUjCB2QIBADAqMQwwCgYDVQQDDANhbm4xDDAKBgNVBAoMA2RldjEMMAoGA1UE
+CgwDb3BzMHYwEAYHKoZIzj0CAQYFK4EEACIDYgAExeOCay9Gk/ai4h+E0rz4JI9Y
+YPj+5KiKF7NK0VDW+oxabb4lN0BH38EVdayPSbP99qtE1pWsdbrHVE0NFfYGZP98
+P/aWiNOvDPahedv0QUMZQ5aQoLWb7s0wH7kdo5Q+oDAwLgYJKoZIhvcNAQkOMSEw
+HzAdBgNVHQ4EFgQUU96DlV+yuiC8HbqF14WNTNjGNXswCgYIKoZIzj0EAwIDaAAw
+ZQIxAMFQwcLKeRe2YqQot/fcbn27/GD7zmGYHFy7wRtkxIHBtfYxx859ZbmuH//H
+uDarrAIwUUmQSzC36EsFqxqikG2E4KiDLaXbSe3YwKNyhIfU7j+19sa3Y+Igas2Y
+oSbWcjbV
+-----END CERTIFICATE REQUEST-----
+";
+
+    #[test]
+    fn subject_and_key_are_those_of_the_request() {
+        let now = Timestamp::UNIX_EPOCH + SignedDuration::from_hours(1);
+        let ca = Authority::load(&Authority::create("kubernetes", now).expect("made")).expect("loaded");
+        let sign = || ca.sign(BY_OPENSSL, &[], SignedDuration::from_hours(1), now).expect("signed");
+        assert_eq!(subject(BY_OPENSSL).expect("read").organizations, ["dev", "ops"]);
+        let facts = inspect::facts(&sign()).expect("parsed");
+        assert!(facts.is_signed_by(ca.cert_pem()) && facts.organizations == ["dev", "ops"]);
+        let [first, second] = [sign(), sign()].map(|pem| parse_x509_pem(pem.as_bytes()).expect("PEM").1);
+        let [first, second] = [&first, &second].map(|block| block.parse_x509().expect("a certificate"));
+        assert_eq!(first.public_key().raw, read(BY_OPENSSL).expect("read").raw_key);
+        assert_ne!(first.raw_serial(), second.raw_serial());
+    }
+
+    #[test]
+    fn a_subject_that_is_read_only_in_part_is_refused() {
+        let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+        params.distinguished_name.push(DnType::CommonName, "ann");
+        let plain = members(params.serialize_request(&key).expect("a request").der()).expect("DER");
+        let with = |more: &[&[u8]]| {
+            let mut info = members(&plain[0]).expect("DER");
+            let names = members(&info[1]).expect("DER").into_iter().chain(more.iter().map(|der| der.to_vec()));
+            info[1] = sequence(&Vec::from_iter(names));
+            let signature = key.sign(&sequence(&info)).expect("signed");
+            let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
+            check(&sequence(&[sequence(&info), plain[1].clone(), signature])).is_ok()
+        };
+        let group: &[u8] = b"\x31\x0a\x30\x08\x06\x03\x55\x04\x0a\x0c\x01x";
+        let group_and_junk: &[u8] = b"\x31\x0c\x30\x08\x06\x03\x55\x04\x0a\x0c\x01x\x31\x00";
+        assert!(with(&[]) && with(&[group]));
+        assert!(!with(&[b"\x31\x00", group]) && !with(&[b"\x04\x01x"]) && !with(&[group_and_junk]));
+        for tag in [0x8c, 0x2c, 0x14, 0x1e] {
+            assert!(!with(&[&[&group[..9], &[tag], &group[10..]].concat()]), "{tag:x}");
+        }
+    }
+
+    #[test]
+    fn names_that_an_approver_would_not_see_are_refused() {
+        let with = |extensions: &[&[u8]]| {
+            let mut params = CertificateParams::default();
+            let extension = |der: &&[u8]| rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 17], der.to_vec());
+            params.custom_extensions = extensions.iter().map(extension).collect();
+            let request = params.serialize_request(&KeyPair::generate().expect("a key")).expect("a request");
+            hosts(&request.pem().expect("a text")).ok()
+        };
+        let plain: &[u8] = b"\x30\x03\x82\x01a";
+        assert_eq!(with(&[plain]), Some(vec!["a".to_owned()]));
+        assert_eq!((with(&[b"\x30\x03\xa2\x01a"]), with(&[plain, plain])), (None, None));
     }
 }
