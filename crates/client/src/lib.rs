@@ -3,6 +3,7 @@
 
 pub mod accounts;
 pub mod connect;
+pub mod delegation;
 mod dial;
 pub mod informer;
 pub mod kubeconfig;

@@ -1,7 +1,10 @@
 //! A work queue of keys. Invariants: a key waits at most once; a key being worked on is not handed out again until it
 //! is done, and one added meanwhile is handed out once more afterwards; failures come back later and later.
+//! Keys may be in lanes, which take turns: a namespace with ten thousand changes does not hold up one with a single change.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+mod lanes;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::Future;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -11,6 +14,8 @@ use daemon::CancellationToken;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use lanes::Lanes;
 
 /// Upstream's per-item back-off: 5 ms doubling to 1000 s; capped lower here, since a retry is cheap and a stall is not.
 const RETRY_FIRST: Duration = Duration::from_millis(5);
@@ -25,12 +30,21 @@ pub enum Outcome {
     After(Duration),
     /// Failed: again with back-off.
     Retry,
+    /// Failed, and something is due after this time however long the back-off has grown.
+    RetryWithin(Duration),
+}
+
+/// Of a key that is being worked on.
+#[derive(Clone, Copy)]
+struct Turn {
+    begun: Instant,
+    waited: Duration,
 }
 
 struct Inner<T> {
-    ready: VecDeque<T>,
+    ready: Lanes<T>,
     waiting: HashSet<T>,
-    active: HashSet<T>,
+    active: HashMap<T, Turn>,
     delayed: BTreeMap<(Instant, u64), T>,
     due: HashMap<T, (Instant, u64)>,
     failures: HashMap<T, u32>,
@@ -62,11 +76,16 @@ impl<T: Clone + Eq + Hash + Send + 'static> Default for Queue<T> {
 }
 
 impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
+    /// With a single lane.
     pub fn new() -> Self {
+        Self::in_lanes(|_| "")
+    }
+
+    pub fn in_lanes(lane: fn(&T) -> &str) -> Self {
         let inner = Inner {
-            ready: VecDeque::new(),
+            ready: Lanes::new(lane),
             waiting: HashSet::new(),
-            active: HashSet::new(),
+            active: HashMap::new(),
             delayed: BTreeMap::new(),
             due: HashMap::new(),
             failures: HashMap::new(),
@@ -94,6 +113,16 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.inner.lock().ready.len()
     }
 
+    /// How long a key that is being worked on was ready before.
+    pub fn waited(&self, key: &T) -> Option<Duration> {
+        self.inner.lock().active.get(key).map(|turn| turn.waited)
+    }
+
+    /// For how long each key that is being worked on has been.
+    pub fn under_way(&self) -> Vec<Duration> {
+        self.inner.lock().active.values().map(|turn| turn.begun.elapsed()).collect()
+    }
+
     /// How often this key has failed in a row.
     pub fn failures(&self, key: &T) -> u32 {
         self.inner.lock().failures.get(key).copied().unwrap_or(0)
@@ -107,7 +136,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
                 let mut inner = self.inner.lock();
                 inner.promote(Instant::now());
                 if let Some(key) = inner.take() {
-                    if !inner.ready.is_empty() {
+                    if inner.ready.len() > 0 {
                         self.wake.notify_one();
                     }
                     return key;
@@ -125,7 +154,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         let mut inner = self.inner.lock();
         inner.active.remove(&key);
         if inner.waiting.contains(&key) {
-            inner.ready.push_back(key.clone());
+            inner.ready.push(key.clone());
         }
         match outcome {
             Outcome::Done => drop(inner.failures.remove(&key)),
@@ -133,9 +162,10 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
                 inner.failures.remove(&key);
                 inner.add_at(key, Instant::now() + delay);
             }
-            Outcome::Retry => {
+            Outcome::Retry | Outcome::RetryWithin(_) => {
                 let failures = inner.failures.entry(key.clone()).or_default();
-                let delay = backoff(*failures);
+                let most = if let Outcome::RetryWithin(most) = outcome { most } else { Duration::MAX };
+                let delay = backoff(*failures).min(most);
                 *failures = failures.saturating_add(1);
                 inner.add_at(key, Instant::now() + delay);
             }
@@ -176,8 +206,8 @@ impl<T: Clone + Eq + Hash> Inner<T> {
         if let Some(at) = self.due.remove(&key) {
             self.delayed.remove(&at);
         }
-        if self.waiting.insert(key.clone()) && !self.active.contains(&key) {
-            self.ready.push_back(key);
+        if self.waiting.insert(key.clone()) && !self.active.contains_key(&key) {
+            self.ready.push(key);
         }
     }
 
@@ -206,9 +236,10 @@ impl<T: Clone + Eq + Hash> Inner<T> {
     }
 
     fn take(&mut self) -> Option<T> {
-        let key = self.ready.pop_front()?;
+        let (key, since) = self.ready.pop()?;
         self.waiting.remove(&key);
-        self.active.insert(key.clone());
+        let begun = Instant::now();
+        self.active.insert(key.clone(), Turn { begun, waited: begun - since });
         Some(key)
     }
 }
@@ -262,5 +293,30 @@ mod tests {
         queue.next().await;
         queue.finish("a", Outcome::Done);
         assert_eq!(queue.failures(&"a"), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lanes_take_turns() {
+        let queue = Queue::in_lanes(|key: &&'static str| &key[..1]);
+        ["a1", "a2", "a3", "b1", "c1", "b2"].into_iter().for_each(|key| queue.add(key));
+        tokio::time::advance(Duration::from_secs(2)).await;
+        let mut order = Vec::new();
+        while queue.depth() > 0 {
+            order.push(queue.next().await);
+        }
+        assert_eq!(order, ["a1", "b1", "c1", "a2", "b2", "a3"]);
+        assert_eq!((queue.waited(&"a3"), queue.under_way().len()), (Some(Duration::from_secs(2)), 6));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_due_does_not_wait_for_the_back_off() {
+        let queue = Queue::new();
+        queue.add("a");
+        for _ in 0..20 {
+            queue.finish(queue.next().await, Outcome::RetryWithin(Duration::from_secs(2)));
+        }
+        let start = Instant::now();
+        queue.next().await;
+        assert_eq!(start.elapsed().as_secs(), 2);
     }
 }

@@ -1,4 +1,5 @@
 //! Events about objects. The same event seen again raises the count of the first instead of making another; events
+//! that differ only in their words are combined when there have been many. Events
 //! are written in the background, in order, and dropped with a log line when more than a bounded number wait.
 
 use std::collections::HashMap;
@@ -15,6 +16,9 @@ use tokio::sync::mpsc;
 const BACKLOG: usize = 16_384;
 /// Distinct events remembered for counting; the memory is emptied when it is full.
 const REMEMBERED: usize = 4096;
+/// So many messages of one reason about one object, none later than [`QUIET`] after the one before, and the rest is one event.
+const SIMILAR: usize = 10;
+const QUIET: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
@@ -39,7 +43,15 @@ struct Same {
     message: String,
 }
 
+/// What events.k8s.io knows of an event besides: what was being done, and another object that had a part in it.
+#[derive(Clone, Debug)]
+pub struct Action {
+    pub action: &'static str,
+    pub related: Option<ObjectReference>,
+}
+
 struct Wanted {
+    action: Option<Action>,
     about: ObjectReference,
     same: Same,
     at: Timestamp,
@@ -62,11 +74,15 @@ impl Recorder {
     pub fn new(client: Client, component: &str, host: Option<&str>) -> Self {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let source = EventSource { component: Some(component.to_owned()), host: host.map(ToOwned::to_owned) };
-        tokio::spawn(Writer { client, source, seen: HashMap::new() }.run(receiver));
+        tokio::spawn(Writer { client, source, seen: HashMap::new(), similar: HashMap::new() }.run(receiver));
         Self { sender }
     }
 
     pub fn event(&self, about: &ObjectReference, kind: Type, reason: &str, message: impl Into<String>) {
+        self.act(about, kind, reason, message.into(), None);
+    }
+
+    pub fn act(&self, about: &ObjectReference, kind: Type, reason: &str, message: String, action: Option<Action>) {
         let text = |field: &Option<String>| field.clone().unwrap_or_default();
         let same = Same {
             about: (
@@ -78,9 +94,9 @@ impl Recorder {
             ),
             kind,
             reason: reason.to_owned(),
-            message: message.into(),
+            message,
         };
-        let wanted = Wanted { about: about.clone(), same, at: Timestamp::now() };
+        let wanted = Wanted { action, about: about.clone(), same, at: Timestamp::now() };
         if self.sender.try_send(Arc::new(wanted)).is_err() {
             tracing::warn!(reason, "event dropped: too many wait to be written");
         }
@@ -96,6 +112,8 @@ struct Writer {
     client: Client,
     source: EventSource,
     seen: HashMap<Same, (String, i32)>,
+    /// By all but the message: how many messages there were, and when the last.
+    similar: HashMap<Same, (usize, Timestamp)>,
 }
 
 impl Writer {
@@ -110,33 +128,51 @@ impl Writer {
     async fn write(&mut self, wanted: &Wanted) -> kube::Result<()> {
         let namespace = wanted.about.namespace.as_deref().filter(|ns| !ns.is_empty()).unwrap_or("default");
         let api: Api<Event> = Api::namespaced(self.client.clone(), namespace);
-        if let Some((name, count)) = self.seen.get_mut(&wanted.same) {
+        let (same, message) = self.combined(wanted);
+        if let Some((name, count)) = self.seen.get_mut(&same) {
             *count += 1;
-            let patch = serde_json::json!({ "count": *count, "lastTimestamp": Time(wanted.at) });
+            let patch = serde_json::json!({ "count": *count, "lastTimestamp": Time(wanted.at), "message": message });
             match api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await {
                 // Expired in the meantime: start anew below.
-                Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.remove(&wanted.same)),
+                Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.remove(&same)),
                 result => return result.map(drop),
             }
         }
-        let event = self.event(wanted, namespace);
+        let event = Event { message: Some(message), ..self.event(wanted, namespace) };
         let name = event.metadata.name.clone().unwrap_or_default();
         api.create(&PostParams::default(), &event).await?;
         if self.seen.len() >= REMEMBERED {
             self.seen.clear();
         }
-        self.seen.insert(wanted.same.clone(), (name, 1));
+        self.seen.insert(same, (name, 1));
         Ok(())
+    }
+
+    /// What it is counted with, and its words. Events with an action stay apart, as those of events.k8s.io do.
+    fn combined(&mut self, Wanted { same, at, action, .. }: &Wanted) -> (Same, String) {
+        if action.is_none() && !self.seen.contains_key(same) {
+            let alike = Same { message: String::new(), ..same.clone() };
+            if self.similar.len() >= REMEMBERED {
+                self.similar.clear();
+            }
+            let (count, last) = self.similar.entry(alike.clone()).or_insert((0, *at));
+            (*count, *last) = (if at.duration_since(*last) > QUIET { 1 } else { *count + 1 }, *at);
+            if *count >= SIMILAR {
+                return (alike, format!("(combined from similar events): {}", same.message));
+            }
+        }
+        (same.clone(), same.message.clone())
     }
 
     fn event(&self, wanted: &Wanted, namespace: &str) -> Event {
         let about = wanted.about.name.as_deref().unwrap_or("unknown");
         let mut event = Event {
+            action: wanted.action.as_ref().map(|it| it.action.to_owned()),
+            related: wanted.action.as_ref().and_then(|it| it.related.clone()),
             count: Some(1),
             first_timestamp: Some(Time(wanted.at)),
             last_timestamp: Some(Time(wanted.at)),
             involved_object: wanted.about.clone(),
-            message: Some(wanted.same.message.clone()),
             reason: Some(wanted.same.reason.clone()),
             reporting_component: self.source.component.clone(),
             reporting_instance: self.source.host.clone(),
@@ -147,5 +183,30 @@ impl Writer {
         event.metadata.namespace = Some(namespace.to_owned());
         event.metadata.name = Some(format!("{about}.{:x}", wanted.at.as_nanosecond()));
         event
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn many_that_differ_in_their_words_become_one() {
+        let (tell, mut told) = mpsc::unbounded_channel();
+        let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let tell = tell.clone();
+            async move {
+                let (method, body) = (request.method().clone(), request.into_body().collect_bytes().await?);
+                let _ =
+                    tell.send((method, String::from_utf8_lossy(&body).contains("(combined from similar events): ")));
+                Ok::<_, kube::Error>(http::Response::new(kube::client::Body::from(b"{}".to_vec())))
+            }
+        });
+        let recorder = Recorder::new(Client::new(service, "default"), "test", None);
+        for n in 1..=12 {
+            recorder.event(&ObjectReference::default(), Type::Normal, "Made", n.to_string());
+            let method = if n > SIMILAR { http::Method::PATCH } else { http::Method::POST };
+            assert_eq!(told.recv().await, Some((method, n >= SIMILAR)), "{n}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The side port every daemon serves: `/healthz`, `/livez`, `/readyz` with named checks, `/metrics`, and whatever
 //! debug pages a daemon adds. Over plain HTTP on a loopback or node address, or over TLS, where everything but the
-//! health paths wants a verified client certificate.
+//! health paths wants a verified client certificate, or a token where the daemon has them reviewed.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -37,6 +37,8 @@ type Check = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 type Preparation = Arc<dyn Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync>;
 /// Given path and query, answers what is no check and no page.
 type Resource = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
+/// Given a bearer token and a path, tells whether it may be read: 200, or the code to refuse with.
+type Reviewer = Arc<dyn Fn(String, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 /// The code, the content type and the body.
 pub type Answer = (StatusCode, &'static str, String);
 /// Given the query, tells the code, the content type and the body.
@@ -55,6 +57,7 @@ struct Inner {
     pages: RwLock<BTreeMap<String, Page>>,
     preparation: RwLock<Option<Preparation>>,
     resource: RwLock<Option<Resource>>,
+    reviewer: RwLock<Option<Reviewer>>,
     metrics: Metrics,
 }
 
@@ -94,6 +97,20 @@ impl Health {
         resource: impl Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync + 'static,
     ) {
         *self.inner.resource.write() = Some(Arc::new(resource));
+    }
+
+    /// Lets clients without a certificate in by their token.
+    pub fn review_tokens(
+        &self,
+        reviewer: impl Fn(String, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
+    ) {
+        *self.inner.reviewer.write() = Some(Arc::new(reviewer));
+    }
+
+    fn review<B>(&self, request: &Request<B>) -> Option<BoxFuture<'static, StatusCode>> {
+        let token = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")?;
+        let path = Some(request.uri().path()).filter(|path| !is_health(path))?;
+        Some(self.inner.reviewer.read().as_ref()?(token.trim().to_owned(), path.to_owned()))
     }
 
     /// A page of its own: returns content type and body.
@@ -159,7 +176,13 @@ impl Health {
     }
 
     /// The answer to any request, once what it tells is known.
-    pub async fn answer<B>(&self, request: &Request<B>, trusted: bool) -> Response<Full<Bytes>> {
+    pub async fn answer<B>(&self, request: &Request<B>, mut trusted: bool) -> Response<Full<Bytes>> {
+        if !trusted && let Some(review) = self.review(request) {
+            match review.await {
+                StatusCode::OK => trusted = true,
+                code => return response((code, "text/plain; charset=utf-8", format!("{code}\n"))),
+            }
+        }
         let preparation = self.inner.preparation.read().clone();
         if let Some(preparation) = preparation {
             preparation(request.uri().path(), request.uri().query().unwrap_or_default()).await;
@@ -177,9 +200,8 @@ impl Health {
     /// The answer to any request, by what is known. Who is not trusted is told no more than whether the daemon is well.
     fn handle<B>(&self, request: &Request<B>, trusted: bool) -> Response<Full<Bytes>> {
         let path = request.uri().path();
-        let health = matches!(path, "/healthz" | "/livez" | "/readyz");
         let plain = "text/plain; charset=utf-8";
-        let (code, kind, body) = if !health && !trusted {
+        let (code, kind, body) = if !is_health(path) && !trusted {
             (StatusCode::UNAUTHORIZED, plain, "a client certificate is required\n".to_owned())
         } else if request.method() != http::Method::GET && request.method() != http::Method::HEAD {
             (StatusCode::METHOD_NOT_ALLOWED, plain, "only GET is allowed\n".to_owned())
@@ -192,6 +214,10 @@ impl Health {
         };
         response((code, kind, body))
     }
+}
+
+fn is_health(path: &str) -> bool {
+    matches!(path, "/healthz" | "/livez" | "/readyz")
 }
 
 fn response((code, kind, body): Answer) -> Response<Full<Bytes>> {

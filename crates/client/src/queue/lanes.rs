@@ -1,0 +1,47 @@
+//! The keys that are ready: in the order they came within a lane, and one of each lane in turn.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+pub(super) struct Lanes<T> {
+    lane_of: fn(&T) -> &str,
+    /// None is empty. With each key since when it waits.
+    by_name: HashMap<Arc<str>, VecDeque<(T, Instant)>>,
+    turns: VecDeque<Arc<str>>,
+    len: usize,
+}
+
+impl<T> Lanes<T> {
+    pub fn new(lane_of: fn(&T) -> &str) -> Self {
+        Self { lane_of, by_name: HashMap::new(), turns: VecDeque::new(), len: 0 }
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn push(&mut self, key: T) {
+        self.len += 1;
+        if let Some(lane) = self.by_name.get_mut((self.lane_of)(&key)) {
+            return lane.push_back((key, Instant::now()));
+        }
+        let name: Arc<str> = (self.lane_of)(&key).into();
+        self.turns.push_back(name.clone());
+        self.by_name.insert(name, [(key, Instant::now())].into());
+    }
+
+    pub fn pop(&mut self) -> Option<(T, Instant)> {
+        let name = self.turns.pop_front()?;
+        let lane = self.by_name.get_mut(&name)?;
+        let first = lane.pop_front();
+        if lane.is_empty() {
+            self.by_name.remove(&name);
+        } else {
+            self.turns.push_back(name);
+        }
+        self.len -= 1;
+        first
+    }
+}
