@@ -3,25 +3,28 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::quantity::Quantity;
 use api::selector::Selector;
-use client::Key;
 use client::kube;
 use client::queue::Outcome;
+use client::{Change, Key};
 use controllers::autoscaler::replicas::Reading;
 use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, lost, plan};
 use controllers::meta::Meta;
-use controllers::plan::{Target, Verb};
+use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS};
+use controllers::plan::{EventType, Plan, Target, Verb};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler, MetricIdentifier};
+use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::executor::Executor;
 use crate::informers::{Caches, Informers};
 use crate::request::{self, words};
+use crate::samples::Samples;
 use crate::scale;
 use crate::work::Work;
 
@@ -34,52 +37,99 @@ pub struct Autoscalers {
     pub caches: Caches,
     pub period: Duration,
     pub tolerance: f64,
-    pub memories: Mutex<HashMap<Key, Memory>>,
+    pub down_window: Duration,
+    pub samples: Samples,
+    pub known: Mutex<HashMap<Key, Known>>,
 }
 
+/// Of one autoscaler, since the last look at it.
+pub struct Known {
+    memory: Memory,
+    selector: Selector,
+}
+
+/// Its own status wakes nobody: the metrics would be the same, and pods that were just asked for be asked for again.
 pub fn watch(informers: &mut Informers, work: &Work) {
-    work.on_self(&mut informers.autoscalers);
+    let work = work.clone();
+    informers.autoscalers.on_change(move |change| {
+        if !matches!(change, Change::Updated { old, new } if old.spec == new.spec) {
+            work.add(Key::of(change.object().as_ref()));
+        }
+    });
 }
 
 impl Autoscalers {
     pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         let Some(hpa) = self.caches.autoscalers.get(&key).filter(|hpa| !hpa.deleting()) else {
-            self.memories.lock().remove(&key);
+            self.known.lock().remove(&key);
             return Outcome::Done;
         };
-        match self.scaled(&hpa).await {
-            Ok((target, scale)) => self.decide(&key, &hpa, &target, scale).await,
-            Err(why) => drop(self.executor.execute(&lost(&hpa, &why, Timestamp::now())).await),
+        let started = Instant::now();
+        let (plan, action) = match self.scaled(&hpa).await {
+            Ok((target, scale)) => match self.decide(&key, &hpa, &target, scale).await {
+                Some(decided) => decided,
+                None => return Outcome::Retry,
+            },
+            Err(why) => (lost(&hpa, &why, Timestamp::now()), "none"),
+        };
+        let failed = self.executor.execute(&plan).await.error.is_some();
+        let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
+        for sample in [AUTOSCALINGS.of(1), AUTOSCALING_DURATION.of(started.elapsed().as_secs_f64())] {
+            self.samples
+                .take(&sample.with("action", action).with("error", if is_troubled { "internal" } else { "none" }));
         }
         Outcome::After(self.period)
     }
 
-    async fn decide(&self, key: &Key, hpa: &HorizontalPodAutoscaler, target: &Target, mut scale: Value) {
-        let number = |pointer: &str| {
-            scale.pointer(pointer).and_then(Value::as_i64).and_then(|n| i32::try_from(n).ok()).unwrap_or_default()
-        };
-        let read = Scale { wanted: number("/spec/replicas"), current: number("/status/replicas") };
-        let text = scale["status"]["selector"].as_str().unwrap_or_default();
-        // One that selects nothing selects no pods here.
-        let selector = Selector::parse(text).ok().filter(|_| !text.is_empty()).unwrap_or_else(Selector::nothing);
-        let mut pods = self.caches.pods.list_in(&key.namespace);
-        pods.retain(|pod| selector.matches_opt(pod.meta().labels.as_ref()));
-        let usage = self.usage(&key.namespace, text).await;
-        let custom = self.custom(hpa, text).await;
-        let (usage, custom, tolerance) = (&usage, &custom, self.tolerance);
-        let observed = Observed { scale: &read, pods: &pods, usage, custom, tolerance };
-        let decision = {
-            let mut memories = self.memories.lock();
-            plan(hpa, &observed, memories.entry(key.clone()).or_default(), Timestamp::now())
-        };
+    /// Scales. Returns what is left to tell, and what was done; `None` if the scale has changed since it was read.
+    async fn decide(
+        &self,
+        key: &Key,
+        hpa: &HorizontalPodAutoscaler,
+        target: &Target,
+        mut scale: Value,
+    ) -> Option<(Plan, &'static str)> {
+        let number = |value: &Value| value["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or_default();
+        let read = Scale { wanted: number(&scale["spec"]), current: number(&scale["status"]) };
+        let selector = &scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
+        let (pods, claimants, before) = self.select(key, selector);
+        let (usage, custom) = (&self.usage(&key.namespace, selector).await, &self.custom(hpa, selector).await);
+        let (pods, claimants, tolerance) = (&pods, &claimants, self.tolerance);
+        let observed = Observed { scale: &read, pods, usage, custom, tolerance, selector, claimants, refusal: None };
+        let (mut memory, now) = (before.clone(), Timestamp::now());
+        let mut decision = plan(hpa, &observed, &mut memory, now);
         if let Some(replicas) = decision.replicas {
             scale["spec"]["replicas"] = replicas.into();
-            if let Err(error) = self.write(target, scale).await {
-                tracing::warn!(hpa = hpa.name(), %error, "cannot scale");
-                return;
+            match self.write(target, scale).await {
+                Ok(()) => {}
+                Err(kube::Error::Api(status)) if status.code == 409 => return None,
+                Err(error) => {
+                    memory = before;
+                    decision = plan(hpa, &Observed { refusal: Some(&words(&error)), ..observed }, &mut memory, now);
+                }
             }
         }
-        self.executor.execute(&decision.plan).await;
+        self.known.lock().entry(key.clone()).and_modify(|known| known.memory = memory);
+        let action = |replicas| if replicas > read.wanted { "scale_up" } else { "scale_down" };
+        Some((decision.plan, decision.replicas.map_or("none", action)))
+    }
+
+    /// Its pods, the autoscalers that select any of them, and what it remembers.
+    fn select(&self, key: &Key, selector: &str) -> (Vec<Arc<Pod>>, Vec<String>, Memory) {
+        // One that selects nothing selects no pods here.
+        let selector =
+            Selector::parse(selector).ok().filter(|_| !selector.is_empty()).unwrap_or_else(Selector::nothing);
+        let selects = |selector: &Selector, pod: &Pod| selector.matches_opt(pod.meta().labels.as_ref());
+        let mut pods = self.caches.pods.list_in(&key.namespace);
+        pods.retain(|pod| selects(&selector, pod));
+        let mut all = self.known.lock();
+        let memory = all.remove(key).map_or_else(|| Memory::new(self.down_window), |known| known.memory);
+        all.insert(key.clone(), Known { memory: memory.clone(), selector });
+        let near = all.iter().filter(|(other, _)| other.namespace == key.namespace);
+        let claimants = near.filter(|(_, known)| pods.iter().any(|pod| selects(&known.selector, pod)));
+        let mut claimants = Vec::from_iter(claimants.map(|(other, _)| other.to_string()));
+        claimants.sort();
+        (pods, claimants, memory)
     }
 
     async fn get(&self, path: &str) -> Result<Value, kube::Error> {

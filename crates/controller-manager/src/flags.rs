@@ -59,6 +59,9 @@ pub struct Args {
     /// Networks for pods, one per address family, comma separated
     #[arg(long, value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
+    /// Networks of Services, comma separated: no node is given a share of them
+    #[arg(long, value_delimiter = ',')]
+    pub service_cluster_ip_range: Vec<IpNet>,
     /// Addresses for Services of type LoadBalancer, as networks or `FIRST-LAST`; kube-podnet needs the same. Without them
     /// somebody else has to give some
     #[arg(long, value_delimiter = ',')]
@@ -123,6 +126,9 @@ pub struct Args {
     /// How often autoscalers look at metrics
     #[arg(long, value_parser = duration, default_value = "15s")]
     pub horizontal_pod_autoscaler_sync_period: Duration,
+    /// How long autoscalers keep to their highest recommendation, unless their behaviour says otherwise
+    #[arg(long, value_parser = duration, default_value = "5m0s")]
+    pub horizontal_pod_autoscaler_downscale_stabilization: Duration,
     /// How far use may be from its target, as a share of it, before autoscalers act
     #[arg(long, default_value_t = 0.1)]
     pub horizontal_pod_autoscaler_tolerance: f64,
@@ -159,6 +165,8 @@ pub struct Args {
     /// How often all that quotas limit is counted anew, whether or not something has changed
     #[arg(long, value_parser = duration, default_value = "5m0s")]
     pub resource_quota_sync_period: Duration,
+    #[command(flatten)]
+    pub delegation: client::delegation::Args,
     #[command(flatten)]
     pub log: LogArgs,
 }

@@ -44,6 +44,7 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let as_accounts = || client::connect_accounts(&flags.kubeconfig, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
+    flags.delegation.guard(&health, NAME)?;
     serving::start(&flags, &health, &token).await?;
     let manager = Manager::new(client.clone(), flags.clone(), &health).with_accounts(accounts);
     daemon::notify::ready();

@@ -219,7 +219,9 @@ impl Manager {
                 caches: caches.clone(),
                 period: self.flags.horizontal_pod_autoscaler_sync_period,
                 tolerance: self.flags.horizontal_pod_autoscaler_tolerance,
-                memories: Default::default(),
+                down_window: self.flags.horizontal_pod_autoscaler_downscale_stabilization,
+                samples: self.samples.clone(),
+                known: Default::default(),
             };
             (work, Arc::new(autoscalers))
         })

@@ -47,6 +47,8 @@ struct Item {
 #[derive(Deserialize)]
 struct ItemMeta {
     #[serde(default)]
+    name: String,
+    #[serde(default)]
     finalizers: Vec<String>,
 }
 
@@ -127,12 +129,18 @@ impl Namespaces {
         let collection =
             Target { kind: served.kind.clone(), namespace: Some(namespace.to_owned()), name: String::new() };
         let client = self.executor.client();
-        if list(client, &collection).await?.is_empty() {
+        let found = list(client, &collection).await?;
+        if found.is_empty() {
             return Ok(());
         }
-        if served.can(&["deletecollection"]) {
-            let request = request::build(&collection, &delete_all()).map_err(kube::Error::HttpError)?;
-            client.request::<serde_json::Value>(request).await?;
+        let one_by_one = found.into_iter().map(|item| Target { name: item.metadata.name, ..collection.clone() });
+        let targets = if served.can(&["deletecollection"]) { vec![collection.clone()] } else { one_by_one.collect() };
+        for target in targets {
+            let request = request::build(&target, &delete_all()).map_err(kube::Error::HttpError)?;
+            match client.request::<serde_json::Value>(request).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                answer => drop(answer?),
+            }
         }
         let remaining = list(client, &collection).await?;
         if !remaining.is_empty() {

@@ -1,6 +1,6 @@
 //! Runs a controller: a queue of keys, workers that plan and execute, and the metrics of both.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,10 +14,12 @@ use daemon::CancellationToken;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::executor::{Error, Executor};
@@ -54,71 +56,94 @@ struct Name {
 /// Upstream's `workqueue_*`.
 #[derive(Clone)]
 pub struct Metrics {
-    depth: Family<Name, Gauge>,
     adds: Family<Name, Counter>,
     retries: Family<Name, Counter>,
     duration: Family<Name, Histogram, fn() -> Histogram>,
+    waited: Family<Name, Histogram, fn() -> Histogram>,
+    queues: Queues,
 }
 
 impl Metrics {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
         let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(1e-6, 10.0, 9));
         let this = Self {
-            depth: Family::default(),
             adds: Family::default(),
             retries: Family::default(),
             duration: Family::new_with_constructor(buckets),
+            waited: Family::new_with_constructor(buckets),
+            queues: Queues::default(),
         };
         metrics.register(|registry| {
-            registry.register("workqueue_depth", "Current depth of workqueue", this.depth.clone());
-            registry.register("workqueue_adds", "Total number of adds handled by workqueue", this.adds.clone());
-            registry.register(
-                "workqueue_retries",
-                "Total number of retries handled by workqueue",
-                this.retries.clone(),
-            );
-            let help = "How long in seconds processing an item from workqueue takes.";
-            registry.register("workqueue_work_duration_seconds", help, this.duration.clone());
+            registry.register("workqueue_adds", "Keys that were added", this.adds.clone());
+            registry.register("workqueue_retries", "Keys that failed and come again", this.retries.clone());
+            registry.register("workqueue_work_duration_seconds", "How long a key was worked on", this.duration.clone());
+            registry.register("workqueue_queue_duration_seconds", "How long it waited before", this.waited.clone());
+            registry.register_collector(Box::new(this.queues.clone()));
         });
         this
     }
 }
 
-/// A queue with its metrics; cheap to clone.
+/// They are looked at when somebody asks.
+#[derive(Clone, Debug, Default)]
+struct Queues(Arc<Mutex<BTreeMap<&'static str, Queue<Key>>>>);
+
+type Reading = (&'static str, &'static str, fn(&Queue<Key>) -> f64);
+
+const READINGS: [Reading; 3] = [
+    ("workqueue_depth", "Keys that wait", |queue| queue.depth() as f64),
+    ("workqueue_unfinished_work_seconds", "For how long all keys under way have been", |queue| {
+        queue.under_way().iter().sum::<Duration>().as_secs_f64()
+    }),
+    ("workqueue_longest_running_processor_seconds", "For how long the oldest of them has been", |queue| {
+        queue.under_way().into_iter().max().unwrap_or_default().as_secs_f64()
+    }),
+];
+
+impl Collector for Queues {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        for (metric, help, read) in READINGS {
+            let mut family = encoder.encode_descriptor(metric, help, None, MetricType::Gauge)?;
+            for (name, queue) in self.0.lock().iter() {
+                ConstGauge::new(read(queue)).encode(family.encode_family(&Name { name })?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A queue in which namespaces take turns, with its metrics; cheap to clone.
 #[derive(Clone)]
 pub struct Work {
     pub queue: Queue<Key>,
-    depth: Gauge,
     adds: Counter,
     retries: Counter,
     duration: Histogram,
+    waited: Histogram,
 }
 
 impl Work {
     pub fn new(name: &'static str, metrics: &Metrics) -> Self {
+        let queue = Queue::in_lanes(|key: &Key| &key.namespace);
+        metrics.queues.0.lock().insert(name, queue.clone());
         let name = Name { name };
         Self {
-            queue: Queue::new(),
-            depth: metrics.depth.get_or_create_owned(&name),
+            queue,
             adds: metrics.adds.get_or_create_owned(&name),
             retries: metrics.retries.get_or_create_owned(&name),
             duration: metrics.duration.get_or_create_owned(&name),
+            waited: metrics.waited.get_or_create_owned(&name),
         }
     }
 
     pub fn add(&self, key: Key) {
         self.adds.inc();
         self.queue.add(key);
-        self.measure();
     }
 
     pub fn add_after(&self, key: Key, delay: Duration) {
         self.adds.inc();
         self.queue.add_after(key, delay);
-    }
-
-    fn measure(&self) {
-        self.depth.set(i64::try_from(self.queue.depth()).unwrap_or(i64::MAX));
     }
 
     /// Works with `workers` tasks until the token is cancelled.
@@ -131,11 +156,11 @@ impl Work {
         let timed = move |key: Key| {
             let (this, sync) = (this.clone(), sync.clone());
             async move {
-                this.measure();
+                this.waited.observe(this.queue.waited(&key).unwrap_or_default().as_secs_f64());
                 let started = Instant::now();
                 let outcome = sync(key).await;
                 this.duration.observe(started.elapsed().as_secs_f64());
-                if outcome == Outcome::Retry {
+                if matches!(outcome, Outcome::Retry | Outcome::RetryWithin(_)) {
                     this.retries.inc();
                 }
                 outcome
@@ -232,7 +257,10 @@ impl Runner {
                 self.failures.lock().remove(&key);
                 plan.requeue_after.map_or(Outcome::Done, Outcome::After)
             }
-            Some(error) => self.failed(key, &error),
+            Some(error) => match (self.failed(key, &error), plan.requeue_after) {
+                (Outcome::Retry, Some(due)) => Outcome::RetryWithin(due.max(CATCH_UP)),
+                (outcome, due) => due.map_or(outcome, Outcome::After),
+            },
         }
     }
 

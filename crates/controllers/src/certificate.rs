@@ -15,6 +15,7 @@ use crate::plan::{Guard, Op, Plan};
 const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
+const OTHER_USAGES: &str = "usages did not match the usages that the signer allows";
 /// Shorter ones are not made.
 const LEAST: SignedDuration = SignedDuration::from_mins(10);
 const KEPT_DONE: SignedDuration = SignedDuration::from_hours(1);
@@ -41,14 +42,17 @@ fn only(usages: &[String], needed: &str) -> Option<&'static str> {
     let allowed =
         |usage: &String| matches!(usage.as_str(), "digital signature" | "key encipherment") || usage == needed;
     let fits = usages.iter().all(allowed) && usages.iter().any(|usage| usage == needed);
-    (!fits).then_some("usages did not match the usages that the signer allows")
+    (!fits).then_some(OTHER_USAGES)
 }
 
 fn client(_: &Subject, usages: &[String]) -> Option<&'static str> {
     only(usages, "client auth")
 }
 
-fn kubelet(subject: &Subject) -> Option<&'static str> {
+fn kubelet(subject: &Subject, usages: &[String]) -> Option<&'static str> {
+    if usages.iter().all(|usage| usage != "digital signature") {
+        return Some(OTHER_USAGES);
+    }
     if subject.organizations != [NODES] {
         return Some("subject organization is not system:nodes");
     }
@@ -57,7 +61,7 @@ fn kubelet(subject: &Subject) -> Option<&'static str> {
 
 fn kubelet_client(subject: &Subject, usages: &[String]) -> Option<&'static str> {
     let named = (subject.hosts + subject.others > 0).then_some("subject alternative names are not allowed");
-    kubelet(subject).or(named).or_else(|| only(usages, "client auth"))
+    kubelet(subject, usages).or(named).or_else(|| only(usages, "client auth"))
 }
 
 fn kubelet_serving(subject: &Subject, usages: &[String]) -> Option<&'static str> {
@@ -66,7 +70,7 @@ fn kubelet_serving(subject: &Subject, usages: &[String]) -> Option<&'static str>
         (_, 0) => None,
         _ => Some("email and URI subjectAltNames are not allowed"),
     };
-    kubelet(subject).or(names).or_else(|| only(usages, "server auth"))
+    kubelet(subject, usages).or(names).or_else(|| only(usages, "server auth"))
 }
 
 fn condition<'c>(of: &'c CertificateSigningRequest, kind: &str) -> Option<&'c CertificateSigningRequestCondition> {
@@ -169,6 +173,10 @@ pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
     let since = |condition: &CertificateSigningRequestCondition| condition.last_update_time.as_ref().map(|at| at.0);
     let decided = ["Approved", "Denied", "Failed"].into_iter().filter_map(|kind| condition(request, kind)).next_back();
     let due = match decided {
+        // Its signer may be slow.
+        Some(decided) if decided.type_ == "Approved" && !is_issued(request) => {
+            since(decided).unwrap_or_else(|| request.created()) + KEPT_PENDING
+        }
         Some(decided) => since(decided).unwrap_or_else(|| request.created()) + KEPT_DONE,
         None => request.created() + KEPT_PENDING,
     };
@@ -208,7 +216,7 @@ mod tests {
     }
 
     fn request(signer: &str, text: &str, conditions: Value) -> CertificateSigningRequest {
-        let spec = json!({"signerName": format!("kubernetes.io/{signer}"), "usages": ["client auth"], "request": "",
+        let spec = json!({"signerName": format!("kubernetes.io/{signer}"), "usages": ["digital signature", "client auth"], "request": "",
             "expirationSeconds": 7200});
         let metadata = json!({"name": "r", "creationTimestamp": "1970-01-01T00:00:00Z"});
         let mut made: CertificateSigningRequest =
@@ -279,6 +287,8 @@ mod tests {
         let denied = || json!([{"type": "Denied", "status": "True", "lastUpdateTime": "1970-01-01T01:00:00Z"}]);
         check(denied(), 1, false);
         check(denied(), 2, true);
+        check(json!([{"type": "Approved", "status": "True"}]), 23, false);
+        check(json!([{"type": "Approved", "status": "True"}]), 24, true);
         check(json!([]), 23, false);
         check(json!([]), 24, true);
     }

@@ -153,8 +153,12 @@ impl View<'_> {
                 if let Some(due) = self.latest_due(&schedule, &zone) {
                     self.start(due);
                 }
-                if let Some(next) = schedule.next(self.now, &zone) {
-                    self.plan.requeue_at(next, self.now);
+                match schedule.next(self.now, &zone) {
+                    Some(next) => self.plan.requeue_at(next, self.now),
+                    None => {
+                        let message = format!("invalid schedule: {} : it is never due", self.spec.schedule);
+                        self.plan.events.push(warning(&self.about, "InvalidSchedule", message));
+                    }
                 }
             }
         }
@@ -254,7 +258,7 @@ impl View<'_> {
     fn in_zone(&self, due: Timestamp) -> String {
         let zone = self.spec.time_zone.as_deref().and_then(|name| time_zone(name).ok());
         match zone {
-            Some(zone) => due.to_zoned(zone).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string(),
+            Some(zone) => due.to_zoned(zone).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string().replace("+00:00", "Z"),
             None => due.to_string(),
         }
     }

@@ -38,7 +38,6 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let pods: Vec<&Arc<Pod>> = observed
         .pods
         .iter()
-        .filter(|pod| !pods::is_terminal(pod))
         .filter(|pod| spec.selector.as_ref().is_some_and(|s| selector::matches(s, pod.meta().labels.as_ref())))
         .collect();
     if pods.is_empty() {
@@ -47,7 +46,8 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let disrupted = still_disrupted(budget, &pods, now, &mut plan);
     let status = match numbers(observed, &pods, &mut plan) {
         Ok(numbers) => {
-            let is_healthy = |pod: &Pod| !pod.deleting() && pods::is_ready(pod) && !disrupted.contains_key(pod.name());
+            let is_healthy =
+                |pod: &Pod| pods::is_active(pod) && pods::is_ready(pod) && !disrupted.contains_key(pod.name());
             let healthy = i32::try_from(pods.iter().filter(|pod| is_healthy(pod)).count()).unwrap_or(i32::MAX);
             build(budget, healthy, &numbers, disrupted, now)
         }
@@ -55,11 +55,11 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
             let message = format!("Failed to calculate the number of expected pods: {why}");
             plan.events.push(warning(&reference(budget), "CalculateExpectedPodCountFailed", message));
             plan.requeue(ASK_AGAIN);
-            // Unknown is treated as none allowed.
-            let none = build(budget, 0, &Numbers { expected: 0, desired: 0 }, disrupted, now);
+            // None is allowed; what was known last stays.
             PodDisruptionBudgetStatus {
                 conditions: Some(conditions(budget, ["False", "SyncFailed", &why], now)),
-                ..none
+                disruptions_allowed: Some(0),
+                ..budget.status.clone().unwrap_or_default()
             }
         }
     };
@@ -204,12 +204,14 @@ mod tests {
     #[test]
     fn a_bare_pod_is_passed_over_and_an_unknown_owner_is_not() {
         let spec = json!({"selector": {}, "maxUnavailable": 1});
-        let budget: PodDisruptionBudget = object(json!({"metadata": {"name": "b"}, "spec": spec}));
+        let budget: PodDisruptionBudget =
+            object(json!({"metadata": {"name": "b"}, "spec": spec, "status": {"expectedPods": 1}}));
         let pods = [crate::testing::pod("p", "o", json!({}), "Running", true), Arc::default()];
         for (scale, reason) in [(Some(1), "SufficientPods"), (None, "SyncFailed")] {
             let scale = |_: &OwnerReference| Some(("o".to_owned(), scale?));
             let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
             assert_eq!(status(&plan).expect("written")["conditions"][0]["reason"], reason);
+            assert_eq!(status(&plan).expect("written")["expectedPods"], 1);
             assert_eq!(plan.events[0].reason, "UnmanagedPods");
         }
     }

@@ -3,9 +3,10 @@
 //! Writes are few: endpoints stay in the slice they are in; newcomers fill slices that change anyway, then one with
 //! room, then new ones. Pods being deleted stay listed, as terminating, until they are gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone,
@@ -45,12 +46,16 @@ pub fn plan(observed: &Observed) -> Plan {
         return plan;
     }
     let families = families(service);
-    for slice in observed.slices.iter().filter(|slice| !families.contains(&slice.address_type)) {
-        plan.push(delete(service, slice));
-    }
+    // Those of an earlier Service of this name would outlive this one.
+    let is_own =
+        |slice: &Arc<EndpointSlice>| slice.controlled_by(service.uid()) && families.contains(&slice.address_type);
+    let (own, others): (Vec<_>, Vec<_>) = observed.slices.iter().cloned().partition(is_own);
+    plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     for family in families {
-        plan_family(observed, &family, &mut plan);
+        plan_family(&Observed { slices: &own, ..*observed }, &family, &mut plan);
     }
+    // An endpoint that moves is in two slices for a moment, not in none.
+    plan.ops.sort_by_key(Op::is_delete);
     plan
 }
 
@@ -70,11 +75,17 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
     }
     if topology::is_auto(observed.service) {
         share_out(observed, family, &mut wanted, plan);
+    } else if is_hinted(observed, family)
+        && observed.service.spec.iter().all(|spec| spec.traffic_distribution.is_none())
+    {
+        let message = format!("Topology Aware Hints has been disabled, addressType: {family}");
+        plan.events.push(warning(&reference(observed.service), "TopologyAwareHintsDisabled", message));
     }
     let mut existing: BTreeMap<Vec<Port>, Vec<&Arc<EndpointSlice>>> = BTreeMap::new();
     for slice in observed.slices.iter().filter(|slice| slice.address_type == family && !slice.deleting()) {
         existing.entry(ports_of(slice)).or_default().push(slice);
     }
+    let trigger_time = trigger_time(observed, family, &wanted);
     if wanted.is_empty() {
         // A Service without endpoints has one empty slice, which says that this is known.
         wanted.insert(existing.keys().next().cloned().unwrap_or_default(), Endpoints::new());
@@ -86,17 +97,33 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
     }
     for (ports, endpoints) in wanted {
         let slices = existing.remove(&ports).unwrap_or_default();
-        pack(observed.service, family, &ports, endpoints, &slices, plan);
+        pack(&Shape { service: observed.service, family, ports: &ports, trigger_time }, endpoints, &slices, plan);
     }
+}
+
+fn trigger_time(observed: &Observed, family: &str, wanted: &BTreeMap<Vec<Port>, Endpoints>) -> Option<Timestamp> {
+    fn serving<'a>(endpoints: impl Iterator<Item = &'a Endpoint>) -> HashSet<&'a str> {
+        let serving = endpoints.filter(|of| of.conditions.as_ref().is_some_and(|is| is.serving == Some(true)));
+        serving.filter_map(|endpoint| endpoint.target_ref.as_ref()?.uid.as_deref()).collect()
+    }
+    let of_family = observed.slices.iter().filter(|slice| slice.address_type == family);
+    let before = serving(of_family.flat_map(|slice| slice.endpoints.iter().flatten()));
+    let turned = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
+        pods::is_ready(pod) != before.contains(pod.uid()) && wanted.values().any(|of| of.contains_key(pod.uid()))
+    });
+    service_pods::trigger_time(observed.slices.is_empty().then_some(observed.service), turned)
+}
+
+fn is_hinted(observed: &Observed, family: &str) -> bool {
+    let of_family = observed.slices.iter().filter(|slice| slice.address_type == family);
+    of_family.flat_map(|slice| slice.endpoints.iter().flatten()).any(|endpoint| endpoint.hints.is_some())
 }
 
 fn share_out(observed: &Observed, family: &str, wanted: &mut BTreeMap<Vec<Port>, Endpoints>, plan: &mut Plan) {
     let mut endpoints: Vec<&mut Endpoint> = wanted.values_mut().flat_map(Endpoints::values_mut).collect();
-    let of_family = observed.slices.iter().filter(|slice| slice.address_type == family);
-    let hinted = of_family.flat_map(|slice| slice.endpoints.iter().flatten()).any(|endpoint| endpoint.hints.is_some());
     let about = reference(observed.service);
     match topology::hint(&mut endpoints, &(observed.nodes)()) {
-        Ok(()) if hinted => {}
+        Ok(()) if is_hinted(observed, family) => {}
         Ok(()) => {
             let message = format!("Topology Aware Hints has been enabled, addressType: {family}");
             plan.events.push(normal(&about, "TopologyAwareHintsEnabled", message));
@@ -115,14 +142,16 @@ struct Draft<'a> {
     changed: bool,
 }
 
-fn pack(
-    service: &Service,
-    family: &str,
-    ports: &[Port],
-    mut wanted: Endpoints,
-    slices: &[&Arc<EndpointSlice>],
-    plan: &mut Plan,
-) {
+/// What the slices have in common that endpoints are packed into.
+struct Shape<'a> {
+    service: &'a Service,
+    family: &'a str,
+    ports: &'a [Port],
+    trigger_time: Option<Timestamp>,
+}
+
+fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
+    let service = shape.service;
     let mut drafts: Vec<Draft> = slices.iter().map(|slice| keep(slice, &mut wanted)).collect();
     let mut fresh: Vec<Endpoint> = wanted.into_values().collect();
     for draft in &mut drafts {
@@ -144,14 +173,14 @@ fn pack(
         if draft.endpoints.is_empty() && !(lonely && index == 0) {
             plan.push(delete(service, draft.slice));
         } else if draft.changed {
-            plan.push(updated(service, draft));
+            plan.push(updated(shape, draft));
         }
     }
     if drafts.is_empty() && fresh.is_empty() {
-        plan.push(created(service, family, ports, &[]));
+        plan.push(created(shape, &[]));
     }
     for chunk in fresh.chunks(MAX_ENDPOINTS) {
-        plan.push(created(service, family, ports, chunk));
+        plan.push(created(shape, chunk));
     }
 }
 
@@ -236,14 +265,14 @@ fn labels(service: &Service) -> Labels {
     labels
 }
 
-fn created(service: &Service, family: &str, ports: &[Port], endpoints: &[Endpoint]) -> Op {
+fn created(&Shape { service, family, ports, trigger_time }: &Shape, endpoints: &[Endpoint]) -> Op {
     let convert = |port: &Port| EndpointPort {
         name: Some(port.name.clone()),
         protocol: Some(port.protocol.clone()),
         port: Some(port.number),
         app_protocol: port.app_protocol.clone(),
     };
-    let slice = EndpointSlice {
+    let mut slice = EndpointSlice {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", service.name())),
             namespace: service.meta().namespace.clone(),
@@ -255,12 +284,14 @@ fn created(service: &Service, family: &str, ports: &[Port], endpoints: &[Endpoin
         endpoints: Some(endpoints.to_vec()),
         ports: (!ports.is_empty()).then(|| ports.iter().map(convert).collect()),
     };
+    service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
     failing(Op::create(&slice).counted([SLICE_CHANGES.of(1).with("operation", "create")]), service)
 }
 
-fn updated(service: &Service, draft: &Draft) -> Op {
+fn updated(&Shape { service, trigger_time, .. }: &Shape, draft: &Draft) -> Op {
     let mut slice = EndpointSlice { endpoints: Some(draft.endpoints.clone()), ..(**draft.slice).clone() };
     slice.metadata.labels = Some(labels(service));
+    service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
     failing(Op::update(&slice).counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
 }
 
@@ -393,5 +424,32 @@ mod tests {
             let slices = created(&plan(&Observed { service, slices: &[], pods, node: &|_| None, nodes: &Vec::new }));
             assert_eq!(slices[0].endpoints.iter().flatten().count(), expected);
         }
+    }
+
+    #[test]
+    fn a_write_says_when_that_happened_which_it_is_for() {
+        let mut service = service(json!({}));
+        service.metadata.creation_timestamp = Some(crate::meta::time(crate::testing::at(60)));
+        let mut slices = Vec::new();
+        let mut after = |pods: &[Arc<Pod>]| {
+            let written: EndpointSlice = crate::testing::written(run(&service, &slices, pods).ops.first()?);
+            slices = vec![Arc::new(written)];
+            Some(slices[0].annotation(service_pods::LAST_CHANGE).unwrap_or_default().to_owned())
+        };
+        assert_eq!(after(&[pod(1, false)]).as_deref(), Some("1970-01-01T00:01:00Z"));
+        assert_eq!(after(&[pod(1, true)]).as_deref(), Some("1970-01-01T00:00:00Z"));
+        assert_eq!(after(&[pod(1, true)]), None);
+        assert_eq!(after(&[]).as_deref(), Some(""));
+    }
+
+    #[test]
+    fn what_another_service_has_left_is_replaced() {
+        let (mut service, pods) = (service(json!({})), [pod(1, true)]);
+        let slices = created(&run(&service, &[], &pods));
+        service.metadata.uid = Some("anew".into());
+        assert_eq!(
+            writes(&run(&service, &slices, &pods)),
+            ["create endpointslices/web-", "delete endpointslices/web-0"]
+        );
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Only Endpoints of a Service without a selector are mirrored; the pods behind a selector have slices of their own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
@@ -9,10 +10,11 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME};
-use crate::endpoints::{LAST_APPLIED, LAST_CHANGE};
+use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
+use crate::metrics::MIRROR_CHANGES;
 use crate::plan::{Op, Plan, reference, warning};
-use crate::service_pods::HEADLESS_LABEL;
+use crate::service_pods::LAST_CHANGE;
 
 pub const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -35,17 +37,21 @@ pub fn plan(observed: &Observed) -> Plan {
             let alike =
                 |slice: &&Arc<EndpointSlice>| slice.address_type == wanted.address_type && slice.ports == wanted.ports;
             let op = match left.iter().position(alike) {
-                None => Op::create(&wanted),
-                Some(at) => match updated(left.swap_remove(at), wanted) {
-                    Some(changed) => Op::update(&changed),
+                None => counted(Op::create(&wanted), "create"),
+                Some(at) => match updated(left.remove(at), wanted) {
+                    Some(changed) => counted(Op::update(&changed), "update"),
                     None => continue,
                 },
             };
             plan.push(failing(op, endpoints));
         }
     }
-    plan.ops.extend(left.into_iter().map(|slice| Op::delete(slice.as_ref())));
+    plan.ops.extend(left.into_iter().map(|slice| counted(Op::delete(slice.as_ref()), "delete")));
     plan
+}
+
+fn counted(op: Op, operation: &str) -> Op {
+    op.counted([MIRROR_CHANGES.of(1).with("operation", operation)])
 }
 
 fn is_mirrored(endpoints: &Endpoints, service: Option<&Service>) -> bool {
@@ -56,33 +62,50 @@ fn is_mirrored(endpoints: &Endpoints, service: Option<&Service>) -> bool {
         && service.is_some_and(unselective)
 }
 
-/// One slice per subset and address family.
+/// The addresses that offer the same ports, by their text.
+type Offer = (Vec<EndpointPort>, BTreeMap<String, Endpoint>);
+
+/// One slice per set of ports and address family, as far as a slice holds.
 fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
-    let subsets = endpoints.subsets.iter().flatten();
-    subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|family| slice(endpoints, subset, family))).flatten().collect()
+    let mut slices = Vec::new();
+    for ((ports, all), family) in offers(endpoints).iter().flat_map(|offer| [(offer, "IPv4"), (offer, "IPv6")]) {
+        let of_family = all.iter().filter(|(ip, _)| ip.contains(':') == (family == "IPv6")).map(|(_, it)| it.clone());
+        slices.extend(Vec::from_iter(of_family).chunks(MAX_PER_SUBSET).map(|chunk| EndpointSlice {
+            metadata: metadata(endpoints),
+            address_type: family.to_owned(),
+            endpoints: Some(chunk.to_vec()),
+            ports: Some(ports.clone()).filter(|ports| !ports.is_empty()),
+        }));
+    }
+    slices
 }
 
-fn slice(endpoints: &Endpoints, subset: &EndpointSubset, family: &str) -> Option<EndpointSlice> {
-    let of_family = |address: &&EndpointAddress| address.ip.contains(':') == (family == "IPv6");
-    let of = |list: &Option<Vec<EndpointAddress>>, ready: bool| {
-        let addresses = list.iter().flatten().filter(of_family);
-        addresses.map(|address| endpoint(address, ready)).collect::<Vec<_>>()
-    };
-    let mut all = of(&subset.addresses, true);
-    all.extend(of(&subset.not_ready_addresses, false));
-    all.truncate(MAX_PER_SUBSET);
-    let ports = subset.ports.iter().flatten().map(|port| EndpointPort {
+fn offers(endpoints: &Endpoints) -> Vec<Offer> {
+    let mut offers: Vec<Offer> = Vec::new();
+    for subset in endpoints.subsets.iter().flatten() {
+        let ports = ports(subset);
+        let at = offers.iter().position(|(known, _)| *known == ports).unwrap_or_else(|| {
+            offers.push((ports, BTreeMap::new()));
+            offers.len() - 1
+        });
+        let ready = subset.addresses.iter().flatten().map(|address| (address, true));
+        let others = subset.not_ready_addresses.iter().flatten().map(|address| (address, false));
+        for (address, ready) in ready.chain(others).take(MAX_PER_SUBSET) {
+            offers[at].1.entry(address.ip.clone()).or_insert_with(|| endpoint(address, ready));
+        }
+    }
+    offers
+}
+
+fn ports(subset: &EndpointSubset) -> Vec<EndpointPort> {
+    let mut ports = Vec::from_iter(subset.ports.iter().flatten().map(|port| EndpointPort {
         name: Some(port.name.clone().unwrap_or_default()),
         port: Some(port.port),
         protocol: Some(port.protocol.clone().unwrap_or_else(|| "TCP".into())),
         app_protocol: port.app_protocol.clone(),
-    });
-    (!all.is_empty()).then(|| EndpointSlice {
-        metadata: metadata(endpoints),
-        address_type: family.to_owned(),
-        endpoints: Some(all),
-        ports: Some(ports.collect::<Vec<_>>()).filter(|ports| !ports.is_empty()),
-    })
+    }));
+    ports.sort_by(|a, b| a.name.cmp(&b.name));
+    ports
 }
 
 fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
@@ -98,7 +121,6 @@ fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
 
 fn metadata(endpoints: &Endpoints) -> ObjectMeta {
     let mut labels = endpoints.meta().labels.clone().unwrap_or_default();
-    labels.remove(HEADLESS_LABEL);
     labels.insert(SERVICE_NAME.into(), endpoints.name().to_owned());
     labels.insert(MANAGED_BY.into(), CONTROLLER.into());
     let mut annotations = endpoints.meta().annotations.clone().unwrap_or_default();
@@ -204,5 +226,15 @@ mod tests {
         let slices = made(&run(&endpoints(json!({}), both()), &service(Value::Null), &[]));
         let orphaned = plan(&Observed { endpoints: None, service: None, slices: &slices });
         assert_eq!(writes(&orphaned).len(), 2);
+    }
+
+    #[test]
+    fn subsets_of_the_same_ports_are_one_and_labels_stay() {
+        let subset = |ips: [&str; 2]| json!({"addresses": ips.map(|ip| json!({"ip": ip})), "ports": [{"port": 80}]});
+        let headless = crate::service_pods::HEADLESS_LABEL;
+        let subsets = json!([subset(["10.9.0.1", "10.9.0.2"]), subset(["10.9.0.2", "10.9.0.3"])]);
+        let slices = made(&run(&endpoints(json!({"labels": {headless: ""}}), subsets), &service(Value::Null), &[]));
+        let shapes = slices.iter().map(|slice| (slice.endpoints.iter().flatten().count(), slice.label(headless)));
+        assert_eq!(Vec::from_iter(shapes), [(3, Some(""))]);
     }
 }

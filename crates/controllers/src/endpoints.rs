@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -16,7 +17,6 @@ const MAX_ADDRESSES: usize = 1000;
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const CONTROLLER: &str = "endpoint-controller";
-pub const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 pub struct Observed<'a> {
@@ -46,13 +46,26 @@ pub fn plan(observed: &Observed) -> Plan {
         return plan;
     }
     let (subsets, truncated) = subsets(service, observed.pods);
-    let wanted = wanted(service, observed.endpoints, subsets, truncated);
-    match observed.endpoints {
-        None => plan.push(Op::create(&wanted)),
-        Some(current) if *current != wanted => plan.push(Op::update(&wanted)),
-        Some(_) => {}
+    let mut wanted = wanted(service, observed.endpoints, subsets, truncated);
+    if observed.endpoints != Some(&wanted) {
+        let time = trigger_time(service, observed, &wanted);
+        service_pods::set_trigger_time(&mut wanted.metadata, time);
+        plan.push(if observed.endpoints.is_some() { Op::update(&wanted) } else { Op::create(&wanted) });
     }
     plan
+}
+
+fn trigger_time(service: &Service, observed: &Observed, wanted: &Endpoints) -> Option<Timestamp> {
+    fn ready(endpoints: &Endpoints) -> BTreeSet<&str> {
+        let addresses = endpoints.subsets.iter().flatten().flat_map(|subset| subset.addresses.iter().flatten());
+        addresses.filter_map(|address| address.target_ref.as_ref()?.uid.as_deref()).collect()
+    }
+    let (before, after) = (observed.endpoints.map(ready).unwrap_or_default(), ready(wanted));
+    let turned = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
+        let is_listed = after.contains(pod.uid());
+        is_listed != before.contains(pod.uid()) && is_listed == pods::is_ready(pod)
+    });
+    service_pods::trigger_time(observed.endpoints.is_none().then_some(service), turned)
 }
 
 fn wanted(service: &Service, current: Option<&Endpoints>, subsets: Vec<EndpointSubset>, cut: bool) -> Endpoints {
@@ -65,7 +78,6 @@ fn wanted(service: &Service, current: Option<&Endpoints>, subsets: Vec<EndpointS
     }
     let mut annotations = current.and_then(|endpoints| endpoints.meta().annotations.clone()).unwrap_or_default();
     annotations.remove(OVER_CAPACITY);
-    annotations.remove(LAST_CHANGE);
     if cut {
         annotations.insert(OVER_CAPACITY.into(), "truncated".into());
     }
@@ -184,5 +196,21 @@ mod tests {
         let crate::plan::Verb::Create(value) = &plan.ops[0].verb else { panic!("created") };
         assert_eq!(value["subsets"][0]["addresses"].as_array().map(Vec::len), Some(1000));
         assert_eq!(value["metadata"]["annotations"][OVER_CAPACITY], "truncated");
+    }
+
+    #[test]
+    fn a_write_says_when_that_happened_which_it_is_for() {
+        let mut service = service();
+        service.metadata.creation_timestamp = Some(crate::meta::time(crate::testing::at(60)));
+        let mut current: Option<Endpoints> = None;
+        let mut after = |pods: &[Arc<Pod>]| {
+            let plan = plan(&Observed { service: Some(&service), endpoints: current.as_ref(), pods });
+            let written: Endpoints = crate::testing::written(plan.ops.first()?);
+            Some(current.insert(written).annotation(service_pods::LAST_CHANGE).unwrap_or_default().to_owned())
+        };
+        assert_eq!(after(&[pod("a", "10.0.0.1", false)]).as_deref(), Some("1970-01-01T00:01:00Z"));
+        assert_eq!(after(&[pod("a", "10.0.0.1", true)]).as_deref(), Some("1970-01-01T00:00:00Z"));
+        assert_eq!(after(&[pod("a", "10.0.0.1", true)]), None);
+        assert_eq!(after(&[]).as_deref(), Some(""));
     }
 }

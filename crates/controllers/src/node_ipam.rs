@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
 use crate::meta::Meta;
+use crate::metrics::NODE_NETWORKS;
 use crate::plan::{EventType, Op, PatchType, Plan, Target, reference};
 
 /// One cluster network and the size of a node's share of it.
@@ -54,6 +55,8 @@ pub struct Observed<'a> {
     pub node: &'a Node,
     pub nodes: &'a [Arc<Node>],
     pub pools: &'a [Pool],
+    /// The Services' ranges, which may lie within the pools.
+    pub services: &'a [IpNet],
 }
 
 pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
@@ -64,8 +67,12 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     }
     let name = observed.node.name();
     if !reserved.contains_key(name) {
-        let taken: Vec<IpNet> =
-            observed.nodes.iter().flat_map(|node| cidrs(node)).chain(reserved.values().flatten().copied()).collect();
+        let taken: Vec<IpNet> = observed
+            .nodes
+            .iter()
+            .flat_map(|node| cidrs(node))
+            .chain(reserved.values().flatten().chain(observed.services).copied())
+            .collect();
         let shares: Option<Vec<IpNet>> = observed.pools.iter().map(|pool| pool.free(&taken)).collect();
         let Some(shares) = shares else {
             let message = format!("Node {name} status is now: CIDRNotAvailable");
@@ -79,7 +86,8 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         "metadata": {"uid": observed.node.meta().uid},
         "spec": {"podCIDR": shares.first(), "podCIDRs": shares},
     });
-    plan.push(Op::patch(Target::of(observed.node), PatchType::Strategic, patch));
+    let given = observed.pools.iter().map(|pool| NODE_NETWORKS.of(1).with("clusterCIDR", &pool.cluster.to_string()));
+    plan.push(Op::patch(Target::of(observed.node), PatchType::Strategic, patch).counted(given));
     plan
 }
 
@@ -105,7 +113,8 @@ mod tests {
 
     fn check(nodes: &[Arc<Node>], reserved: &mut Reserved, expected: Option<&str>) {
         let pool = Pool::new("10.244.0.0/22".parse().expect("a network"), 24).expect("a pool");
-        let plan = plan(&Observed { node: &nodes[0], nodes, pools: &[pool] }, reserved);
+        let services = ["10.244.3.0/25".parse().expect("a network")];
+        let plan = plan(&Observed { node: &nodes[0], nodes, pools: &[pool], services: &services }, reserved);
         let patched = plan.ops.first().map(|op| match &op.verb {
             crate::plan::Verb::Patch { patch, .. } => patch["spec"]["podCIDR"].as_str().map(str::to_owned),
             _ => None,
@@ -128,7 +137,7 @@ mod tests {
     fn an_exhausted_pool_is_said_aloud() {
         let mut reserved = Reserved::new();
         let full: Vec<Arc<Node>> = std::iter::once(node("new", None))
-            .chain((0..4).map(|n| node(&format!("n{n}"), Some(&format!("10.244.{n}.0/24")))))
+            .chain((0..3).map(|n| node(&format!("n{n}"), Some(&format!("10.244.{n}.0/24")))))
             .collect();
         check(&full, &mut reserved, None);
     }

@@ -68,12 +68,21 @@ pub fn plan(observed: &Observed, heartbeat: &mut Option<Heartbeat>, config: &Con
     if !write_conditions(observed, &node, &mut plan) {
         write_taints(observed, &node, now, &mut plan);
     }
-    if ready_status(&node) != "True" {
+    // A kubelet that can say that it is not ready can speak for its pods, too.
+    if find(&node, "Ready").is_some_and(|ready| ready.status == "Unknown") {
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod) && !pods::is_terminal(pod)) {
             mark_not_ready(pod, now, &mut plan);
         }
     }
     plan
+}
+
+/// For a node that was known and has been deleted.
+pub fn removed(name: &str) -> Plan {
+    let mut node = Node::default();
+    node.metadata.name = Some(name.to_owned());
+    let message = format!("Node {name} event: Removing Node {name} from Controller");
+    Plan { events: vec![normal(&reference(&node), "RemovingNode", message)], ..Plan::default() }
 }
 
 /// Any news resets the clock.
@@ -197,10 +206,6 @@ fn is_ours(taint: &Taint) -> bool {
 }
 
 fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Plan) {
-    // A kubelet that never reported keeps the taints it registered with.
-    if find(node, "Ready").is_none() {
-        return;
-    }
     let driven_out = is_driven_out(observed.node);
     let wanted = wanted_taints(node, observed.turn == Turn::Now || driven_out && observed.turn != Turn::Nobody);
     if let (Turn::Later(Some(wait)), false, false) = (observed.turn, is_ready(node), driven_out) {
@@ -209,9 +214,11 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
     let current: Vec<Taint> =
         observed.node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).cloned().collect();
     let matches = |taint: &Taint, (key, effect): (&str, &str)| taint.key == key && taint.effect == effect;
+    // A kubelet that never reported keeps the taints it registered with.
+    let stays = |taint: &Taint| !is_ours(taint) || (find(node, "Ready").is_none() && taint.key != UNSCHEDULABLE);
     let mut taints: Vec<Taint> = current
         .iter()
-        .filter(|taint| !is_ours(taint) || wanted.iter().any(|wanted| matches(taint, *wanted)))
+        .filter(|taint| stays(taint) || wanted.iter().any(|wanted| matches(taint, *wanted)))
         .cloned()
         .collect();
     for (key, effect) in wanted {
@@ -288,10 +295,10 @@ mod tests {
         let both = json!([taint(NOT_READY, "NoSchedule"), taint(NOT_READY, "NoExecute")]);
         check(&node("True", json!([])), 999, Turn::Now, &[]);
         check(&node("True", both.clone()), 999, Turn::Now, &["patch nodes/n"]);
-        check(&node("False", both.clone()), 999, Turn::Now, &["patch pods/p/status"]);
-        check(&node("False", json!([])), 999, Turn::Now, &["patch nodes/n", "patch pods/p/status"]);
+        check(&node("False", both.clone()), 999, Turn::Now, &[]);
+        check(&node("False", json!([])), 999, Turn::Now, &["patch nodes/n"]);
         // With no node ready anywhere nobody is driven out, so the second taint goes.
-        check(&node("False", both), 999, Turn::Nobody, &["patch nodes/n", "patch pods/p/status"]);
+        check(&node("False", both), 999, Turn::Nobody, &["patch nodes/n"]);
         check(&node("True", json!([taint("mine", "NoExecute")])), 999, Turn::Now, &[]);
     }
 
@@ -303,10 +310,10 @@ mod tests {
             json!([taint(NOT_READY, "NoSchedule")]),
         );
         let later = Turn::Later(Some(Duration::from_secs(9)));
-        check(&node("False", one.clone()), 999, later, &["patch pods/p/status"]);
-        check(&node("False", one), 999, Turn::Now, &["patch nodes/n", "patch pods/p/status"]);
+        check(&node("False", one.clone()), 999, later, &[]);
+        check(&node("False", one), 999, Turn::Now, &["patch nodes/n"]);
         // Who has been given up stays so.
-        check(&node("False", both), 999, later, &["patch pods/p/status"]);
+        check(&node("False", both), 999, later, &[]);
     }
 
     #[test]
@@ -328,5 +335,15 @@ mod tests {
         };
         assert_eq!(count(&[("True", "x"), ("Unknown", "x"), ("Unknown", EXCLUDE_DISRUPTION)]), Some((1, 1)));
         assert_eq!(count(&[("True", EXCLUDE_DISRUPTION), ("Unknown", "x")]), None);
+    }
+
+    #[test]
+    fn a_node_that_never_reported_can_be_cordoned() {
+        let mut new: Node = object(
+            json!({"metadata": {"name": "n"}, "spec": {"taints": [{"key": NOT_READY, "effect": "NoSchedule"}]}}),
+        );
+        check(&new, 0, Turn::Now, &[]);
+        new.spec.get_or_insert_default().unschedulable = Some(true);
+        check(&new, 0, Turn::Now, &["patch nodes/n"]);
     }
 }

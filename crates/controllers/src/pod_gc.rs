@@ -32,18 +32,17 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         let node = pods::node_name(pod);
         if node.is_empty() {
             if pod.deleting() {
-                plan.push(force(pod, "unscheduled"));
+                evict(pod, "unscheduled", None, now, &mut plan);
             }
             continue;
         }
         match (observed.node)(node) {
             None if (observed.long_gone)(node) => {
                 let message = "PodGC: node no longer exists";
-                evict(pod, "orphaned", message, now, &mut plan);
+                evict(pod, "orphaned", Some(message), now, &mut plan);
             }
             Some(node) if pod.deleting() && is_out_of_service(&node) => {
-                let message = "PodGC: node has an out-of-service taint";
-                evict(pod, "out-of-service", message, now, &mut plan);
+                evict(pod, "out-of-service", None, now, &mut plan);
             }
             _ => {}
         }
@@ -58,8 +57,7 @@ fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
     let surplus = finished.len().saturating_sub(threshold);
     finished.sort_by_key(|pod| (pod.created(), pod.name().to_owned()));
     for pod in finished.into_iter().take(surplus) {
-        fail(pod, None, now, plan);
-        plan.push(force(pod, "terminated"));
+        evict(pod, "terminated", None, now, plan);
     }
 }
 
@@ -74,8 +72,8 @@ fn is_out_of_service(node: &Node) -> bool {
     !ready && tainted
 }
 
-fn evict(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp, plan: &mut Plan) {
-    fail(pod, Some(message), now, plan);
+fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp, plan: &mut Plan) {
+    fail(pod, message, now, plan);
     plan.push(force(pod, reason));
 }
 
@@ -133,7 +131,7 @@ mod tests {
         check("out", "Running", false, 1, &[]);
         check("out", "Running", true, 1, &evicted);
         check("", "Pending", false, 1, &[]);
-        check("", "Pending", true, 1, &evicted[1..]);
+        check("", "Pending", true, 1, &evicted);
         check("well", "Succeeded", false, 1, &[]);
         check("well", "Succeeded", false, 2, &evicted[1..]);
     }

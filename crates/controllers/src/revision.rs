@@ -89,7 +89,8 @@ where
 {
     let hash = hash::compute(&data, collision_count);
     let mut labels: Labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
-    labels.insert(HASH_LABEL.into(), hash.clone());
+    let label = if O::KIND == "StatefulSet" { "controller.kubernetes.io/hash" } else { HASH_LABEL };
+    labels.insert(label.into(), hash.clone());
     ControllerRevision {
         metadata: ObjectMeta {
             name: Some(format!("{}-{hash}", owner.name())),

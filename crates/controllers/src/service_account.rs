@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::meta::Meta;
+use crate::metrics::ROOT_CA_SYNCS;
 use crate::plan::{Op, Plan};
 use crate::selector::Labels;
 
@@ -32,20 +33,21 @@ pub fn plan_root_ca(namespace: &Namespace, current: Option<&ConfigMap>, pem: &st
     if !is_active(namespace) {
         return plan;
     }
-    let data = Labels::from([("ca.crt".to_owned(), pem.to_owned())]);
-    match current {
-        None => {
-            let mut metadata = in_namespace(namespace, ROOT_CA);
-            let text = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal \
-                        endpoints such as the internal service IP or kubernetes.default.svc. No other usage is \
-                        guaranteed across distributions of Kubernetes clusters.";
-            metadata.annotations = Some(Labels::from([(DESCRIPTION.to_owned(), text.to_owned())]));
-            plan.push(Op::create(&ConfigMap { metadata, data: Some(data), ..Default::default() }).or_exists());
-        }
-        Some(current) if current.data.as_ref() != Some(&data) => {
-            plan.push(Op::update(&ConfigMap { data: Some(data), ..current.clone() }));
-        }
-        Some(_) => {}
+    let new = || ConfigMap { metadata: in_namespace(namespace, ROOT_CA), ..Default::default() };
+    let mut wanted = current.cloned().unwrap_or_else(new);
+    wanted.data = Some(Labels::from([("ca.crt".to_owned(), pem.to_owned())]));
+    let text = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal \
+                endpoints such as the internal service IP or kubernetes.default.svc. No other usage is \
+                guaranteed across distributions of Kubernetes clusters.";
+    wanted
+        .metadata
+        .annotations
+        .get_or_insert_default()
+        .entry(DESCRIPTION.to_owned())
+        .or_insert_with(|| text.to_owned());
+    if current != Some(&wanted) {
+        let op = if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).or_exists() };
+        plan.push(op.counted([ROOT_CA_SYNCS.of(1).with("code", "200")]));
     }
     plan
 }
@@ -65,7 +67,8 @@ mod tests {
     fn an_active_namespace_has_both() {
         let check = |phase: &str, data: Value, expected: &[&str]| {
             let namespace = object(json!({"metadata": {"name": "n"}, "status": {"phase": phase}}));
-            let current = (!data.is_null()).then(|| object(json!({"metadata": {"name": ROOT_CA}, "data": data})));
+            let metadata = json!({"name": ROOT_CA, "annotations": {DESCRIPTION: "said"}});
+            let current = (!data.is_null()).then(|| object(json!({"metadata": metadata, "data": data})));
             let plans =
                 [plan_account(&namespace, current.is_some()), plan_root_ca(&namespace, current.as_ref(), "pem")];
             assert_eq!(Vec::from_iter(plans.iter().flat_map(writes)), expected);

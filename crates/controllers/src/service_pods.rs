@@ -1,6 +1,8 @@
 //! What Endpoints and EndpointSlices share: which pods stand behind a Service, and on which ports.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, Service, ServicePort};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::meta::Meta;
@@ -8,6 +10,9 @@ use crate::pods;
 use crate::selector::{self, Labels};
 
 pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+/// When that happened which an object was last written for. Proxies measure their delay from it:
+/// https://kubernetes.io/docs/reference/labels-annotations-taints/#endpoints-kubernetes-io-last-change-trigger-time
+pub const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// A port of a Service as one pod offers it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +63,22 @@ pub fn target_ref(pod: &Pod) -> ObjectReference {
         uid: pod.meta().uid.clone(),
         ..ObjectReference::default()
     }
+}
+
+/// The earliest of what is news: the pods that have `turned` ready or not, and the Service if this is its first object.
+pub fn trigger_time<'a>(new: Option<&Service>, turned: impl Iterator<Item = &'a Pod>) -> Option<Timestamp> {
+    let turns = turned.filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
+    let founded = new.and_then(|service| service.meta().creation_timestamp.as_ref());
+    // Pods that were ready long before their Service did not wait for it.
+    founded.map(|time| time.0).or_else(|| turns.map(|time| time.0).min())
+}
+
+/// Without a time, that of an earlier change is taken away: it would be measured again.
+pub fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
+    let mut annotations = metadata.annotations.take().unwrap_or_default();
+    annotations.remove(LAST_CHANGE);
+    annotations.extend(time.map(|time| (LAST_CHANGE.to_owned(), time.to_string())));
+    metadata.annotations = (!annotations.is_empty()).then_some(annotations);
 }
 
 /// A pod that asked for a name below this Service gets it.

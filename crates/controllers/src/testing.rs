@@ -34,6 +34,12 @@ pub fn pod(name: &str, owner: &str, labels: Value, phase: &str, ready: bool) -> 
     })))
 }
 
+/// What a create or an update would leave.
+pub fn written<K: DeserializeOwned>(op: &Op) -> K {
+    let (Verb::Create(value) | Verb::Update { object: value, .. }) = &op.verb else { panic!("no object: {op:?}") };
+    object(value.clone())
+}
+
 /// The writes of a plan, without those of status.
 pub fn writes(plan: &Plan) -> Vec<String> {
     plan.ops.iter().filter(|op| !line(op).ends_with("/status")).map(line).collect()

@@ -46,6 +46,7 @@ pub struct Proxier {
     /// The rules of the other mode have been removed.
     is_alone: AtomicBool,
     triggers: Mutex<Vec<Timestamp>>,
+    started: Timestamp,
     kernel: Kernel,
     periods: Periods,
     health: Arc<ProxyHealth>,
@@ -61,6 +62,7 @@ impl Proxier {
             full_wanted: AtomicBool::new(true),
             is_alone: AtomicBool::new(false),
             triggers: Mutex::default(),
+            started: Timestamp::now(),
             periods,
             health,
             metrics,
@@ -77,7 +79,9 @@ impl Proxier {
 
     pub fn slice_changed(&self, slice: &EndpointSlice, deleted: bool) {
         self.metrics.endpoints_changed();
-        self.note_trigger(slice);
+        if !deleted {
+            self.note_trigger(slice);
+        }
         self.change(|model| if deleted { model.delete_slice(&SliceKey::of(slice)) } else { model.apply_slice(slice) });
     }
 
@@ -117,7 +121,8 @@ impl Proxier {
         let Some(annotation) = annotations.and_then(|annotations| annotations.get(TRIGGER_ANNOTATION)) else { return };
         let mut triggers = self.triggers.lock();
         if triggers.len() < MAX_TRIGGERS {
-            triggers.extend(annotation.parse::<Timestamp>());
+            // What happened before this proxy ran says nothing of how fast it is.
+            triggers.extend(annotation.parse::<Timestamp>().ok().filter(|time| *time > self.started));
         }
     }
 

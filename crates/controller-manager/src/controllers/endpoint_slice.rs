@@ -5,6 +5,7 @@ use std::sync::Arc;
 use client::{Change, Key};
 use controllers::endpoint_slice::{self, CONTROLLER, MANAGED_BY, Observed, SERVICE_NAME};
 use controllers::meta::Meta;
+use controllers::metrics::{SLICE_SYNCS, Sample};
 use controllers::{Failure, Plan, service_pods, topology};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -69,5 +70,9 @@ impl Controller for Shell {
             nodes: &|| self.caches.nodes.list(),
         };
         endpoint_slice::plan(&observed)
+    }
+
+    fn tally(&self, _key: &Key, _plan: &Plan, failed: bool, _took: std::time::Duration) -> Vec<Sample> {
+        vec![SLICE_SYNCS.of(1).with("result", if failed { "error" } else { "success" })]
     }
 }

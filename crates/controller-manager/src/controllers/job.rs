@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Key;
+use client::{Change, Key};
 use controllers::job::{self, Observed, Streak, TRACKING_FINALIZER};
 use controllers::meta::Meta;
 use controllers::metrics::Sample;
+use controllers::plan::Op;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -17,9 +18,10 @@ use parking_lot::Mutex;
 use super::{Built, Setup, built};
 use crate::index::Indexes;
 use crate::informers::Caches;
-use crate::work::{Controller, owner_key};
+use crate::work::{Controller, Work};
 
-const JOB_NAME: &str = "batch.kubernetes.io/job-name";
+/// Before the name of a pod that may have lost its Job; no Job's name has a slash.
+const STRAY: &str = "pods/";
 
 struct Shell {
     caches: Caches,
@@ -38,22 +40,46 @@ pub fn build(setup: &mut Setup) -> Built {
             let wanted = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
             wanted.is_some_and(|wanted| selector::matches(wanted, pod.meta().labels.as_ref()))
         };
-        let mut adopters: Vec<Key> =
-            jobs.list_in(pod.namespace()).iter().filter(selects).map(|job| Key::of(job.as_ref())).collect();
-        // The Job may be gone, and have left its pods: the finalizer must not stay on them.
-        if let Some(name) = pod.label(JOB_NAME).filter(|_| pod.has_finalizer(TRACKING_FINALIZER)) {
-            adopters.push(Key::new(pod.namespace(), name));
-        }
-        adopters
+        jobs.list_in(pod.namespace()).iter().filter(selects).map(|job| Key::of(job.as_ref())).collect()
     });
+    on_strays(setup, &work);
     let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), streaks: Mutex::default() };
     built(work, setup.flags.concurrent_job_syncs, shell)
 }
 
+/// Pods wake themselves when their Job is not there, and a Job that goes wakes its pods.
+fn on_strays(setup: &mut Setup, work: &Work) {
+    let key = |pod: &Pod| Key::new(pod.namespace(), &format!("{STRAY}{}", pod.name()));
+    let (waker, caches) = (work.clone(), setup.caches.clone());
+    setup.informers.pods.on_change(move |change| {
+        if release(&caches, change.object()).is_some() {
+            waker.add(key(change.object()));
+        }
+    });
+    let (waker, indexes) = (work.clone(), setup.indexes.clone());
+    setup.informers.jobs.on_change(move |change| {
+        let gone = match change {
+            Change::Deleted(old) => old,
+            Change::Updated { old, new } if old.uid() != new.uid() => old,
+            _ => return,
+        };
+        let pods = indexes.pods.candidates(gone.uid(), gone.namespace());
+        pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).for_each(|pod| waker.add(key(pod)));
+    });
+}
+
+fn release(caches: &Caches, pod: &Pod) -> Option<Op> {
+    job::release_stray(pod, |name| caches.jobs.get(&Key::new(pod.namespace(), name)))
+}
+
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        if let Some(name) = key.name.strip_prefix(STRAY) {
+            let pod = self.caches.pods.get(&Key::new(&key.namespace, name));
+            return Plan { ops: Vec::from_iter(pod.and_then(|pod| release(&self.caches, &pod))), ..Plan::default() };
+        }
         let known = self.streaks.lock().remove(key);
-        let Some(job) = self.caches.jobs.get(key) else { return self.plan_orphans(key) };
+        let Some(job) = self.caches.jobs.get(key) else { return Plan::default() };
         let mut streak = known.filter(|(uid, _)| uid == job.uid()).unwrap_or_default().1;
         let pods = self.indexes.pods.candidates(job.uid(), &key.namespace);
         let plan = job::plan(&Observed { job: &job, pods: &pods }, &mut streak, now);
@@ -65,17 +91,5 @@ impl Controller for Shell {
 
     fn tally(&self, key: &Key, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample> {
         self.caches.jobs.get(key).map(|job| job::tally::sync(&job, plan, failed, took)).unwrap_or_default()
-    }
-}
-
-impl Shell {
-    /// Pods of a Job that is gone, whether they still name it as their owner or were left behind.
-    fn plan_orphans(&self, key: &Key) -> Plan {
-        let left = |pod: &Pod| pod.controller().is_none() && pod.label(JOB_NAME) == Some(&key.name);
-        let held = |pod: &&Arc<Pod>| {
-            pod.has_finalizer(TRACKING_FINALIZER) && (owner_key::<Job, Pod>(pod).as_ref() == Some(key) || left(pod))
-        };
-        let pods: Vec<Arc<Pod>> = self.caches.pods.list_in(&key.namespace).iter().filter(held).cloned().collect();
-        job::plan_orphans(&pods, |_| true)
     }
 }

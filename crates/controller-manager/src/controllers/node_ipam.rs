@@ -14,6 +14,7 @@ use crate::work::Controller;
 struct Shell {
     nodes: Cache<Node>,
     pools: Vec<Pool>,
+    services: Vec<ipnet::IpNet>,
     reserved: Mutex<Reserved>,
 }
 
@@ -23,13 +24,15 @@ pub fn build(setup: &mut Setup) -> Built {
     if !pools.is_empty() {
         work.on_self(&mut setup.informers.nodes);
     }
-    built(work, 1, Shell { nodes: setup.caches.nodes.clone(), pools, reserved: Mutex::default() })
+    let services = setup.flags.service_cluster_ip_range.clone();
+    built(work, 1, Shell { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() })
 }
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(node) = self.nodes.get(key) else { return Plan::default() };
-        let observed = Observed { node: &node, nodes: &self.nodes.list(), pools: &self.pools };
+        let observed =
+            Observed { node: &node, nodes: &self.nodes.list(), pools: &self.pools, services: &self.services };
         node_ipam::plan(&observed, &mut self.reserved.lock())
     }
 }

@@ -55,8 +55,8 @@ pub fn build(setup: &mut Setup) -> Built {
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(node) = self.caches.nodes.get(key) else {
-            self.heartbeats.lock().remove(&key.name);
-            return Plan::default();
+            let known = self.heartbeats.lock().remove(&key.name);
+            return known.map(|_| node_lifecycle::removed(&key.name)).unwrap_or_default();
         };
         let lease = self.caches.leases.get(&Key::new(NODE_LEASES, &key.name));
         let pods = if is_ready(&node) { Vec::new() } else { self.indexes.pods_by_node.get(&key.name) };

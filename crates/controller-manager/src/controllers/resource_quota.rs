@@ -69,8 +69,9 @@ fn on_less<K: Object>(
             Change::Added(_) => false,
             Change::Deleted(_) => true,
             Change::Updated { old, new } => {
-                let now = Timestamp::now();
-                subject(old).usage(now) != subject(new).usage(now)
+                let (old, new, now) = (subject(old), subject(new), Timestamp::now());
+                old.usage(now) != new.usage(now)
+                    || quotas.iter().any(|it| old.is_covered_by(it) != new.is_covered_by(it))
             }
         };
         if !quotas.is_empty() && counts_otherwise() {

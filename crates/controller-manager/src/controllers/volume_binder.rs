@@ -33,7 +33,8 @@ pub fn build(setup: &mut Setup) -> Built {
         if !named.is_empty() {
             waker.add(Key::new("", named));
         }
-        if matches!(change, Change::Deleted(_)) {
+        let is_named_now = matches!(change, Change::Updated { old, .. } if volumes::volume_name(old) != named);
+        if is_named_now || matches!(change, Change::Deleted(_)) {
             wake_volumes_of(claim, &volumes, &waker);
         }
     });
@@ -54,7 +55,7 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work, 1, Shell { claims, volumes, classes, nodes })
 }
 
-/// A claim that went while only its volume knew of the two.
+/// A claim that went, or took another volume, while only its volume knew of the two.
 fn wake_volumes_of(claim: &PersistentVolumeClaim, volumes: &Cache<PersistentVolume>, work: &Work) {
     let own = |volume: &&Arc<PersistentVolume>| {
         volumes::claim_ref(volume).is_some_and(|of| of.uid.as_deref() == Some(claim.uid()))

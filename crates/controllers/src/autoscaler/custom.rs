@@ -9,7 +9,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use super::replicas::{Share, Tolerance, ceil, counts, is_ready, propose};
+use super::replicas::{Aim, Share, Tolerance, ceil, counts, is_ready, milli, propose};
 use super::{Failed, Proposal, View, parsed};
 use crate::meta::Meta;
 
@@ -24,7 +24,7 @@ pub enum Values {
 /// By their place in `spec.metrics`; the error is why there is none.
 pub type Custom = BTreeMap<usize, Result<Values, String>>;
 
-fn shown(value: f64) -> Text {
+pub(super) fn shown(value: f64) -> Text {
     #[allow(clippy::cast_possible_truncation)]
     let milli = (value * 1000.0).round() as i64;
     let text = format!("{milli}m");
@@ -82,14 +82,14 @@ impl View<'_> {
         target: &MetricTarget,
         current: i32,
     ) -> Result<(i32, f64, f64), String> {
-        let target = parsed(target.average_value.as_ref());
+        let aim = Aim::Average(milli(parsed(target.average_value.as_ref())));
         let share = |pod: &std::sync::Arc<k8s_openapi::api::core::v1::Pod>| {
-            let value = values.get(pod.name()).copied();
-            Share { value, target, assumed: target, ready: is_ready(pod, None, false, self.now) }
+            let value = values.get(pod.name()).copied().map(milli);
+            Share { value, request: 0, ready: is_ready(pod, None, false, self.now) }
         };
         let shares: Vec<Share> = self.observed.pods.iter().filter(|pod| counts(pod)).map(share).collect();
-        let (replicas, ratio) = propose(current, &shares, self.tolerance())?;
-        Ok((replicas, ratio, ratio * target))
+        let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
+        Ok((replicas, level.ratio(aim), level.average as f64 / 1000.0))
     }
 
     /// For the whole, or for each replica.

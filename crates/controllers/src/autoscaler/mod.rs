@@ -1,6 +1,6 @@
 //! HorizontalPodAutoscaler: as many replicas as bring what pods use to its target.
 //!
-//! Whoever reads metrics asks [`queries`] what to read; [`plan`] decides on the answers. Every metric proposes a number, and the
+//! Whoever reads metrics hands them to [`plan`]. Every metric proposes a number, and the
 //! largest counts; how fast it is followed is the matter of [`pace`].
 
 use std::collections::BTreeMap;
@@ -9,22 +9,24 @@ use std::sync::Arc;
 use api::quantity::Quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
-    ContainerResourceMetricStatus, HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition,
-    HorizontalPodAutoscalerSpec, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ResourceMetricStatus,
+    HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec, MetricStatus,
 };
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use crate::meta::{Meta, time};
+use crate::meta::time;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
 pub mod custom;
 pub mod pace;
 pub mod replicas;
+mod resource;
 
 pub use custom::{Custom, Values};
 pub use pace::Memory;
-use replicas::{Reading, Share, Tolerance, counts, is_ready, propose};
+use replicas::{Reading, Tolerance};
+
+const CANNOT_COMPUTE: &str = "FailedComputeMetricsReplicas";
 
 /// What the scaled object says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +48,12 @@ pub struct Observed<'a> {
     pub usage: &'a Result<Usage, String>,
     pub custom: &'a Custom,
     pub tolerance: f64,
+    /// As the scaled object says it.
+    pub selector: &'a str,
+    /// The autoscalers that have a say over any of these pods, as `namespace/name`.
+    pub claimants: &'a [String],
+    /// Why the scale could not be written: the decision is made once more, to tell that.
+    pub refusal: Option<&'a str>,
 }
 
 /// What to do, and the replicas to set if they change.
@@ -87,7 +95,9 @@ pub fn plan(hpa: &HorizontalPodAutoscaler, observed: &Observed, memory: &mut Mem
 pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
     let spec = &hpa.spec;
     let (usage, custom) = (Ok(Usage::new()), Custom::new());
-    let observed = Observed { scale: &Scale::default(), pods: &[], usage: &usage, custom: &custom, tolerance: 0.0 };
+    let (scale, usage, custom) = (&Scale::default(), &usage, &custom);
+    let observed =
+        Observed { scale, pods: &[], usage, custom, tolerance: 0.0, selector: "", claimants: &[], refusal: None };
     let mut view = View { hpa, spec, observed: &observed, shown: hpa.clone(), plan: Plan::default(), now };
     let message = format!("the HPA controller was unable to get the target's current scale: {why}");
     view.say("AbleToScale", false, "FailedGetScale", &message);
@@ -176,6 +186,13 @@ impl View<'_> {
         if wanted == current {
             return None;
         }
+        if let Some(error) = self.observed.refusal {
+            let message = format!("the HPA controller was unable to update the target scale: {error}");
+            self.say("AbleToScale", false, "FailedUpdateScale", &message);
+            let message = format!("New size: {wanted}; reason: {why}; error: {error}");
+            self.plan.events.push(warning(&reference(self.hpa), "FailedRescale", message));
+            return None;
+        }
         memory.note(wanted - current, self.now);
         let message = format!("the HPA controller was able to update the target scale to {wanted}");
         self.say("AbleToScale", true, "SucceededRescale", &message);
@@ -185,51 +202,54 @@ impl View<'_> {
         Some(wanted)
     }
 
-    /// The largest of all metrics. One that cannot be read keeps pods from going, not from coming.
-    fn proposal(&mut self, current: i32) -> Option<Proposal> {
-        let metrics = self.spec.metrics.clone().unwrap_or_default();
-        let all: Vec<Result<Proposal, Failed>> =
-            metrics.iter().enumerate().map(|(at, metric)| self.of_metric(at, metric, current)).collect();
-        let failed: Vec<Failed> = all.iter().filter_map(|one| one.as_ref().err().cloned()).collect();
-        let found: Vec<Proposal> = all.into_iter().flatten().collect();
-        let statuses: Vec<MetricStatus> = found.iter().map(|proposal| proposal.status.clone()).collect();
-        self.shown.status.get_or_insert_default().current_metrics = Some(statuses).filter(|all| !all.is_empty());
-        let best = found.into_iter().max_by_key(|proposal| (proposal.replicas, proposal.above));
-        match (best, failed.first()) {
-            (Some(best), failure) if failure.is_none() || best.replicas >= current => {
-                let message = format!("the HPA was able to successfully calculate a replica count from {}", best.name);
-                self.say("ScalingActive", true, "ValidMetricFound", &message);
-                Some(best)
-            }
-            (_, Some((reason, why))) => {
-                let message = format!("the HPA was unable to compute the replica count: {why}");
-                self.say("ScalingActive", false, reason, &message);
-                self.plan.events.push(warning(&reference(self.hpa), reason, why.clone()));
-                None
-            }
-            _ => None,
+    /// Why it cannot be told which pods are this autoscaler's.
+    fn confusion(&self) -> Option<Failed> {
+        let Observed { selector, claimants, .. } = self.observed;
+        if selector.is_empty() {
+            return Some(("InvalidSelector", "the HPA target's scale is missing a selector".to_owned()));
         }
+        let all = claimants.join(" ");
+        (claimants.len() > 1).then(|| {
+            ("AmbiguousSelector", format!("pods by selector {selector} are controlled by multiple HPAs: [{all}]"))
+        })
     }
 
-    fn of_metric(&self, at: usize, metric: &MetricSpec, current: i32) -> Result<Proposal, Failed> {
-        if let Some(of) = &metric.resource {
-            let (replicas, value) = self.resource(&of.name, None, &of.target, current)?;
-            let status = ResourceMetricStatus { name: of.name.clone(), current: value.0 };
-            let status =
-                MetricStatus { type_: "Resource".to_owned(), resource: Some(status), ..MetricStatus::default() };
-            let name = format!("{} resource {}", of.name, value.1);
-            return Ok(Proposal { replicas, above: value.2, name, status });
+    /// The largest of all metrics. One that cannot be read keeps pods from going, not from coming.
+    fn proposal(&mut self, current: i32) -> Option<Proposal> {
+        if let Some((reason, why)) = self.confusion() {
+            self.say("ScalingActive", false, reason, &why);
+            self.warn(reason, &why);
+            self.warn(CANNOT_COMPUTE, &why);
+            return None;
         }
-        if let Some(of) = &metric.container_resource {
-            let (replicas, value) = self.resource(&of.name, Some(&of.container), &of.target, current)?;
-            let (name, container) = (of.name.clone(), of.container.clone());
-            let status = ContainerResourceMetricStatus { name, container, current: value.0 };
-            let type_ = "ContainerResource".to_owned();
-            let status = MetricStatus { type_, container_resource: Some(status), ..MetricStatus::default() };
-            let name = format!("{} container resource {}", of.name, value.1);
-            return Ok(Proposal { replicas, above: value.2, name, status });
+        let metrics = self.spec.metrics.iter().flatten().enumerate();
+        let all =
+            Vec::from_iter(metrics.map(|(at, metric)| {
+                self.resource(metric, current).unwrap_or_else(|| self.custom(at, metric, current))
+            }));
+        // Clients find a metric's status by its place.
+        let statuses = all.iter().map(|one| one.as_ref().map(|proposal| proposal.status.clone()).unwrap_or_default());
+        self.shown.status.get_or_insert_default().current_metrics =
+            Some(statuses.collect()).filter(|_| !all.is_empty());
+        let (count, failed) = (all.len(), Vec::from_iter(all.iter().filter_map(|one| one.as_ref().err().cloned())));
+        failed.iter().for_each(|(reason, why)| self.warn(reason, why));
+        let best = all.into_iter().flatten().max_by_key(|proposal| (proposal.replicas, proposal.above));
+        if let Some(best) = best.filter(|best| failed.is_empty() || best.replicas >= current) {
+            let message = format!("the HPA was able to successfully calculate a replica count from {}", best.name);
+            self.say("ScalingActive", true, "ValidMetricFound", &message);
+            return Some(best);
         }
-        self.custom(at, metric, current)
+        let (reason, why) = failed.first()?;
+        self.say("ScalingActive", false, reason, &format!("the HPA was unable to compute the replica count: {why}"));
+        self.warn(
+            CANNOT_COMPUTE,
+            &format!("invalid metrics ({} invalid out of {count}), first error is: {why}", failed.len()),
+        );
+        None
+    }
+
+    fn warn(&mut self, reason: &'static str, message: &str) {
+        self.plan.events.push(warning(&reference(self.hpa), reason, message));
     }
 
     fn tolerance(&self) -> Tolerance {
@@ -245,60 +265,16 @@ impl View<'_> {
         }
     }
 
-    /// The replicas, what to show of the metric, what it is called in messages, and whether it is above its target.
-    #[allow(clippy::type_complexity)]
-    fn resource(
-        &self,
-        name: &str,
-        container: Option<&str>,
-        target: &MetricTarget,
-        current: i32,
-    ) -> Result<(i32, (MetricValueStatus, &'static str, bool)), Failed> {
-        let failed = |why: String| ("FailedGetResourceMetric", format!("failed to get {name} utilization: {why}"));
-        let usage = self.observed.usage.as_ref().map_err(|why| {
-            failed(format!(
-                "unable to get metrics for resource {name}: unable to fetch metrics from resource metrics API: {why}"
-            ))
-        })?;
-        let mut shares = Vec::new();
-        let (mut used, mut asked) = (0.0, 0.0);
-        for pod in self.observed.pods.iter().filter(|pod| counts(pod)) {
-            let reading = reading(usage, pod, name, container);
-            let pending = crate::pods::phase(pod) == "Pending";
-            let value = reading.map(|reading| reading.value).or(pending.then_some(0.0));
-            let ready = is_ready(pod, reading, name == "cpu", self.now);
-            let (wanted, assumed) = match target.average_utilization {
-                Some(percent) => {
-                    let request = request(pod, name, container).map_err(failed)?;
-                    asked += if ready && value.is_some() { request } else { 0.0 };
-                    (request * f64::from(percent) / 100.0, request * f64::from(percent.max(100)) / 100.0)
-                }
-                None => {
-                    let value = parsed(target.average_value.as_ref());
-                    (value, value)
-                }
-            };
-            used += if ready { value.unwrap_or_default() } else { 0.0 };
-            shares.push(Share { value, target: wanted, assumed, ready });
-        }
-        let (replicas, ratio) = propose(current, &shares, self.tolerance()).map_err(failed)?;
-        let ready = shares.iter().filter(|share| share.ready && share.value.is_some()).count();
-        #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation)]
-        let (average, percent) = (used / ready as f64, (100.0 * used / asked) as i32);
-        let status = MetricValueStatus {
-            average_utilization: target.average_utilization.map(|_| percent),
-            average_value: Some(Text(shown(average, name))),
-            value: None,
-        };
-        let what = if target.average_utilization.is_some() { "utilization (percentage of request)" } else { "value" };
-        Ok((replicas, (status, what, ratio > 1.0)))
-    }
-
     fn finish(mut self, replicas: Option<i32>) -> Decision {
         let scale = self.observed.scale;
         let status = self.shown.status.get_or_insert_default();
-        status.current_replicas = Some(scale.current);
-        status.desired_replicas = replicas.unwrap_or(scale.wanted);
+        status.current_replicas = Some(scale.wanted);
+        // What could not be worked out, or carried out, is not said to be desired.
+        if !status.conditions.iter().flatten().any(|it| it.reason.as_ref().is_some_and(|why| why.starts_with("Failed")))
+        {
+            status.desired_replicas = scale.wanted;
+        }
+        status.desired_replicas = replicas.unwrap_or(status.desired_replicas);
         status.observed_generation = self.hpa.metadata.generation;
         if self.shown.status != self.hpa.status {
             self.plan.push(Op::update_status(&self.shown));
@@ -309,47 +285,6 @@ impl View<'_> {
 
 fn parsed(text: Option<&Text>) -> f64 {
     text.and_then(|text| text.0.parse::<Quantity>().ok()).map_or(0.0, |value| value.as_f64())
-}
-
-fn shown(value: f64, resource: &str) -> String {
-    #[allow(clippy::cast_possible_truncation)]
-    let milli = (value * 1000.0).round() as i64;
-    if resource == "memory" { (milli / 1000).to_string() } else { format!("{milli}m") }
-}
-
-/// Of one container or the sum of all.
-fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<Reading> {
-    let own = usage.range((pod.name().to_owned(), String::new())..).take_while(|((name, _), _)| name == pod.name());
-    let own = own.filter(|((_, name), _)| container.is_none_or(|wanted| wanted == name));
-    let readings: Vec<Reading> = own.filter_map(|(_, readings)| readings.get(resource).copied()).collect();
-    let value = readings.iter().map(|reading| reading.value).sum();
-    readings.first().map(|first| Reading { value, ..*first })
-}
-
-fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, String> {
-    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get(resource));
-    if of_pod.is_some() && container.is_none() {
-        return Ok(parsed(of_pod));
-    }
-    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    let sidecars = init.filter(|init| init.restart_policy.as_deref() == Some("Always"));
-    let all = pod.spec.iter().flat_map(|spec| &spec.containers).chain(sidecars);
-    let mut all = all.filter(|one| container.is_none_or(|wanted| wanted == one.name)).peekable();
-    if all.peek().is_none() {
-        return Err(format!(
-            "container {} not present in metrics for pod {}",
-            container.unwrap_or_default(),
-            pod.name()
-        ));
-    }
-    let of = |one: &Container| {
-        let requests = one.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-        let asked = requests.and_then(|requests| requests.get(resource)?.0.parse::<Quantity>().ok());
-        asked
-            .map(|asked| asked.as_f64())
-            .ok_or_else(|| format!("missing request for {resource} in container {} of Pod {}", one.name, pod.name()))
-    };
-    all.map(of).sum()
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ pub struct Memory {
     recommended: Vec<(Timestamp, i32)>,
     /// Changes of the replicas, negative when pods went.
     changes: Vec<(Timestamp, i32)>,
+    /// Seconds, for autoscalers that do not say; five minutes without.
+    down_window: Option<i32>,
 }
 
 const LONGEST: SignedDuration = SignedDuration::from_hours(1);
@@ -21,9 +23,9 @@ fn policy(kind: &str, value: i32) -> HPAScalingPolicy {
 }
 
 /// What holds without, or beside, a behaviour.
-fn rules(given: Option<&HPAScalingRules>, up: bool) -> HPAScalingRules {
+fn rules(given: Option<&HPAScalingRules>, up: bool, window: i32) -> HPAScalingRules {
     let mut rules = given.cloned().unwrap_or_default();
-    rules.stabilization_window_seconds.get_or_insert(if up { 0 } else { DOWN_WINDOW });
+    rules.stabilization_window_seconds.get_or_insert(window);
     if rules.policies.as_ref().is_none_or(Vec::is_empty) {
         let mut policies = vec![policy("Percent", 100)];
         if up {
@@ -39,6 +41,10 @@ fn since(now: Timestamp, seconds: i32) -> Timestamp {
 }
 
 impl Memory {
+    pub fn new(down_window: std::time::Duration) -> Self {
+        Self { down_window: down_window.as_secs().try_into().ok(), ..Self::default() }
+    }
+
     /// The replicas there may be now, and what held the change back.
     pub(super) fn pace(
         &mut self,
@@ -47,8 +53,12 @@ impl Memory {
         wanted: i32,
         now: Timestamp,
     ) -> (i32, Option<&'static str>) {
-        let up = rules(behavior.and_then(|behavior| behavior.scale_up.as_ref()), true);
-        let down = rules(behavior.and_then(|behavior| behavior.scale_down.as_ref()), false);
+        let up = rules(behavior.and_then(|behavior| behavior.scale_up.as_ref()), true, 0);
+        let down = rules(
+            behavior.and_then(|behavior| behavior.scale_down.as_ref()),
+            false,
+            self.down_window.unwrap_or(DOWN_WINDOW),
+        );
         // What was recommended before this controller began is not known: what there is stands for it.
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
@@ -69,6 +79,8 @@ impl Memory {
             _ => Some("ScaleDownStabilized"),
         };
         let bounded = match calm {
+            // Without any behaviour each look may double them.
+            calm if calm > current && behavior.is_none() => calm.min(current.saturating_mul(2).max(4)),
             calm if calm > current => calm.min(self.bound(&up, current, true, now)),
             calm => calm.max(self.bound(&down, current, false, now)),
         };
@@ -135,11 +147,13 @@ mod tests {
     #[test]
     fn policies_bound_a_change() {
         let mut memory = Memory::default();
+        assert_eq!(Memory::default().pace(None, 1, 50, at(0)), (4, Some("ScaleUpLimit")));
         // Twice as many or four more in 15 seconds, whichever is more.
-        assert_eq!(memory.pace(None, 2, 50, at(0)), (6, Some("ScaleUpLimit")));
+        let usual = Some(&HorizontalPodAutoscalerBehavior::default());
+        assert_eq!(memory.pace(usual, 2, 50, at(0)), (6, Some("ScaleUpLimit")));
         memory.note(4, at(0));
-        assert_eq!(memory.pace(None, 6, 50, at(5)), (6, Some("ScaleUpLimit")));
-        assert_eq!(memory.pace(None, 6, 50, at(15)), (12, Some("ScaleUpLimit")));
+        assert_eq!(memory.pace(usual, 6, 50, at(5)), (6, Some("ScaleUpLimit")));
+        assert_eq!(memory.pace(usual, 6, 50, at(15)), (12, Some("ScaleUpLimit")));
         let slow = json!({"scaleDown": {"stabilizationWindowSeconds": 0, "policies": [
             {"type": "Pods", "value": 1, "periodSeconds": 60}]}});
         let slow: HorizontalPodAutoscalerBehavior = object(slow);

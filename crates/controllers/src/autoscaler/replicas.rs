@@ -19,15 +19,51 @@ pub struct Reading {
     pub window: SignedDuration,
 }
 
-/// A pod as far as one metric is concerned.
+/// A pod as far as one metric is concerned. Amounts are whole thousandths, as upstream's are: at the edges of the
+/// tolerance, and of rounding up, the answer depends on what is cut off.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Share {
-    pub value: Option<f64>,
-    /// What it should use.
-    pub target: f64,
-    /// What it counts with when it says nothing and pods are to go.
-    pub assumed: f64,
+    pub value: Option<i128>,
+    /// Where the aim is a utilization.
+    pub request: i128,
     pub ready: bool,
+}
+
+/// What pods should use.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Aim {
+    /// Percent of their requests.
+    Utilization(i128),
+    Average(i128),
+}
+
+/// What pods use, on average and in percent of their requests.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Level {
+    pub average: i128,
+    pub percent: i128,
+}
+
+impl Level {
+    /// Of at least one pod.
+    fn of(shares: &[Share]) -> Level {
+        let used: i128 = shares.iter().filter_map(|share| share.value).sum();
+        let requested: i128 = shares.iter().map(|share| share.request).sum();
+        Level { average: used / shares.len().max(1) as i128, percent: (100 * used).checked_div(requested).unwrap_or(0) }
+    }
+
+    pub fn ratio(self, aim: Aim) -> f64 {
+        match aim {
+            Aim::Utilization(percent) => self.percent as f64 / percent.max(1) as f64,
+            Aim::Average(average) => self.average as f64 / average.max(1) as f64,
+        }
+    }
+}
+
+/// Rounded up. Quantities end at billionths, and 10^24 leaves room for any sum.
+#[allow(clippy::cast_possible_truncation)]
+pub(super) fn milli(value: f64) -> i128 {
+    ((value.clamp(-1e24, 1e24) * 1e9).round() / 1e6).ceil() as i128
 }
 
 /// How far from its target a metric may be without consequence, upwards and downwards.
@@ -65,40 +101,34 @@ pub(super) fn counts(pod: &Pod) -> bool {
     !pod.deleting() && !pods::is_failed(pod)
 }
 
-/// The replicas that bring the use of each pod to its target, and how far from it the use is now.
-pub(super) fn propose(current: i32, shares: &[Share], tolerance: Tolerance) -> Result<(i32, f64), String> {
-    let ready: Vec<&Share> = shares.iter().filter(|share| share.ready && share.value.is_some()).collect();
+/// The replicas that bring the use of each pod to its aim, and what the ready ones use now.
+pub(super) fn propose(current: i32, shares: &[Share], aim: Aim, tolerance: Tolerance) -> Result<(i32, Level), String> {
+    let ready = Vec::from_iter(shares.iter().copied().filter(|share| share.ready && share.value.is_some()));
     if ready.is_empty() {
         return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
     }
-    let ratio = ratio(ready.iter().map(|share| (share.value.unwrap_or_default(), share.target)));
-    let missing = |share: &&Share| share.value.is_none();
-    let starting = |share: &&Share| share.value.is_some() && !share.ready;
-    let awaited = ratio > 1.0 && shares.iter().any(|share| starting(&share));
-    if !awaited && !shares.iter().any(|share| missing(&share)) {
-        let wanted = if tolerance.holds(ratio) { current } else { ceil(ratio, ready.len()) };
-        return Ok((wanted, ratio));
+    if matches!(aim, Aim::Utilization(_)) && ready.iter().all(|share| share.request == 0) {
+        return Err("no metrics returned matched known pods".to_owned());
     }
-    let filled: Vec<(f64, f64)> = shares
-        .iter()
-        .filter_map(|share| match share.value {
-            None if ratio < 1.0 => Some((share.assumed, share.target)),
-            None if ratio > 1.0 => Some((0.0, share.target)),
-            None => None,
-            Some(_) if !share.ready => awaited.then_some((0.0, share.target)),
-            Some(value) => Some((value, share.target)),
-        })
-        .collect();
-    let cautious = self::ratio(filled.iter().copied());
+    let level = Level::of(&ready);
+    let ratio = level.ratio(aim);
+    let awaited = ratio > 1.0 && shares.iter().any(|share| share.value.is_some() && !share.ready);
+    if !awaited && shares.iter().all(|share| share.value.is_some()) {
+        return Ok((if tolerance.holds(ratio) { current } else { ceil(ratio, ready.len()) }, level));
+    }
+    let assumed = |share: &Share| match (share.value, aim) {
+        (None, Aim::Utilization(percent)) if ratio < 1.0 => Some(share.request * percent.max(100) / 100),
+        (None, Aim::Average(average)) if ratio < 1.0 => Some(average),
+        (None, _) => (ratio > 1.0).then_some(0),
+        (Some(_), _) if !share.ready => awaited.then_some(0),
+        (value, _) => value,
+    };
+    let filled = Vec::from_iter(shares.iter().filter_map(|it| Some(Share { value: Some(assumed(it)?), ..*it })));
+    let cautious = Level::of(&filled).ratio(aim);
     let turned = (ratio < 1.0 && cautious > 1.0) || (ratio > 1.0 && cautious < 1.0);
     let wanted = ceil(cautious, filled.len());
     let against = (cautious < 1.0 && wanted > current) || (cautious > 1.0 && wanted < current);
-    Ok((if tolerance.holds(cautious) || turned || against { current } else { wanted }, ratio))
-}
-
-fn ratio(shares: impl Iterator<Item = (f64, f64)>) -> f64 {
-    let (used, wanted) = shares.fold((0.0, 0.0), |(used, wanted), (value, target)| (used + value, wanted + target));
-    if wanted > 0.0 { used / wanted } else { 1.0 }
+    Ok((if tolerance.holds(cautious) || turned || against { current } else { wanted }, level))
 }
 
 pub(super) fn ceil(ratio: f64, pods: usize) -> i32 {
@@ -114,11 +144,15 @@ mod tests {
     const TOLERANCE: Tolerance = Tolerance { up: 0.1, down: 0.1 };
 
     fn share(value: Option<f64>, ready: bool) -> Share {
-        Share { value, target: 1.0, assumed: 1.0, ready }
+        Share { value: value.map(milli), request: 0, ready }
     }
 
     fn check(current: i32, shares: &[Share], expected: i32) {
-        assert_eq!(propose(current, shares, TOLERANCE).expect("a proposal").0, expected, "{shares:?}");
+        assert_eq!(
+            propose(current, shares, Aim::Average(1000), TOLERANCE).expect("a proposal").0,
+            expected,
+            "{shares:?}"
+        );
     }
 
     #[test]
@@ -126,7 +160,7 @@ mod tests {
         check(2, &[share(Some(2.0), true), share(Some(2.0), true)], 4);
         check(2, &[share(Some(1.05), true), share(Some(1.05), true)], 2);
         check(4, &[share(Some(0.3), true); 4], 2);
-        assert!(propose(1, &[share(None, true)], TOLERANCE).is_err());
+        assert!(propose(1, &[share(None, true)], Aim::Average(1000), TOLERANCE).is_err());
     }
 
     #[test]
@@ -137,5 +171,17 @@ mod tests {
         check(2, &[share(Some(0.1), true), share(None, true)], 2);
         check(2, &[share(Some(3.0), true), share(Some(9.0), false)], 3);
         check(2, &[share(Some(0.4), true), share(Some(9.0), false)], 1);
+    }
+
+    #[test]
+    fn a_utilization_is_whole_percent() {
+        let replicas = |pods: usize, used: f64, request: i128, percent: i128| {
+            let shares = vec![Share { value: Some(milli(used)), request, ready: true }; pods];
+            propose(2, &shares, Aim::Utilization(percent), TOLERANCE).ok().map(|(replicas, _)| replicas)
+        };
+        assert_eq!(replicas(3, 0.1, 100, 60), Some(5));
+        assert_eq!(replicas(2, 1.009, 1000, 50), Some(4));
+        assert_eq!(replicas(2, 0.559, 1000, 50), Some(2));
+        assert_eq!(replicas(2, 0.1, 0, 50), None);
     }
 }

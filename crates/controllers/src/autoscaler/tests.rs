@@ -1,5 +1,6 @@
 use serde_json::{Value, json};
 
+use super::resource::request;
 use super::*;
 use crate::testing::{at, object, said, status};
 
@@ -35,9 +36,21 @@ fn run(spec: Value, replicas: i32, usage: Result<Usage, String>) -> Decision {
 }
 
 fn run_with(spec: Value, replicas: i32, usage: Result<Usage, String>, custom: &Custom) -> Decision {
+    run_changed(spec, replicas, usage, custom, |_| {})
+}
+
+fn run_changed(
+    spec: Value,
+    replicas: i32,
+    usage: Result<Usage, String>,
+    custom: &Custom,
+    change: fn(&mut Observed),
+) -> Decision {
     let pods: Vec<Arc<Pod>> = (0..replicas).map(|at| pod(&format!("p{at}"))).collect();
-    let scale = Scale { wanted: replicas, current: replicas };
-    let observed = Observed { scale: &scale, pods: &pods, usage: &usage, custom, tolerance: 0.1 };
+    let (scale, pods, usage) = (&Scale { wanted: replicas, current: replicas }, &pods, &usage);
+    let mut observed =
+        Observed { scale, pods, usage, custom, tolerance: 0.1, selector: "app=web", claimants: &[], refusal: None };
+    change(&mut observed);
     let mut memory = Memory::default();
     memory.pace(None, replicas, replicas, at(0));
     plan(&autoscaler(spec), &observed, &mut memory, at(NOW))
@@ -99,7 +112,7 @@ fn metrics_that_others_serve() {
     let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "name": "main"});
     let object = |target: Value| json!({"type": "Object", "object": {"describedObject": ingress, "metric": metric("hits"), "target": target}});
     let whole = object(json!({"type": "Value", "value": "100"}));
-    check_custom(whole, Values::One(250.0), (Some(5), json!({"value": "250"}), "Ingress metric hits above target"));
+    check_custom(whole, Values::One(250.0), (Some(4), json!({"value": "250"}), "Ingress metric hits above target"));
     let each = object(json!({"type": "AverageValue", "averageValue": "100"}));
     check_custom(
         each,
@@ -130,4 +143,27 @@ fn a_pod_requests_what_all_that_keeps_running_does() {
     assert_eq!((asked(&spec, None), asked(&spec, Some("s"))), (Ok(2.0), Ok(1.0)));
     spec["resources"] = json!({"requests": {"cpu": "5"}});
     assert_eq!((asked(&spec, None), asked(&spec, Some("c"))), (Ok(5.0), Ok(1.0)));
+}
+
+#[test]
+fn what_keeps_it_from_scaling_is_said() {
+    let busy = |change| run_changed(json!({}), 2, Ok(usage(&[0.1, 0.1])), &Custom::new(), change);
+    let refused = busy(|observed| observed.refusal = Some("denied"));
+    assert_eq!((refused.replicas, &condition(&refused, "AbleToScale")["reason"]), (None, &json!("FailedUpdateScale")));
+    assert!(said(&refused.plan)[0].starts_with("FailedRescale: New size: 4;"));
+    let shared = busy(|observed| observed.claimants = vec!["ns/a".into(), "ns/b".into()].leak());
+    assert_eq!((shared.replicas, &condition(&shared, "ScalingActive")["reason"]), (None, &json!("AmbiguousSelector")));
+}
+
+#[test]
+fn a_metric_that_fails_keeps_its_place_and_is_told() {
+    let target = json!({"type": "Utilization", "averageUtilization": 50});
+    let metrics = json!([
+        {"type": "ContainerResource", "containerResource": {"name": "cpu", "container": "none", "target": target}},
+        {"type": "Resource", "resource": {"name": "cpu", "target": target}},
+    ]);
+    let decision = run(json!({"metrics": metrics}), 2, Ok(usage(&[0.1, 0.1])));
+    assert_eq!(decision.replicas, Some(4));
+    assert_eq!(status(&decision.plan).expect("a status")["currentMetrics"][1]["type"], "Resource");
+    assert!(said(&decision.plan)[0].starts_with("FailedGetContainerResourceMetric"));
 }

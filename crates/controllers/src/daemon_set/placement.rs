@@ -55,8 +55,11 @@ fn with_default_tolerations(spec: &PodSpec) -> Vec<Toleration> {
             value: None,
             toleration_seconds: None,
         };
-        if !tolerations.contains(&toleration) {
-            tolerations.push(toleration);
+        // The first that matches counts, so one for a while is made one for good.
+        let is_same = |own: &&mut Toleration| Toleration { toleration_seconds: None, ..(**own).clone() } == toleration;
+        match tolerations.iter_mut().find(is_same) {
+            Some(own) => own.toleration_seconds = None,
+            None => tolerations.push(toleration),
         }
     }
     tolerations
@@ -106,4 +109,14 @@ pub fn target_node(pod: &Pod) -> String {
         .filter(|field| field.key == "metadata.name" && field.operator == "In")
         .find_map(|field| field.values.as_ref()?.first().cloned())
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_daemon_stays_on_a_node_that_is_not_ready() {
+        let own = serde_json::json!({"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
+        let spec = crate::testing::object(serde_json::json!({"containers": [], "tolerations": [own]}));
+        assert!(super::with_default_tolerations(&spec).iter().all(|it| it.toleration_seconds.is_none()));
+    }
 }

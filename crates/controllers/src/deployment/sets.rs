@@ -125,7 +125,7 @@ impl Rollout<'_> {
         self.plan.push(create);
         self.show_revision(Some(next.to_string()));
         if self.has_deadline() {
-            match self.failure.map(|failure| failure.message.clone()) {
+            match self.failure.map(|failure| failure_message(set.name()).replace("{error}", &failure.message)) {
                 Some(message) => self.progress("False", "ReplicaSetCreateError", message),
                 None => {
                     let message = format!("Created new replica set \"{}\"", set.name());

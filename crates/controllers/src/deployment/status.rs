@@ -105,8 +105,9 @@ impl Rollout<'_> {
     }
 
     fn judge_progress(&mut self, status: &mut DeploymentStatus, current: Option<&DeploymentCondition>) {
-        let subject = match &self.new {
-            Some(new) => format!("ReplicaSet \"{}\"", new.name()),
+        let made = self.plan.ops.iter().find(|op| op.is_create()).map(|op| &*op.target.name);
+        let subject = match self.new.as_ref().map(|new| new.name()).or(made) {
+            Some(new) => format!("ReplicaSet \"{new}\""),
             None => format!("Deployment \"{}\"", self.deployment.name()),
         };
         let before = self.deployment.status.clone().unwrap_or_default();

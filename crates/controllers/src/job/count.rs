@@ -51,7 +51,6 @@ impl View<'_> {
             if !pods::is_succeeded(&pod) {
                 if self.verdict(&pod) != Verdict::Ignore {
                     self.uncounted_failed.insert(pod.uid().to_owned());
-                    self.new_failure = true;
                 }
             } else if !self.indexed() {
                 self.uncounted_succeeded.insert(pod.uid().to_owned());
@@ -73,6 +72,15 @@ impl View<'_> {
         !is_let_go(pod) && (pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod))
     }
 
+    /// What is stopped because the Job has failed has failed with it, however it ends.
+    pub(super) fn fail_the_rest(&mut self) {
+        let noted = self.uncounted();
+        let rest = self.pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER) && !pods::is_terminal(pod));
+        let rest = rest.map(|pod| pod.uid()).filter(|uid| !noted.contains(uid));
+        let rest = Vec::from_iter(rest.take(MAX_UNCOUNTED.saturating_sub(noted.len())).map(str::to_owned));
+        self.uncounted_failed.extend(rest);
+    }
+
     pub(super) fn note_uncounted(&mut self) {
         let list = |uids: &BTreeSet<String>| (!uids.is_empty()).then(|| uids.iter().cloned().collect::<Vec<_>>());
         self.status.uncounted_terminated_pods = Some(UncountedTerminatedPods {
@@ -91,7 +99,8 @@ impl View<'_> {
                 && pods::is_succeeded(pod)
                 && indexes::of(pod)
                     .is_none_or(|index| self.succeeded_indexes.contains(&index) || Some(index) >= self.completions());
-            let counted = noted.contains(pod.uid()) || by_index || ignored;
+            let needless = self.condition("SuccessCriteriaMet").is_some() && !pods::is_terminal(pod);
+            let counted = noted.contains(pod.uid()) || by_index || ignored || needless;
             pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };
         let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| untrack(pod)).collect();

@@ -32,6 +32,9 @@ impl View<'_> {
         if self.is_judged() {
             // One that was suspended has none, and cannot end without.
             self.status.start_time.get_or_insert_with(|| time(self.now));
+            if self.condition("FailureTarget").is_some() {
+                self.fail_the_rest();
+            }
             self.stop_all();
             self.finish();
         } else {
@@ -76,8 +79,7 @@ impl View<'_> {
     /// Of tries, or of time.
     fn exhaustion(&mut self) -> Option<(&'static str, String)> {
         let limit = self.spec.backoff_limit.unwrap_or(6);
-        let too_many = self.new_failure && self.failed() > limit;
-        if too_many || self.failed() > limit && !self.uncounted_failed.is_empty() || self.restarted_too_often(limit) {
+        if self.failed() > limit || self.restarted_too_often(limit) {
             return Some(("BackoffLimitExceeded", "Job has reached the specified backoff limit".to_owned()));
         }
         let (Some(deadline), Some(start)) = (self.spec.active_deadline_seconds, &self.status.start_time) else {

@@ -8,10 +8,13 @@ use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod}
 
 use super::{COMPLETION_INDEX, TRACKING_FINALIZER, View, indexes, size, untrack};
 use crate::meta::{Meta, after_seconds};
+use crate::metrics::JOB_PODS_CREATED;
 use crate::plan::{Op, normal, reference, warning};
 use crate::pods;
 
 const MAX_CHANGES_PER_SYNC: usize = 500;
+/// What is longer is cut off before the random part is added; the index is to stay.
+const MAX_GENERATE_NAME: usize = 58;
 /// After the n-th failure in a row the next pod waits 10 s * 2^(n-1), at most ten minutes.
 const BACKOFF_SECONDS: i64 = 10;
 const MAX_BACKOFF_SECONDS: i64 = 600;
@@ -147,11 +150,16 @@ impl View<'_> {
             self.inherit(&mut pod, failed);
         }
         let about = reference(self.job);
-        Op::create(&pod).on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}")).on_failure(warning(
-            &about,
-            "FailedCreate",
-            "Error creating: {error}",
-        ))
+        let reason = match (self.failed(), self.spec.pod_replacement_policy.as_deref()) {
+            (0, _) => "new",
+            (_, Some("Failed")) => "recreate_failed",
+            _ => "recreate_terminating_or_failed",
+        };
+        let made = JOB_PODS_CREATED.of(1).with("reason", reason).with("status", "succeeded");
+        Op::create(&pod)
+            .counted([made])
+            .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))
+            .on_failure(warning(&about, "FailedCreate", "Error creating: {error}"))
     }
 }
 
@@ -166,7 +174,9 @@ fn give_index(pod: &mut Pod, job: &str, index: i32) {
     let meta = &mut pod.metadata;
     meta.annotations.get_or_insert_default().insert(COMPLETION_INDEX.into(), index.to_string());
     meta.labels.get_or_insert_default().insert(COMPLETION_INDEX.into(), index.to_string());
-    meta.generate_name = Some(format!("{job}-{index}-"));
+    let suffix = format!("-{index}-");
+    let kept: String = job.chars().take(MAX_GENERATE_NAME.saturating_sub(suffix.len())).collect();
+    meta.generate_name = Some(kept + &suffix);
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(format!("{job}-{index}"));
     let containers = spec.init_containers.iter_mut().flatten().chain(&mut spec.containers);

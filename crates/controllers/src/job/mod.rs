@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::claim::claim;
 use crate::meta::Meta;
-use crate::plan::{Op, Plan};
+use crate::plan::{Guard, Kind, Op, Plan, Target};
 use crate::{pods, selector};
 use policy::Verdict;
 pub use streak::Streak;
@@ -51,8 +51,6 @@ struct View<'a> {
     succeeded_indexes: BTreeSet<i32>,
     /// Indexes that are not tried again; empty unless each has a limit of its own.
     failed_indexes: BTreeSet<i32>,
-    /// Some pod failed that had not been seen failing.
-    new_failure: bool,
     backoff_until: Option<jiff::Timestamp>,
     now: jiff::Timestamp,
     plan: Plan,
@@ -64,13 +62,14 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
         return Plan::default();
     }
     if finished_condition(job).is_some() {
-        return plan_orphans(observed.pods, |pod| pod.controlled_by(job.uid()));
+        let held = |pod: &&Arc<Pod>| pod.has_finalizer(TRACKING_FINALIZER) && pod.controlled_by(job.uid());
+        return Plan { ops: observed.pods.iter().filter(held).map(|pod| untrack(pod)).collect(), ..Plan::default() };
     }
     let claimed = claim(job, observed.pods, |labels| {
         spec.selector.as_ref().is_some_and(|wanted| !selector::is_empty(wanted) && selector::matches(wanted, labels))
     });
     let mut view = View::new(job, spec, claimed.mine, now);
-    streak.note(&view.pods);
+    streak.note(&view.pods, |pod| view.counts_as_failed(pod));
     view.backoff_until = streak.backoff_until();
     view.plan.ops.extend(claimed.ops);
     view.start();
@@ -81,10 +80,18 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     view.plan
 }
 
-/// Pods whose job is gone or done keep nobody waiting: their finalizers go.
-pub fn plan_orphans(pods: &[Arc<Pod>], orphaned: impl Fn(&Pod) -> bool) -> Plan {
-    let held = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER) && orphaned(pod));
-    Plan { ops: held.map(|pod| untrack(pod)).collect(), ..Plan::default() }
+/// Takes the finalizer from a pod that no Job will count. `job` finds the one of a name, which may be a successor.
+pub fn release_stray(pod: &Pod, job: impl FnOnce(&str) -> Option<Arc<Job>>) -> Option<Op> {
+    if !pod.has_finalizer(TRACKING_FINALIZER) {
+        return None;
+    }
+    let Some(owner) = pod.controller() else { return Some(untrack(pod)) };
+    let is_of_a_job = owner.kind == "Job" && owner.api_version == "batch/v1";
+    (is_of_a_job && job(&owner.name).is_none_or(|job| job.uid() != owner.uid)).then(|| {
+        let target = Target { kind: Kind::of::<Job>(), name: owner.name.clone(), ..Target::of(pod) };
+        // The Job may be too new to be known here.
+        untrack(pod).guarded(Guard::Absent { target, uid: owner.uid.clone() })
+    })
 }
 
 /// It was dismissed, or has been counted before it was deleted: how it ends says nothing any more.
@@ -117,7 +124,6 @@ impl<'a> View<'a> {
             uncounted_failed: uncounted.failed.into_iter().flatten().collect(),
             succeeded_indexes,
             failed_indexes,
-            new_failure: false,
             backoff_until: None,
             status,
             now,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::is_let_go;
 use super::manage::{backoff, finished_at};
 use crate::meta::Meta;
 use crate::pods;
@@ -23,10 +22,10 @@ pub struct Streak {
 }
 
 impl Streak {
-    pub(super) fn note(&mut self, pods: &[Arc<Pod>]) {
+    pub(super) fn note(&mut self, pods: &[Arc<Pod>], has_failed: impl Fn(&Pod) -> bool) {
         let successes = pods.iter().filter(|pod| pods::is_succeeded(pod)).map(|pod| finished_at(pod));
         self.success = self.success.max(successes.max());
-        let failed = pods.iter().filter(|pod| pods::is_failed(pod) && !is_let_go(pod));
+        let failed = pods.iter().filter(|pod| has_failed(pod));
         self.failures.extend(failed.map(|pod| (pod.uid().to_owned(), finished_at(pod))));
         let mut times: Vec<Timestamp> = self.failures.values().copied().collect();
         times.sort_unstable();
@@ -59,13 +58,13 @@ mod tests {
     fn failures_count_when_their_pods_are_gone_until_a_success() {
         let mut streak = Streak::default();
         for (second, wait) in (1..).zip([10, 20, 40, 80, 160, 320, 600, 600, 600]) {
-            streak.note(&[ended("Failed", second)]);
-            streak.note(&[ended("Failed", second)]);
+            streak.note(&[ended("Failed", second)], pods::is_failed);
+            streak.note(&[ended("Failed", second)], pods::is_failed);
             assert_eq!(streak.backoff_until(), Some(at(second + wait)));
         }
         assert_eq!(streak.failures.len(), ENOUGH);
-        streak.note(&[ended("Succeeded", 20)]);
-        streak.note(&[ended("Failed", 9)]);
+        streak.note(&[ended("Succeeded", 20)], pods::is_failed);
+        streak.note(&[ended("Failed", 9)], pods::is_failed);
         assert_eq!(streak.backoff_until(), None);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::Job;
 
 use super::finished_condition;
-use crate::metrics::{JOB_PODS_FINISHED, JOB_SYNC_DURATION, JOB_SYNCS, JOBS_FINISHED, Sample};
+use crate::metrics::{JOB_INDEXES, JOB_PODS_FINISHED, JOB_SYNC_DURATION, JOB_SYNCS, JOBS_FINISHED, Sample};
 use crate::plan::{Op, Plan};
 
 fn of_mode(sample: Sample, job: &Job) -> Sample {
@@ -25,7 +25,27 @@ pub(super) fn progress(old: &Job, new: &Job) -> Vec<Sample> {
             .with("reason", end.reason.as_deref().unwrap_or_default())
             .with("result", result)
     });
-    pods.chain(job).collect()
+    pods.chain(job).chain(indexes(old, new)).collect()
+}
+
+fn indexes(old: &Job, new: &Job) -> Vec<Sample> {
+    let counts = |job: &Job| {
+        let texts = job
+            .status
+            .as_ref()
+            .map_or([None; 2], |of| [&of.completed_indexes, &of.failed_indexes].map(Option::as_deref));
+        texts.map(|text| super::size(super::indexes::parse(text.unwrap_or_default(), i32::MAX).len()))
+    };
+    let limit = if new.spec.as_ref().is_some_and(|spec| spec.backoff_limit_per_index.is_some()) {
+        "perIndex"
+    } else {
+        "global"
+    };
+    let all = ["succeeded", "failed"].into_iter().zip(counts(new).into_iter().zip(counts(old)));
+    let sample = |(status, (is, was)): (_, (i32, i32))| {
+        JOB_INDEXES.of(is - was).with("backoffLimit", limit).with("status", status)
+    };
+    all.filter(|(_, (is, was))| is > was).map(sample).collect()
 }
 
 /// Of a plan that has been carried out.

@@ -73,8 +73,9 @@ fn failures_back_off() {
 fn the_deadline_ends_a_job_in_two_steps() {
     let late = |status| job(json!({"activeDeadlineSeconds": 10}), status);
     let first = run(&late(json!({"startTime": "1970-01-01T00:00:00Z"})), &[pod("a", "Running", true)]);
-    assert_eq!(writes(&first), ["delete pods/a"]);
+    assert_eq!(writes(&first), ["patch pods/a", "delete pods/a"]);
     let verdict = status(&first).expect("written");
+    assert_eq!(verdict["uncountedTerminatedPods"]["failed"], json!(["uid-a"]));
     assert_eq!(verdict["conditions"][0]["type"], "FailureTarget");
     let last = run(&late(verdict), &[]);
     assert_eq!(status(&last).expect("written")["conditions"][1]["type"], "Failed");
@@ -134,7 +135,8 @@ fn a_policy_ends_a_job_early() {
 
     let enough = json!({"completionMode": "Indexed", "successPolicy": {"rules": [{"succeededCount": 1}]}});
     let met = run(&job(enough, json!({"completedIndexes": "1"})), &[pod("a", "Running", true)]);
-    assert_eq!(writes(&met), ["delete pods/a"]);
+    assert_eq!(writes(&met), ["patch pods/a", "delete pods/a"]);
+    assert_eq!(status(&met).expect("written")["uncountedTerminatedPods"], json!({}), "it has not failed");
     assert_eq!(status(&met).expect("written")["conditions"][0]["reason"], "SuccessPolicy");
 }
 
@@ -150,4 +152,43 @@ fn a_deleted_pod_counts_for_its_index_unless_it_was_dismissed() {
     assert_eq!(writes(&deleted(0, true)), [""; 0], "it stays for its successor, who waits");
     assert_eq!(status(&deleted(1, true)).expect("written")["failedIndexes"], "0");
     assert_eq!(writes(&deleted(1, false)), ["create pods/j-0-"]);
+}
+
+#[test]
+fn a_limit_that_is_lowered_counts() {
+    let plan = run(&job(json!({"backoffLimit": 0}), json!({"failed": 1})), &[]);
+    assert_eq!(status(&plan).expect("written")["conditions"][0]["reason"], "BackoffLimitExceeded");
+}
+
+#[test]
+fn a_pod_that_is_deleted_is_followed_after_a_while() {
+    let mut deleted = (*pod("a", "Running", true)).clone();
+    deleted.metadata.deletion_timestamp = Some(crate::meta::time(at(99_999)));
+    let plan = run(&job(json!({}), json!({})), &[Arc::new(deleted)]);
+    assert_eq!(
+        (writes(&plan), plan.requeue_after.map(|after| after.as_secs())),
+        (vec!["patch pods/a".into()], Some(9))
+    );
+}
+
+#[test]
+fn a_long_name_gives_way_to_the_index() {
+    let mut long = job(json!({"completionMode": "Indexed", "parallelism": 1}), json!({}));
+    long.metadata.name = Some("x".repeat(60));
+    assert_eq!(writes(&run(&long, &[])), [format!("create pods/{}-0-", "x".repeat(55))]);
+}
+
+#[test]
+fn a_pod_is_released_when_its_very_job_has_gone() {
+    let is_released = |owner: Option<&str>, known: Option<Job>| {
+        let mut pod = (*pod("a", "Running", true)).clone();
+        let owners = |uid| {
+            object(json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": uid, "controller": true}]))
+        };
+        pod.metadata.owner_references = owner.map(owners);
+        release_stray(&pod, |_| known.map(Arc::new)).is_some()
+    };
+    let live = || Some(job(json!({}), json!({})));
+    assert!(!is_released(Some("u"), live()));
+    assert!(is_released(Some("u"), None) && is_released(Some("earlier"), live()) && is_released(None, live()));
 }

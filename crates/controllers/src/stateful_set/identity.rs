@@ -7,8 +7,10 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use serde_json::json;
 
 use crate::meta::{Meta, controller_reference};
+use crate::plan::{Op, PatchType, Target, normal, reference};
 use crate::pods;
 use crate::revision::HASH_LABEL;
 
@@ -46,6 +48,20 @@ pub fn pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordina
     spec.volumes = spec.volumes.take().filter(|volumes| !volumes.is_empty());
     pod.metadata.name = Some(name);
     pod
+}
+
+/// Services select single pods by these labels.
+pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
+    let labels = json!({POD_NAME_LABEL: pod.name(), POD_INDEX_LABEL: ordinal.to_string()});
+    (pod.label(POD_NAME_LABEL) != Some(pod.name())).then(|| {
+        let patch = json!({"metadata": {"uid": pod.uid(), "labels": labels}});
+        let message = format!("update Pod {} in StatefulSet {} successful", pod.name(), set.name());
+        Op::patch(Target::of(pod), PatchType::Merge, patch).on_success(normal(
+            &reference(set),
+            "SuccessfulUpdate",
+            message,
+        ))
+    })
 }
 
 /// Volumes named like a claim template stand for the ordinal's own claim.

@@ -149,6 +149,8 @@ impl<'a> View<'a> {
 
     fn step(&self, plan: &mut Plan) {
         self.own_claims(plan);
+        let living = self.replicas.iter().filter(|(_, pod)| !pod.deleting());
+        plan.ops.extend(living.filter_map(|(ordinal, pod)| identity::repair(self.set, pod, *ordinal)));
         if self.fill(plan) && self.shrink(plan) {
             self.roll(plan);
         }
@@ -288,7 +290,9 @@ impl<'a> View<'a> {
         let replicas = count(&|_| true);
         let ready = count(&running);
         let updated = count(&|pod| of(self.update.name(), pod));
-        let settled = updated == replicas && ready == replicas && self.rolls() && !self.set.deleting();
+        // With pods missing, those that are left say nothing of what the others are to come back as.
+        let is_whole = replicas == self.spec.replicas.unwrap_or(1);
+        let settled = is_whole && updated == replicas && ready == replicas && self.rolls() && !self.set.deleting();
         let current_name = if settled { self.update.name() } else { self.current.name() };
         let available = count(&|pod| running(pod) && pods::is_available(pod, self.min_ready_seconds(), self.now));
         let status = StatefulSetStatus {

@@ -27,7 +27,8 @@ fn run(spec: Value, pods: &[Given], claims: &[Arc<PersistentVolumeClaim>]) -> Pl
         .iter()
         .map(|(ordinal, phase, ready, hash)| {
             let hash = if *hash == "new" { revision.name() } else { hash };
-            let labels = json!({"app": "db", "controller-revision-hash": hash});
+            let labels = json!({"app": "db", "controller-revision-hash": hash,
+                "statefulset.kubernetes.io/pod-name": format!("db-{ordinal}")});
             crate::testing::pod(&format!("db-{ordinal}"), "u", labels, phase, *ready)
         })
         .collect();
@@ -137,4 +138,32 @@ fn claims_are_owned_by_what_they_go_with() {
     check(["Retain", "Delete"], 1, true, "uid-db-0", &["owner none"]);
     check(["Retain", "Delete"], 1, false, "uid-db-0", &[]);
     check(["Delete", "Retain"], 1, true, "another", &[]);
+}
+
+#[test]
+fn pods_that_do_not_serve_are_replaced_in_turn_too() {
+    let spec = || json!({"replicas": 2, "podManagementPolicy": "Parallel"});
+    check(spec(), &[(0, "Running", false, "old"), (1, "Running", false, "old")], &["delete pods/db-1"]);
+    check(spec(), &[(0, "Running", false, "old"), (1, "Running", false, "new")], &[]);
+    check(spec(), &[(0, "Running", false, "old"), (1, "Running", true, "old")], &["delete pods/db-0"]);
+}
+
+#[test]
+fn a_set_without_its_pods_has_not_been_updated() {
+    let template = |image: &str| json!({"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{"name": "c", "image": image}]}});
+    let spec = json!({"selector": {"matchLabels": {"app": "db"}}, "template": template("new")});
+    let mut set: StatefulSet = object(json!({"metadata": {"name": "db", "uid": "u"}, "spec": spec}));
+    let old = revision::ensure(&set, &object(template("old")), &[], None, &|_| false).expect("no collision").revision;
+    let name = old.name().to_owned();
+    set.status.get_or_insert_default().current_revision = Some(name.clone());
+    let observed = Observed { set: &set, pods: &[], revisions: &[Arc::new(old)], name_taken: &|_| false, claims: &[] };
+    assert_eq!(crate::testing::status(&plan(&observed, at(0))).expect("written")["currentRevision"], name);
+}
+
+#[test]
+fn a_pod_gets_its_name_back() {
+    let repaired = |labels| {
+        identity::repair(&StatefulSet::default(), &crate::testing::pod("db-0", "u", labels, "Running", true), 0)
+    };
+    assert!(repaired(json!({})).is_some() && repaired(json!({"statefulset.kubernetes.io/pod-name": "db-0"})).is_none());
 }

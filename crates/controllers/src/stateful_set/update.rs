@@ -49,12 +49,15 @@ impl View<'_> {
         let unavailable = self.replicas.values().filter(|pod| broken(pod)).count();
         let missing = identity::ordinals(self.spec).len() - self.replicas.len();
         let mut room = self.max_unavailable().saturating_sub(unavailable + missing);
-        for (_, pod) in self.replicas.range(self.first_updated()..).rev() {
-            if self.is_updated(pod) || pod.deleting() {
-                continue;
-            }
-            // Replacing an old pod that does not serve costs nothing. One that has just become ready serves.
-            if matches!(self.health(pod), Health::Ready | Health::Available) {
+        let is_under_way = |pod: &&&Arc<Pod>| pod.deleting() || (self.is_updated(pod) && broken(pod));
+        let under_way = missing + self.replicas.values().filter(is_under_way).count();
+        let serves = |pod: &Pod| matches!(self.health(pod), Health::Ready | Health::Available);
+        let rolled = self.replicas.range(self.first_updated()..).rev().map(|(_, pod)| pod);
+        let mut old = Vec::from_iter(rolled.filter(|pod| !self.is_updated(pod) && !pod.deleting()));
+        // An old pod that does not serve goes first: that takes no more away. One that has just become ready serves.
+        old.sort_by_key(|pod| serves(pod));
+        for pod in old.into_iter().take(self.max_unavailable().saturating_sub(under_way)) {
+            if serves(pod) {
                 if room == 0 {
                     return;
                 }

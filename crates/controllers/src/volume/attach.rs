@@ -24,6 +24,8 @@ const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a node that is not ready is waited for to unmount.
 const UNMOUNT_SECONDS: i64 = 6 * 60;
+/// How the unique names of CSI volumes begin.
+const CSI: &str = "kubernetes.io/csi/";
 const FAILED: &str = "FailedAttachVolume";
 
 /// What is looked up.
@@ -51,24 +53,28 @@ fn csi(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
 
 /// As a node's status calls it; several PersistentVolumes may be one volume.
 pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
-    csi(volume).map(|csi| format!("kubernetes.io/csi/{}^{}", csi.driver, csi.volume_handle))
+    csi(volume).map(|csi| format!("{CSI}{}^{}", csi.driver, csi.volume_handle))
 }
 
 /// The volumes that the pods of a node need attached, by their unique names, with these pods.
 fn needed(node: &str, cluster: &impl Cluster) -> BTreeMap<String, Vec<Arc<Pod>>> {
     let mut needed: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
     let pods = cluster.pods_on(node);
-    let attaches = |volume: &Arc<PersistentVolume>| {
+    let is_attached = |volume: &Arc<PersistentVolume>| {
         let driver = csi(volume).and_then(|csi| cluster.driver(&csi.driver));
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
     };
     for pod in pods.iter().filter(|pod| !pods::is_terminal(pod)) {
-        let volumes = volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).filter(attaches);
+        let volumes = volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).filter(is_attached);
         volumes
             .filter_map(|volume| unique_name(&volume))
             .for_each(|name| needed.entry(name).or_default().push(pod.clone()));
     }
     needed
+}
+
+fn is_off(node: &Node) -> bool {
+    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 fn is_in_use(node: &Node, name: &str) -> bool {
@@ -88,9 +94,12 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
     let needed = needed(node.name(), cluster);
     let mut wanted: Vec<_> = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).collect();
     let volume_of = |of: &VolumeAttachment| cluster.volume(of.spec.source.persistent_volume_name.as_deref()?);
-    // An attachment whose PersistentVolume has gone may be that of anything which is mounted.
-    let is_unsure = attachments.iter().any(|of| volume_of(of).is_none());
-    wanted.retain(|of| !of.name.starts_with("kubernetes.io/csi/") || (is_unsure && is_in_use(node, &of.name)));
+    // A PersistentVolume may have been deleted by force. What is mounted of it stays until it no longer is.
+    let strays = Vec::from_iter(attachments.iter().filter(|of| volume_of(of).is_none()));
+    let is_stray = |name: &str| strays.iter().any(|stray| attaches(stray, name));
+    wanted.retain(|of| !of.name.starts_with(CSI) || (is_stray(&of.name) && is_in_use(node, &of.name)));
+    let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, &needed, cluster));
+    plan.ops.extend(idle.map(|stray| Op::delete(&***stray)));
     let mut wanted: BTreeMap<String, &str> =
         wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
     for attachment in
@@ -112,6 +121,31 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
         plan.push(Op::patch_status(Target::of(node), PatchType::Merge, patch));
     }
     plan
+}
+
+/// Whether it is for the volume of this unique name.
+fn attaches(attachment: &VolumeAttachment, unique_name: &str) -> bool {
+    let parts = unique_name.strip_prefix(CSI).and_then(|rest| rest.split_once('^'));
+    parts.is_some_and(|(driver, handle)| {
+        attachment.name() == attachment_name(driver, handle, &attachment.spec.node_name)
+    })
+}
+
+/// Whether nobody has a use for an attachment of ours whose PersistentVolume has gone, or is about to have one.
+fn is_idle(
+    stray: &VolumeAttachment,
+    node: &Node,
+    needed: &BTreeMap<String, Vec<Arc<Pod>>>,
+    cluster: &impl Cluster,
+) -> bool {
+    let Some(volume) = stray.spec.source.persistent_volume_name.as_ref() else { return false };
+    let in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
+    let mounted = in_use.map(String::as_str).chain(listed(node)).filter(|_| !is_off(node));
+    let mut names = mounted.chain(needed.keys().map(String::as_str));
+    let awaits = |pod: &Arc<Pod>| !pods::is_terminal(pod) && volumes_of(pod, cluster).contains(volume);
+    stray.name().starts_with("csi-")
+        && !names.any(|name| attaches(stray, name))
+        && !cluster.pods_on(node.name()).iter().any(awaits)
 }
 
 /// A volume, where it is attached, and the pods that name its claim: by any PersistentVolume with its unique name.
@@ -151,12 +185,9 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
             plan.push(Op::create(&attachment(volume, csi, node)).or_exists());
             nodes.push(node);
         } else if !nodes.contains(&node) {
-            let why = "Volume is already exclusively attached to one node and can't be attached to another";
-            plan.events.push(warning(
-                &about,
-                FAILED,
-                format!("Multi-Attach error for volume {:?} {why}", volume.name()),
-            ));
+            let message =
+                format!("Multi-Attach error for volume {:?} {}", volume.name(), in_the_way(pod, users, &nodes));
+            plan.events.push(warning(&about, FAILED, message));
         }
         let own = attachments.iter().find(|attachment| attachment.spec.node_name == node);
         if let Some(why) = own.and_then(|own| own.status.as_ref()?.attach_error.as_ref()?.message.as_ref()) {
@@ -170,13 +201,24 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
     plan
 }
 
+/// Pods of other namespaces are not named.
+fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
+    let holds = |other: &&Arc<Pod>| !pods::is_terminal(other) && attached_to.contains(&pods::node_name(other));
+    let near = users.iter().filter(holds).filter(|other| other.namespace() == pod.namespace());
+    match Vec::from_iter(near.map(|other| other.name())) {
+        names if names.is_empty() => {
+            "Volume is already exclusively attached to one node and can't be attached to another".to_owned()
+        }
+        names => format!("Volume is already used by pod(s) {}", names.join(", ")),
+    }
+}
+
 /// When a volume that nobody needs `since` may be taken from a node; `None`: when the node has changed.
 fn detached_at(node: &Node, name: &str, since: Timestamp, now: Timestamp) -> Option<Timestamp> {
-    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     if node.annotation(MANAGED).is_none() {
         None
-    } else if taints.any(|taint| taint.key == OUT_OF_SERVICE) {
+    } else if is_off(node) {
         Some(now)
     } else if !is_in_use(node, name) {
         listed(node).all(|listed| listed != name).then_some(now)
@@ -186,15 +228,19 @@ fn detached_at(node: &Node, name: &str, since: Timestamp, now: Timestamp) -> Opt
     }
 }
 
-/// Kubelets and attachers work out its name for themselves.
-fn attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {
-    let hash =
-        ring::digest::digest(&ring::digest::SHA256, format!("{}{}{node}", csi.volume_handle, csi.driver).as_bytes());
+/// Kubelets and attachers work it out for themselves.
+fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, format!("{handle}{driver}{node}").as_bytes());
     let hex: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("csi-{hex}")
+}
+
+fn attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {
+    let name = attachment_name(&csi.driver, &csi.volume_handle, node);
     let source =
         VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
     VolumeAttachment {
-        metadata: ObjectMeta { name: Some(format!("csi-{hex}")), ..ObjectMeta::default() },
+        metadata: ObjectMeta { name: Some(name), ..ObjectMeta::default() },
         spec: VolumeAttachmentSpec { attacher: csi.driver.clone(), node_name: node.to_owned(), source },
         status: None,
     }

@@ -12,6 +12,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 
 use super::{BY_CONTROLLER, provision};
 use crate::meta::Meta;
+use crate::metrics::LATE_CLASSES;
 use crate::node_match::reaches;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
@@ -93,7 +94,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
         return bind(claim, volume, plan);
     }
     if let Some(classed) = with_default_class(claim, observed.classes) {
-        return plan.push(Op::update(&classed));
+        return plan.push(Op::update(&classed).counted([LATE_CLASSES.of(1)]));
     }
     set_phase(claim, "Pending", plan);
     match (observed.class, selected) {
@@ -176,7 +177,8 @@ fn phase(claim: &PersistentVolumeClaim) -> &str {
 fn set_phase(claim: &PersistentVolumeClaim, wanted: &str, plan: &mut Plan) {
     if phase(claim) != wanted {
         let mut shown = claim.clone();
-        shown.status.get_or_insert_default().phase = Some(wanted.to_owned());
+        let status = shown.status.get_or_insert_default();
+        (status.phase, status.access_modes, status.capacity) = (Some(wanted.to_owned()), None, None);
         plan.push(Op::update_status(&shown));
     }
 }

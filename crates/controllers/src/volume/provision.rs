@@ -26,17 +26,35 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
 
 pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&str>, plan: &mut Plan) {
     let about = reference(claim);
+    if class.provisioner.starts_with("kubernetes.io/") {
+        let message = format!("no volume plugin matched name: {}; name its CSI driver in the class", class.provisioner);
+        return plan.events.push(warning(&about, "ProvisioningFailed", message));
+    }
     if class.provisioner != LOCAL {
         return ask(claim, &class.provisioner, plan);
     }
+    if let Some(what) = beyond_a_directory(claim) {
+        let message = format!("{LOCAL} makes empty directories, and knows no {what}");
+        return plan.events.push(warning(&about, "ProvisioningFailed", message));
+    }
     let Some(node) = node else {
         let message = format!("a class of {LOCAL} must have the volumeBindingMode WaitForFirstConsumer");
-        plan.events.push(warning(&about, "ProvisioningFailed", message));
-        return;
+        return plan.events.push(warning(&about, "ProvisioningFailed", message));
     };
     let message = format!("Successfully provisioned volume {{name}} using {LOCAL}");
     let made = Op::create(&local(claim, class, node)).or_exists();
     plan.push(made.on_success(normal(&about, "ProvisioningSucceeded", message)));
+}
+
+/// A restore that ended in an empty volume would look as if it had gone well.
+fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let spec = claim.spec.as_ref()?;
+    let asked = [
+        (spec.data_source.is_some() || spec.data_source_ref.is_some(), "dataSource"),
+        (spec.volume_mode.as_deref() == Some("Block"), "volumeMode Block"),
+        (spec.selector.is_some(), "selector"),
+    ];
+    asked.into_iter().find_map(|(is_asked, what)| is_asked.then_some(what))
 }
 
 fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
@@ -112,6 +130,18 @@ mod tests {
         };
         check(LOCAL, Some("n"), &["create persistentvolumes/pvc-u"], "");
         check(LOCAL, None, &[], "ProvisioningFailed");
+        check("kubernetes.io/aws-ebs", None, &[], "ProvisioningFailed");
         check("example.com/p", None, &["update persistentvolumeclaims/x"], "ExternalProvisioning");
+    }
+
+    #[test]
+    fn a_directory_is_no_clone_and_no_device() {
+        let class = object(json!({"provisioner": LOCAL}));
+        let source = json!({"kind": "PersistentVolumeClaim", "name": "y"});
+        for spec in [json!({"dataSource": source}), json!({"volumeMode": "Block"}), json!({"selector": {}})] {
+            let mut made = Plan::default();
+            plan(&object(json!({"spec": spec})), &class, Some("n"), &mut made);
+            assert!(made.ops.is_empty() && said(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use super::provision::LOCAL;
 use super::{BY_CONTROLLER, PROVISIONED_BY};
 use crate::meta::Meta;
-use crate::plan::{Guard, Kind, Op, Plan, Target};
+use crate::plan::{Guard, Kind, Op, Plan, Target, reference, warning};
 
 /// `claim` is the one of the name that the volume has.
 pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) -> Plan {
@@ -25,14 +25,18 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) ->
     plan
 }
 
-/// The claim has another volume by now.
+/// The claim has another volume by now, and for good.
 fn give_up(volume: &PersistentVolume, plan: &mut Plan) {
-    if volume.annotation(BY_CONTROLLER).is_none() {
-        return;
+    if volume.annotation(PROVISIONED_BY).is_some() && policy(volume) == "Delete" {
+        return reclaim(volume, None, plan);
     }
     let mut free = volume.clone();
-    free.metadata.annotations.get_or_insert_default().remove(BY_CONTROLLER);
-    free.spec.get_or_insert_default().claim_ref = None;
+    let claim = &mut free.spec.get_or_insert_default().claim_ref;
+    match free.metadata.annotations.as_mut().and_then(|all| all.remove(BY_CONTROLLER)) {
+        Some(_) => *claim = None,
+        // Who wrote the name there may make such a claim again.
+        None => claim.get_or_insert_default().uid = None,
+    }
     plan.push(Op::update(&free));
 }
 
@@ -45,16 +49,38 @@ fn release(volume: &PersistentVolume, plan: &mut Plan) {
     };
     // The claim may be too new to be known here.
     let gone = Guard::Absent { target, uid: of.uid.unwrap_or_default() };
-    if phase(volume) != "Released" {
-        set_phase(volume, "Released", Some(gone), plan);
-        return;
+    reclaim(volume, Some(gone), plan);
+}
+
+fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
+    if !matches!(phase(volume), "Released" | "Failed") {
+        return set_phase(volume, "Released", guard, plan);
     }
-    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
-    let own = volume.annotation(PROVISIONED_BY) == Some(LOCAL);
-    // Its data are removed by the node that has them; others take care of the volumes that they made.
-    if own && policy == Some("Delete") && !volume.deleting() {
-        plan.push(Op::delete(volume).guarded(gone));
+    let has_driver = volume.spec.as_ref().is_some_and(|spec| spec.csi.is_some());
+    match (policy(volume), volume.annotation(PROVISIONED_BY)) {
+        _ if volume.deleting() => {}
+        // Its data are removed by the node that has them; others take care of the volumes that they made.
+        ("Delete", Some(LOCAL)) => plan.push(Op { guard, ..Op::delete(volume) }),
+        ("Delete", None) if !has_driver => {
+            let name = volume.name();
+            let why =
+                format!("error getting deleter volume plugin for volume {name:?}: no deletable volume plugin matched");
+            fail(volume, "VolumeFailedDelete", why, plan);
+        }
+        ("Recycle", _) => fail(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!".into(), plan),
+        _ => {}
     }
+}
+
+fn fail(volume: &PersistentVolume, reason: &'static str, why: String, plan: &mut Plan) {
+    if phase(volume) != "Failed" {
+        let event = warning(&reference(volume), reason, &why);
+        plan.push(Op::update_status(&shown(volume, "Failed", Some(why))).on_success(event));
+    }
+}
+
+fn policy(volume: &PersistentVolume) -> &str {
+    volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()).unwrap_or_default()
 }
 
 fn phase(volume: &PersistentVolume) -> &str {
@@ -62,16 +88,16 @@ fn phase(volume: &PersistentVolume) -> &str {
 }
 
 fn set_phase(volume: &PersistentVolume, wanted: &str, guard: Option<Guard>, plan: &mut Plan) {
-    if phase(volume) == wanted {
-        return;
+    if phase(volume) != wanted {
+        plan.push(Op { guard, ..Op::update_status(&shown(volume, wanted, None)) });
     }
+}
+
+fn shown(volume: &PersistentVolume, phase: &str, message: Option<String>) -> PersistentVolume {
     let mut shown = volume.clone();
-    shown.status.get_or_insert_default().phase = Some(wanted.to_owned());
-    let op = Op::update_status(&shown);
-    plan.push(match guard {
-        Some(guard) => op.guarded(guard),
-        None => op,
-    });
+    let status = shown.status.get_or_insert_default();
+    (status.phase, status.message) = (Some(phase.to_owned()), message);
+    shown
 }
 
 #[cfg(test)]
@@ -101,9 +127,27 @@ mod tests {
         check(of(), "Available", claim("u", "v"), &status);
         check(of(), "Bound", claim("u", "v"), &[]);
         check(of(), "Available", claim("u", ""), &[]);
-        check(of(), "Available", claim("u", "other"), &["update persistentvolumes/v"]);
+        check(of(), "Available", claim("u", "other"), &status);
+        check(of(), "Released", claim("u", "other"), &["delete persistentvolumes/v"]);
         // Another claim of the same name is not the one.
         check(of(), "Bound", claim("w", "v"), &status);
         check(of(), "Released", None, &["delete persistentvolumes/v"]);
+    }
+
+    #[test]
+    fn a_volume_that_was_made_by_hand() {
+        let after = |policy: &str, phase: &str, claim: Option<Value>| {
+            let spec = json!({"claimRef": {"name": "x", "uid": "u"}, "persistentVolumeReclaimPolicy": policy});
+            let volume = object(json!({"metadata": {"name": "v"}, "spec": spec, "status": {"phase": phase}}));
+            let plan = plan(&volume, claim.map(object).as_ref());
+            plan.ops.first().map(crate::testing::written::<Value>).unwrap_or_default()
+        };
+        for policy in ["Delete", "Recycle"] {
+            assert_eq!(after(policy, "Released", None)["status"]["phase"], "Failed");
+            assert_eq!(after(policy, "Failed", None), Value::Null);
+        }
+        assert_eq!(after("Retain", "Released", None), Value::Null);
+        let elsewhere = json!({"metadata": {"uid": "u"}, "spec": {"volumeName": "other"}});
+        assert_eq!(after("Delete", "Pending", Some(elsewhere))["spec"]["claimRef"], json!({"name": "x"}));
     }
 }

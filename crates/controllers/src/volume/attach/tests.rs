@@ -51,7 +51,7 @@ impl Cluster for World {
 
     fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
         let spec = json!({"accessModes": [self.mode], "csi": {"driver": "d", "volumeHandle": "h"}});
-        Some(Arc::new(object(json!({"metadata": {"name": name}, "spec": spec}))))
+        (name != "gone").then(|| Arc::new(object(json!({"metadata": {"name": name}, "spec": spec}))))
     }
 
     fn driver(&self, _: &str) -> Option<Arc<CSIDriver>> {
@@ -119,4 +119,21 @@ fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
     assert!(leaves_gone(&silent, 40) && !leaves_gone(&silent, 41) && !leaves_gone(&world(&["gone"], json!({})), 0));
     silent.node["spec"] = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
     assert!(goes(&silent, 400));
+}
+
+#[test]
+fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
+    let after = |world: World| {
+        let mut stray = (*world.attached("a", true)).clone();
+        stray.spec.source.persistent_volume_name = Some("gone".into());
+        let plan = node(&world.node("a").expect("there"), &[Arc::new(stray)], &world);
+        Vec::from_iter(plan.ops.iter().map(crate::testing::line))
+    };
+    assert_eq!(after(world(&[], status(true, true, "True"))), [""; 0]);
+    assert_eq!(after(world(&[], status(true, false, "True"))), ["patch nodes/a/status"]);
+    assert_eq!(after(world(&[], status(false, false, "True"))), [format!("delete volumeattachments/{ON_A}")]);
+    assert_eq!(after(world(&["a"], status(false, false, "True"))), [""; 0], "another name of the same disk");
+    let mut off = world(&[], status(true, true, "Unknown"));
+    off.node["spec"] = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
+    assert_eq!(after(off), [format!("delete volumeattachments/{ON_A}")]);
 }

@@ -1,0 +1,114 @@
+//! Processor and memory, of whole pods or of one of their containers.
+
+use api::quantity::Quantity;
+use k8s_openapi::api::autoscaling::v2::{
+    ContainerResourceMetricStatus, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ResourceMetricStatus,
+};
+use k8s_openapi::api::core::v1::{Container, Pod};
+
+use super::replicas::{Aim, Reading, Share, counts, is_ready, milli, propose};
+use super::{Failed, Proposal, Usage, View, custom, parsed};
+use crate::meta::Meta;
+use crate::pods;
+
+impl View<'_> {
+    /// `None`: it is a metric of another kind.
+    pub(super) fn resource(&self, metric: &MetricSpec, current: i32) -> Option<Result<Proposal, Failed>> {
+        let (name, container, target, reason, called) = match (&metric.resource, &metric.container_resource) {
+            (Some(of), _) => (&of.name, None, &of.target, "FailedGetResourceMetric", "resource"),
+            (_, Some(of)) => {
+                (&of.name, Some(&*of.container), &of.target, "FailedGetContainerResourceMetric", "container resource")
+            }
+            _ => return None,
+        };
+        let (what, lacking) = match target.average_utilization {
+            Some(_) => (" utilization (percentage of request)", "utilization"),
+            None => ("", "usage"),
+        };
+        let proposal = |(replicas, above, current)| {
+            let (mut status, own) = (MetricStatus { type_: metric.type_.clone(), ..Default::default() }, name.clone());
+            match container.map(str::to_owned) {
+                None => status.resource = Some(ResourceMetricStatus { name: own, current }),
+                Some(container) => {
+                    status.container_resource = Some(ContainerResourceMetricStatus { name: own, container, current });
+                }
+            }
+            Proposal { replicas, above, name: format!("{name} {called}{what}"), status }
+        };
+        let failed = |why| (reason, format!("failed to get {name} {lacking}: {why}"));
+        Some(self.weigh(name, container, target, current).map(proposal).map_err(failed))
+    }
+
+    /// The replicas, whether the use is above its target, and what to show of it.
+    fn weigh(
+        &self,
+        name: &str,
+        container: Option<&str>,
+        target: &MetricTarget,
+        current: i32,
+    ) -> Result<(i32, bool, MetricValueStatus), String> {
+        let usage = self.observed.usage.as_ref().map_err(|why| {
+            format!(
+                "unable to get metrics for resource {name}: unable to fetch metrics from resource metrics API: {why}"
+            )
+        })?;
+        if usage.is_empty() {
+            return Err(format!(
+                "unable to get metrics for resource {name}: no metrics returned from resource metrics API"
+            ));
+        }
+        let percent = target.average_utilization;
+        let aim = percent
+            .map_or(Aim::Average(milli(parsed(target.average_value.as_ref()))), |it| Aim::Utilization(it.into()));
+        let mut shares = Vec::new();
+        for pod in self.observed.pods.iter().filter(|pod| counts(pod)) {
+            let (value, reading) = reading(usage, pod, name, container).unzip();
+            shares.push(Share {
+                value: value.or((pods::phase(pod) == "Pending").then_some(0)),
+                request: if percent.is_some() { milli(request(pod, name, container)?) } else { 0 },
+                ready: is_ready(pod, reading, name == "cpu", self.now),
+            });
+        }
+        let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
+        let shown = MetricValueStatus {
+            average_utilization: percent.map(|_| i32::try_from(level.percent).unwrap_or(i32::MAX)),
+            average_value: Some(custom::shown(level.average as f64 / 1000.0)),
+            value: None,
+        };
+        Ok((replicas, level.ratio(aim) > 1.0, shown))
+    }
+}
+
+/// Thousandths, of one container or the sum of all; and the reading that tells when.
+fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, Reading)> {
+    let own = usage.range((pod.name().to_owned(), String::new())..).take_while(|((name, _), _)| name == pod.name());
+    let own = own.filter(|((_, name), _)| container.is_none_or(|wanted| wanted == name));
+    let readings: Vec<Reading> = own.filter_map(|(_, readings)| readings.get(resource).copied()).collect();
+    Some((readings.iter().map(|reading| milli(reading.value)).sum(), *readings.first()?))
+}
+
+pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, String> {
+    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get(resource));
+    if of_pod.is_some() && container.is_none() {
+        return Ok(parsed(of_pod));
+    }
+    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let sidecars = init.filter(|init| init.restart_policy.as_deref() == Some("Always"));
+    let all = pod.spec.iter().flat_map(|spec| &spec.containers).chain(sidecars);
+    let mut all = all.filter(|one| container.is_none_or(|wanted| wanted == one.name)).peekable();
+    if all.peek().is_none() {
+        return Err(format!(
+            "container {} not present in metrics for pod {}",
+            container.unwrap_or_default(),
+            pod.name()
+        ));
+    }
+    let of = |one: &Container| {
+        let requests = one.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+        let asked = requests.and_then(|requests| requests.get(resource)?.0.parse::<Quantity>().ok());
+        asked
+            .map(|asked| asked.as_f64())
+            .ok_or_else(|| format!("missing request for {resource} in container {} of Pod {}", one.name, pod.name()))
+    };
+    all.map(of).sum()
+}
