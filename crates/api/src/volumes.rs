@@ -107,7 +107,9 @@ pub fn candidates<'v>(
         selector.map(|selector| Selector::from_label_selector(Some(selector)).unwrap_or_else(|_| Selector::nothing()));
     let can = |volume: &&Arc<PersistentVolume>| {
         let selected = || selector.as_ref().is_none_or(|s| s.matches_opt(volume.metadata.labels.as_ref()));
-        let open = is_promised(volume, claim) || (claim_ref(volume).is_none() && selected());
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        let is_free = claim_ref(volume).is_none() && !matches!(phase, Some("Released" | "Failed"));
+        let open = is_promised(volume, claim) || (is_free && selected());
         volume.metadata.deletion_timestamp.is_none() && open && misfit(volume, claim).is_none()
     };
     let mut found: Vec<_> = volumes.filter(can).collect();

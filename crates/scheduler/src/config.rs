@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use jiff::SignedDuration;
-use scheduling::Profile;
 use scheduling::profile::{PluginSet, Point, ProfileConfig};
+use scheduling::{Profile, plugins};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -279,6 +279,7 @@ impl FileProfile {
         };
         for (point, set) in &self.plugins {
             let set = set.read();
+            check_point(point, &set).with_context(|| format!("plugins.{point}"))?;
             match point.as_str() {
                 "multiPoint" => config.multi_point = set,
                 "preEnqueue" => drop(config.points.insert(Point::PreEnqueue, set)),
@@ -298,6 +299,27 @@ impl FileProfile {
         }
         Ok(config)
     }
+}
+
+/// Nobody is to believe that a plugin runs which does not, or that one does not which is the scheduler itself.
+fn check_point(point: &str, set: &PluginSet) -> anyhow::Result<()> {
+    for (name, _) in &set.enabled {
+        ensure!(plugins::is_known(name), "plugin {name:?} does not exist");
+        let points = plugins::TABLE.iter().find(|row| row.name == name).map_or(&[][..], |row| row.points);
+        let extends = match point {
+            "preEnqueue" => points.contains(&Point::PreEnqueue),
+            "preFilter" | "filter" => points.contains(&Point::Filter),
+            "postFilter" => points.contains(&Point::PostFilter),
+            "preScore" | "score" => points.contains(&Point::Score) || name == "VolumeBinding",
+            _ => true,
+        };
+        ensure!(extends, "plugin {name:?} does not extend this point");
+    }
+    for (own, needed) in [("queueSort", "PrioritySort"), ("bind", "DefaultBinder")] {
+        let is_off = point == own && set.disabled.iter().any(|name| name == "*" || name == needed);
+        ensure!(!is_off || set.enabled.iter().any(|(name, _)| name == needed), "{needed} is needed: there is no other");
+    }
+    Ok(())
 }
 
 impl FilePluginSet {
@@ -370,6 +392,10 @@ profiles:
         };
         check("profilez: []", "profilez");
         check("profiles: [{plugins: {score: {enabled: [{name: Astrology}]}}}]", r#"plugin "Astrology" does not exist"#);
+        check("profiles: [{plugins: {permit: {enabled: [{name: Coscheduling}]}}}]", "does not exist");
+        check("profiles: [{plugins: {score: {enabled: [{name: NodePorts}]}}}]", "does not extend");
+        check("profiles: [{plugins: {bind: {disabled: [{name: '*'}]}}}]", "DefaultBinder is needed");
+        check("profiles: [{pluginConfig: [{name: VolumeBinding, args: {nonsense: 1}}]}]", "nonsense");
         check("profiles: [{plugins: {scores: {}}}]", r#"unknown extension point "scores""#);
         check("profiles: [{schedulerName: a}, {schedulerName: a}]", "Duplicate value");
         check("percentageOfNodesToScore: 101", "not in valid range [0-100]");

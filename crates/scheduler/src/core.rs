@@ -4,30 +4,32 @@
 //! written to the API server. A pod given a node is *assumed* there at once, so that the next decision counts it;
 //! the assumption ends when the pod is seen bound, when binding fails, or when it expires.
 
+mod consultation;
 mod devices;
 mod groups;
+mod holds;
 mod plea;
 mod trial;
 mod volumes;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::PodExtendedResourceClaimStatus;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodExtendedResourceClaimStatus};
 use scheduling::devices::{Step, extended_status, steps};
 use scheduling::plugins::dynamic_resources;
 use scheduling::record::{self, Record};
-use scheduling::schedule::{Nomination, PostFilter};
+use scheduling::schedule::{Nomination, PostFilter, decide};
+use scheduling::snapshot::Key;
 use scheduling::storage::Claims;
-use scheduling::{
-    Decision, Event, Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot, candidates, schedule_remembering,
-};
+use scheduling::{Decision, Event, Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot};
 
 use crate::extender::ExtenderConfig;
 use crate::metrics::Metrics;
 use crate::queue::{Backoff, Failure, Place, Queue, Taken};
 use crate::records::Records;
+pub use consultation::{Choice, Consultation};
 pub use devices::{Claimed, Claiming};
 pub use groups::{Grouping, Groups};
 pub use plea::{Plea, Victims};
@@ -46,25 +48,6 @@ pub enum Effect {
     Consult(Consultation),
     Plead(Plea),
     Group(Grouping),
-}
-
-/// Extenders have a say in where a pod goes.
-#[derive(Debug)]
-pub struct Consultation {
-    pub pod: Arc<PodInfo>,
-    /// The nodes that fit, and their scores.
-    pub candidates: Vec<(Arc<str>, i64)>,
-    taken: Taken,
-    started: Instant,
-}
-
-/// What extenders said.
-#[derive(Debug)]
-pub enum Choice {
-    Node(Arc<str>),
-    /// No node is left; what speaks against each.
-    Unfit(BTreeMap<String, String>),
-    Failed(String),
 }
 
 #[derive(Clone, Debug)]
@@ -111,11 +94,14 @@ pub struct Core {
     pub queue: Queue,
     profiles: Vec<Profile>,
     placements: HashMap<Box<str>, Placement>,
+    holds: HashMap<Box<str>, holds::Hold>,
+    /// Claims that count as told their node, as they were seen last.
+    told: HashMap<Key, Arc<PersistentVolumeClaim>>,
     /// Assumptions whose binding was acknowledged, in the order they expire.
     expiring: std::collections::VecDeque<(Instant, Box<str>)>,
     memory: Memory,
     seed: u64,
-    metrics: Metrics,
+    pub metrics: Metrics,
     extenders: Vec<ExtenderConfig>,
     /// `None`: pods are scheduled as if they named no group.
     groups: Option<Groups>,
@@ -124,13 +110,15 @@ pub struct Core {
 
 impl Core {
     pub fn new(profiles: Vec<Profile>, backoff: Backoff, seed: u64, metrics: Metrics) -> Self {
-        let queue = Queue::new(backoff);
-        metrics.queue(&queue);
+        let mut queue = Queue::new(backoff);
+        metrics.queue(&mut queue);
         Core {
             snapshot: Snapshot::default(),
             queue,
             profiles,
             placements: HashMap::new(),
+            holds: HashMap::new(),
+            told: HashMap::new(),
             expiring: std::collections::VecDeque::new(),
             memory: Memory::default(),
             seed,
@@ -159,14 +147,41 @@ impl Core {
     pub fn step(&mut self, now: Instant) -> Option<Effect> {
         self.expire(now);
         self.queue.tick(now);
-        let taken = self.queue.pop(now)?;
-        if self.goes_with_group(&taken.pod) {
-            return Some(Effect::Group(self.try_group(taken, now)));
+        let taken = self.next(now)?;
+        let effect = if let Some(why) = self.waits_in_vain(&taken.pod, now) {
+            Effect::Report(self.volumes_failed(taken.pod, &why, now))
+        } else if self.goes_with_group(&taken.pod) {
+            Effect::Group(self.try_group(taken, now))
+        } else if let Some(node) = self.kept_node(&taken.pod, now) {
+            self.place(node, taken, Instant::now(), now)
+        } else {
+            self.try_alone(taken, now)
+        };
+        self.metrics.queue(&mut self.queue);
+        Some(effect)
+    }
+
+    /// A pod's group may have gone while the pod was in flight.
+    fn next(&mut self, now: Instant) -> Option<Taken> {
+        loop {
+            let taken = self.queue.pop(now)?;
+            if !self.lacks_group(&taken.pod) {
+                return Some(taken);
+            }
+            self.let_go(&taken.pod, now);
+            self.queue.resume(&taken.pod.uid, now);
+            self.queue.put(taken.pod, true, now);
         }
-        let (pod, started) = (taken.pod.clone(), Instant::now());
-        let effect = match self.decide(&pod, self.is_shared(&pod)) {
+    }
+
+    fn try_alone(&mut self, taken: Taken, now: Instant) -> Effect {
+        let (pod, started, seed) = (taken.pod.clone(), Instant::now(), self.seed);
+        match self.decide(&pod, self.is_shared(&pod)) {
             Outcome::Bind(node) => self.place(node, taken, started, now),
-            Outcome::Candidates(candidates) => Effect::Consult(Consultation { pod, candidates, taken, started }),
+            Outcome::Candidates(nodes, diagnosis) => {
+                let (candidates, clock) = (nodes.into_iter().map(|(node, _)| node).collect(), self.snapshot.clock());
+                Effect::Consult(Consultation { pod, candidates, diagnosis, taken, started, seed, clock })
+            }
             outcome => {
                 self.metrics.attempt("unschedulable", &pod.scheduler_name, started.elapsed());
                 match outcome {
@@ -178,9 +193,7 @@ impl Core {
                     outcome => Effect::Report(self.turn_down(pod, outcome, now)),
                 }
             }
-        };
-        self.metrics.queue(&self.queue);
-        Some(effect)
+        }
     }
 
     /// Whether extenders have a say.
@@ -192,8 +205,12 @@ impl Core {
         let own = |profile: &&Profile| profile.scheduler_name == pod.scheduler_name;
         let profile = self.profiles.iter().find(own).expect("only pods with a profile are queued");
         let (seed, started) = (self.seed, Instant::now());
-        let decide = if shared { candidates } else { schedule_remembering };
-        let Decision { outcome, evaluated, feasible } = decide(profile, &self.snapshot, pod, seed, &mut self.memory);
+        let (mut laps, mut last) = (Vec::new(), started);
+        let mut passed = |point| laps.push((point, Instant::now() - std::mem::replace(&mut last, Instant::now())));
+        let Decision { outcome, evaluated, feasible } =
+            decide(profile, &self.snapshot, pod, seed, Some(&mut self.memory), shared, &mut passed);
+        let status = if feasible > 0 { "Success" } else { "Unschedulable" };
+        laps.into_iter().for_each(|(point, took)| self.metrics.point(point, status, &pod.scheduler_name, took));
         self.metrics.algorithm(started.elapsed());
         tracing::debug!(pod = pod.key(), seed, evaluated, feasible, ?outcome, "decided");
         if let Some(records) = self.records.as_mut().filter(|_| pod.is_recorded) {
@@ -223,11 +240,12 @@ impl Core {
             Ok(steps) if steps.is_empty() => {}
             Ok(steps) => return Effect::Claim(self.claim(pod, &node, steps, now)),
             Err(why) => {
+                self.let_go(&pod, now);
                 self.queue.fail(&pod.uid, Failure::Error, now);
                 return Effect::Report(Report::new(pod, "SchedulerError", why));
             }
         }
-        match self.snapshot.storage.claims_of(&pod) {
+        match self.volume_claims(&pod) {
             Claims::Tell(claims) => Effect::Tell(self.await_claims(pod, node, claims, now)),
             Claims::Bound => {
                 self.assume(&node, &pod);
@@ -257,50 +275,8 @@ impl Core {
         )
     }
 
-    /// What follows from what extenders said; `None` if the pod has gone, or its place, and it is tried again.
-    pub fn chosen(&mut self, asked: Consultation, choice: Choice, now: Instant) -> Option<Effect> {
-        let Consultation { pod, taken, started, .. } = asked;
-        if self.queue.place(&pod.uid) != Some(Place::InFlight) {
-            return None;
-        }
-        let (reason, message, failure) = match choice {
-            Choice::Node(node) if self.still_fits(&pod, &node) => return Some(self.place(node, taken, started, now)),
-            Choice::Node(_) => {
-                self.queue.fail(&pod.uid, Failure::Error, now);
-                return None;
-            }
-            // They were shown the promised node alone.
-            Choice::Unfit(_) if self.snapshot.nomination(&pod.uid).is_some() => {
-                self.give_up_node(&pod, "", now);
-                self.queue.fail(&pod.uid, Failure::Error, now);
-                let message = "an extender refuses the node that was kept for the pod".to_owned();
-                let report = Report { nomination: Nomination::Clear, ..Report::new(pod, "Unschedulable", message) };
-                return Some(Effect::Report(report));
-            }
-            Choice::Unfit(reasons) => {
-                let mut counts = BTreeMap::<String, usize>::new();
-                reasons.into_values().for_each(|why| *counts.entry(why).or_default() += 1);
-                let reasons: Vec<String> = counts.into_iter().map(|(why, count)| format!("{count} {why}")).collect();
-                let message = format!("0/{} nodes are available: {}.", self.snapshot.nodes().len(), reasons.join(", "));
-                ("Unschedulable", message, Failure::Unschedulable(Vec::new()))
-            }
-            Choice::Failed(why) => ("SchedulerError", why, Failure::Error),
-        };
-        self.metrics.attempt("unschedulable", &pod.scheduler_name, started.elapsed());
-        self.queue.fail(&pod.uid, failure, now);
-        Some(Effect::Report(Report::new(pod, reason, message)))
-    }
-
-    /// Others have been placed meanwhile.
-    fn still_fits(&mut self, pod: &PodInfo, node: &str) -> bool {
-        let own = |profile: &&Profile| profile.scheduler_name == pod.scheduler_name;
-        let Some(profile) = self.profiles.iter().find(own) else { return false };
-        let pod = PodInfo { nominated_node: node.into(), ..pod.clone() };
-        let decision = candidates(profile, &self.snapshot, &pod, self.seed, &mut self.memory);
-        matches!(decision.outcome, Outcome::Candidates(all) if all.iter().any(|(name, _)| **name == *node))
-    }
-
     fn assume(&mut self, node: &str, pod: &Arc<PodInfo>) {
+        self.lift(&pod.uid);
         self.snapshot.remove_nomination(&pod.uid);
         self.snapshot.add_pod(node, pod.clone());
         let placement = Placement { node: node.into(), pod: pod.clone(), assumed: true };
@@ -361,7 +337,15 @@ impl Core {
         if self.placements.get(&binding.pod.uid).is_some_and(|p| p.assumed) {
             self.expiring.push_back((now + ASSUMPTION_LIFETIME, binding.pod.uid.clone()));
         }
-        self.metrics.queue(&self.queue);
+        self.metrics.queue(&mut self.queue);
+    }
+
+    /// A victim could not be deleted: nothing will come of waiting for it.
+    pub fn not_evicted(&mut self, preemptor: &PodInfo, now: Instant) {
+        if self.queue.place(&preemptor.uid) == Some(Place::Unschedulable) {
+            self.queue.take(&preemptor.uid, now);
+            self.queue.fail(&preemptor.uid, Failure::Error, now);
+        }
     }
 
     /// Binding failed: the pod gives its place back and is tried again later. What it held may help others.
@@ -412,7 +396,7 @@ impl Core {
             });
             self.metrics.woken(event.name(), &places);
         }
-        self.metrics.queue(&self.queue);
+        self.metrics.queue(&mut self.queue);
     }
 
     pub fn pod_changed(&mut self, pod: Arc<PodInfo>, now: Instant) {
@@ -425,27 +409,33 @@ impl Core {
 
     fn pod_waits(&mut self, pod: Arc<PodInfo>, now: Instant) {
         let assumed = self.placements.contains_key(&pod.uid);
-        if self.profile(&pod).is_none() || assumed {
+        // One that is being bound is still in the queue, and may have to be tried again as it is now.
+        if self.profile(&pod).is_none() || (assumed && self.queue.get(&pod.uid).is_none()) {
             return;
         }
         if pod.terminating {
             self.queue.remove(&pod.uid);
-            self.give_up_node(&pod, "", now);
-            self.metrics.queue(&self.queue);
+            self.let_go(&pod, now);
+            self.metrics.queue(&mut self.queue);
             return;
         }
-        if !pod.nominated_node.is_empty() && self.snapshot.nomination(&pod.uid).is_none() {
+        let gated = self.is_gated(&pod);
+        if !gated && !assumed && !pod.nominated_node.is_empty() && !self.is_promised_a_node(&pod.uid) {
             self.snapshot.nominate(&pod.nominated_node, pod.clone());
         }
-        let gated = self.is_gated(&pod);
         let event = if self.queue.get(&pod.uid).is_some() { "UnschedulablePodUpdate" } else { "UnscheduledPodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {
             self.metrics.woken(event, &[place]);
         }
-        self.metrics.queue(&self.queue);
+        self.metrics.queue(&mut self.queue);
+    }
+
+    fn is_promised_a_node(&self, uid: &str) -> bool {
+        self.snapshot.nomination(uid).is_some() || self.holds.contains_key(uid)
     }
 
     fn pod_assigned(&mut self, pod: Arc<PodInfo>, now: Instant) {
+        self.lift(&pod.uid);
         self.snapshot.remove_nomination(&pod.uid);
         self.queue.remove(&pod.uid);
         let before = self.placements.get(&pod.uid).map(|p| (p.pod.clone(), p.assumed));
@@ -462,10 +452,10 @@ impl Core {
     pub fn pod_deleted(&mut self, pod: &PodInfo, now: Instant) {
         self.queue.remove(&pod.uid);
         self.note_member(pod, false, now);
-        self.give_up_node(pod, "", now);
+        self.let_go(pod, now);
         match self.unplace(&pod.uid) {
             Some(placed) => self.wake(Event::AssignedPodDeleted(&placed), now),
-            None => self.metrics.queue(&self.queue),
+            None => self.metrics.queue(&mut self.queue),
         }
     }
 
@@ -481,8 +471,10 @@ impl Core {
         }
     }
 
-    pub fn node_deleted(&mut self, name: &str) {
+    pub fn node_deleted(&mut self, name: &str, now: Instant) {
+        self.end_holds_on(name, now);
         self.snapshot.remove_node(name);
+        self.wake(Event::NodeDeleted, now);
     }
 
     pub fn namespace_changed(&mut self, name: &str, labels: &scheduling::labels::Labels, now: Instant) {

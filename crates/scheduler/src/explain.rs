@@ -35,10 +35,11 @@ pub async fn explain(
     name: &str,
 ) -> anyhow::Result<Explained> {
     let client = client::connect(kubeconfig, "kubeadm")?;
-    let config = Config::load(config)?;
+    let (file, config) = (config, Config::load(config)?);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let pod = PodInfo::new(&pods.get(name).await.with_context(|| format!("cannot read the pod {namespace}/{name}"))?);
-    let shared = Shared::new(Core::new(Vec::new(), config.backoff, 0, Metrics::new(&Registry::default())));
+    let shared =
+        Shared::new(Core::new(Config::load(file)?.profiles, config.backoff, 0, Metrics::new(&Registry::default())));
     let token = CancellationToken::new();
     let _stops = token.clone().drop_guard();
     let synced = informers::start(&client, &shared, &token).synced();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use client::kubeconfig::Kubeconfig;
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use kube::{Api, Client};
@@ -44,6 +45,20 @@ struct TlsConfig {
     ca_file: Option<std::path::PathBuf>,
     cert_file: Option<std::path::PathBuf>,
     key_file: Option<std::path::PathBuf>,
+    ca_data: Option<ByteString>,
+    cert_data: Option<ByteString>,
+    key_data: Option<Key>,
+    /// Only `false` is taken.
+    insecure: bool,
+}
+
+#[derive(Clone, Deserialize)]
+struct Key(ByteString);
+
+impl std::fmt::Debug for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Key")
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -65,7 +80,7 @@ impl Default for ExtenderConfig {
             bind_verb: String::new(),
             enable_https: false,
             tls_config: None,
-            timeout: Duration::from_secs(5),
+            timeout: Duration::ZERO,
             node_cache_capable: false,
             managed_resources: Vec::new(),
             ignorable: false,
@@ -81,8 +96,12 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
         let weighed = one.prioritize_verb.is_empty() || one.weight > 0;
         ensure!(weighed, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
         ensure!(
-            !one.is_https() || one.tls_config.as_ref().is_some_and(|tls| tls.ca_file.is_some()),
-            "extenders[{at}].tlsConfig.caFile: Required value: it says whom to believe"
+            !one.is_https()
+                || one
+                    .tls_config
+                    .as_ref()
+                    .is_some_and(|tls| !tls.insecure && (tls.ca_file.is_some() || tls.ca_data.is_some())),
+            "extenders[{at}].tlsConfig.caFile: Required value: it, or caData, says whom to believe; insecure is not supported"
         );
     }
     let binders = all.iter().filter(|one| !one.bind_verb.is_empty()).count();
@@ -121,7 +140,9 @@ impl ExtenderConfig {
             path.as_ref().map(read).transpose()
         };
         let tls = self.tls_config.clone().unwrap_or_default();
-        let (ca, cert, key) = (read(&tls.ca_file)?, read(&tls.cert_file)?, read(&tls.key_file)?);
+        let ca = tls.ca_data.map(|data| data.0).or(read(&tls.ca_file)?);
+        let cert = tls.cert_data.map(|data| data.0).or(read(&tls.cert_file)?);
+        let key = tls.key_data.map(|data| data.0.0).or(read(&tls.key_file)?);
         let config = Kubeconfig::of(self.url().parse()?, ca.as_deref(), cert.as_deref().zip(key.as_deref()))?;
         client::connect::connect_to(config, "kube-scheduler")
     }
@@ -158,6 +179,8 @@ struct Priority {
 
 /// Scores of extenders end at 10, those of plugins at 100.
 const SCALE: i64 = 10;
+/// Without an `httpTimeout`.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 pub struct Extenders {
     /// The API server.
@@ -187,7 +210,7 @@ impl Extenders {
     async fn weighed(&self, asked: &Consultation) -> anyhow::Result<Choice> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &asked.pod.namespace);
         let pod = pods.get(&asked.pod.name).await.context("cannot read the pod")?;
-        let mut scores: BTreeMap<Arc<str>, i64> = asked.candidates.iter().cloned().collect();
+        let mut scores: BTreeMap<Arc<str>, i64> = asked.candidates.iter().map(|node| (node.clone(), 0)).collect();
         let mut failed = BTreeMap::new();
         let interested = || self.all.iter().filter(|(config, _)| config.is_interested(&asked.pod));
         for (config, client) in interested().filter(|(config, _)| !config.filter_verb.is_empty()) {
@@ -211,15 +234,15 @@ impl Extenders {
             match priorities {
                 Ok(priorities) => priorities.into_iter().flatten().for_each(|priority| {
                     if let Some(score) = scores.get_mut(&*priority.host) {
-                        *score += priority.score * config.weight * SCALE;
+                        *score =
+                            score.saturating_add(priority.score.saturating_mul(config.weight).saturating_mul(SCALE));
                     }
                 }),
                 // Upstream goes on without them, too.
                 Err(error) => tracing::warn!(extender = config.url_prefix, %error, "cannot prioritize nodes"),
             }
         }
-        let best = scores.into_iter().max_by_key(|(_, score)| *score);
-        Ok(best.map_or_else(|| Choice::Unfit(failed), |(node, _)| Choice::Node(node)))
+        Ok(Choice::Nodes(scores))
     }
 
     async fn args(&self, config: &ExtenderConfig, pod: &Pod, nodes: &BTreeMap<Arc<str>, i64>) -> anyhow::Result<Value> {
@@ -251,7 +274,8 @@ async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value
     let request = http::Request::post(format!("/{verb}"))
         .header("content-type", "application/json")
         .body(serde_json::to_vec(body)?)?;
-    let answer = tokio::time::timeout(config.timeout, client.request::<Value>(request)).await;
+    let patience = if config.timeout.is_zero() { PATIENCE } else { config.timeout };
+    let answer = tokio::time::timeout(patience, client.request::<Value>(request)).await;
     let failed = || format!("extender {} at {verb}", config.url_prefix);
     answer.with_context(|| format!("{}: no answer in time", failed()))?.with_context(failed)
 }

@@ -36,6 +36,18 @@ pub struct Flags {
     /// How long to wait between attempts to acquire or renew leadership
     #[arg(long, value_parser = duration)]
     pub leader_elect_retry_period: Option<Duration>,
+    /// Name of the Lease used for leader election
+    #[arg(long)]
+    pub leader_elect_resource_name: Option<String>,
+    /// Namespace of the Lease used for leader election
+    #[arg(long)]
+    pub leader_elect_resource_namespace: Option<String>,
+    /// Writes a second; unlimited without it
+    #[arg(long)]
+    pub kube_api_qps: Option<f64>,
+    /// How many of them may come at once
+    #[arg(long, requires = "kube_api_qps")]
+    pub kube_api_burst: Option<usize>,
     /// GenericWorkload=true: pods wait for their PodGroup. With GangScheduling=true its minCount is heeded, too
     #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
     pub feature_gates: Gates,
@@ -58,6 +70,8 @@ pub struct Flags {
     #[arg(long)]
     pub client_ca_file: Option<PathBuf>,
     #[command(flatten)]
+    pub delegation: client::delegation::Args,
+    #[command(flatten)]
     pub log: LogArgs,
 }
 
@@ -75,12 +89,21 @@ impl Flags {
         Ok(groups.then(|| Groups::new(gangs)))
     }
 
+    /// Writes a second, and how many at once.
+    pub fn rate(&self) -> Option<(f64, usize)> {
+        let qps = self.kube_api_qps.filter(|qps| *qps > 0.0)?;
+        Some((qps, self.kube_api_burst.unwrap_or(qps.ceil() as usize).max(1)))
+    }
+
     /// What is given here instead of what the file says.
     pub fn elect(&self, config: &mut LeaderElection) -> anyhow::Result<()> {
         config.leader_elect = self.leader_elect.unwrap_or(config.leader_elect);
         config.lease_duration = self.leader_elect_lease_duration.unwrap_or(config.lease_duration);
         config.renew_deadline = self.leader_elect_renew_deadline.unwrap_or(config.renew_deadline);
         config.retry_period = self.leader_elect_retry_period.unwrap_or(config.retry_period);
+        config.resource_name = self.leader_elect_resource_name.as_ref().unwrap_or(&config.resource_name).clone();
+        let namespace = self.leader_elect_resource_namespace.as_ref();
+        config.resource_namespace = namespace.unwrap_or(&config.resource_namespace).clone();
         config.check()
     }
 }

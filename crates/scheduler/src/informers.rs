@@ -13,7 +13,7 @@ use scheduling::storage::{Capacity, Storage};
 use crate::objects::{
     CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DisruptionBudget, Namespace, Node, PersistentVolume,
     PersistentVolumeClaim, Pod, PodGroup, Reduced, ReplicaSet, ReplicationController, ResourceClaim, ResourceSlice,
-    Service, StatefulSet, StorageClass, Watched, Workload,
+    Service, StatefulSet, StorageClass, VolumeAttachment, Watched, Workload,
 };
 use crate::scheduler::{Shared, now};
 
@@ -78,6 +78,7 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
     let plain = watcher::Config::default;
     drop(starter.start::<DisruptionBudget>(plain(), budget));
     drop(starter.start::<CSINode>(plain(), volume_limits));
+    drop(starter.start::<VolumeAttachment>(plain(), attachment));
     // Pods wait for their group anyway.
     if shared.core.lock().heeds_groups() {
         drop(starter.start::<PodGroup>(plain(), group));
@@ -111,7 +112,7 @@ fn key<T: Reduced>(change: &Change<Watched<T>>) -> (Box<str>, Box<str>) {
 fn node(shared: &Shared, change: &Change<Watched<Node>>) {
     let mut core = shared.core.lock();
     match change {
-        Change::Deleted(old) => core.node_deleted(&old.object.0.name),
+        Change::Deleted(old) => core.node_deleted(&old.object.0.name, now()),
         Change::Added(new) | Change::Updated { new, .. } => core.node_changed(&new.object.0, now()),
     }
 }
@@ -190,6 +191,24 @@ fn volume_limits(shared: &Shared, change: &Change<Watched<CSINode>>) {
         }
     };
     shared.core.lock().volumes_changed(apply, now());
+}
+
+fn attachment(shared: &Shared, change: &Change<Watched<VolumeAttachment>>) {
+    let ((_, name), (old, new)) = (key(change), states(change));
+    let mut core = shared.core.lock();
+    if let Some(spec) = new.map(|new| &new.0.spec) {
+        let of_node = core.snapshot.storage.attachments.entry(spec.node_name.as_str().into()).or_default();
+        of_node.insert(name, spec.source.persistent_volume_name.as_deref().unwrap_or_default().into());
+    } else if let Some(node) = old.map(|old| old.0.spec.node_name.as_str()) {
+        let detach = |storage: &mut Storage| {
+            let of_node = storage.attachments.entry(node.into()).or_default();
+            of_node.remove(&name);
+            if of_node.is_empty() {
+                storage.attachments.remove(node);
+            }
+        };
+        core.volumes_changed(detach, now());
+    }
 }
 
 fn class(shared: &Shared, change: &Change<Watched<StorageClass>>) {

@@ -45,7 +45,7 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let client = client::connect(kubeconfig, NAME)?;
     let health = Health::new();
     let names = config.profiles.iter().map(|p| &*p.scheduler_name);
-    let rate = config.rate.map(|(qps, burst)| Rate::new(qps, burst));
+    let rate = flags.rate().or(config.rate).map(|(qps, burst)| Rate::new(qps, burst));
     let extenders = Extenders::connect(&config.extenders, client.clone()).context("extenders")?;
     let writer = Arc::new(Writer::new(client.clone(), names, rate).with_extenders(extenders));
     let metrics = Metrics::new(health.metrics());
@@ -55,6 +55,7 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     metrics.collect_from(health.metrics(), &shared);
     let seen = shared.clone();
     health.ready("informer-sync", move || if seen.is_synced() { Ok(()) } else { Err("not synced".into()) });
+    flags.delegation.guard(&health, NAME)?;
     serving::start(&flags, health, token.clone()).await?;
     daemon::notify::ready();
 

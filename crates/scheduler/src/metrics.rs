@@ -24,6 +24,7 @@ pub struct Metrics {
     group_attempts: Family<Labels<2>, Counter>,
     attempt_duration: Family<Labels<2>, Histogram>,
     algorithm_duration: Histogram,
+    point_duration: Family<Labels<3>, Histogram>,
     sli_duration: Family<Labels<1>, Histogram>,
     attempts_per_pod: Histogram,
     preemption_attempts: Counter,
@@ -50,6 +51,7 @@ impl Metrics {
             group_attempts: Family::default(),
             attempt_duration: Family::new_with_constructor(attempt_buckets),
             algorithm_duration: attempt_buckets(),
+            point_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.0001, 2.0, 12))),
             sli_duration: Family::new_with_constructor(sli_buckets),
             attempts_per_pod: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
             preemption_attempts: Counter::default(),
@@ -71,6 +73,7 @@ impl Metrics {
             r.register("podgroup_schedule_attempts", "Attempts to schedule groups of pods, by the result", self.group_attempts.clone());
             r.register("scheduling_attempt_duration_seconds", "Scheduling attempt latency in seconds (scheduling algorithm + binding)", self.attempt_duration.clone());
             r.register("scheduling_algorithm_duration_seconds", "Scheduling algorithm latency in seconds", self.algorithm_duration.clone());
+            r.register("framework_extension_point_duration_seconds", "How long all plugins of an extension point took", self.point_duration.clone());
             r.register("pod_scheduling_sli_duration_seconds", "E2e latency for a pod being scheduled, from the time the pod enters the scheduling queue", self.sli_duration.clone());
             r.register("pod_scheduling_attempts", "Number of attempts to successfully schedule a pod", self.attempts_per_pod.clone());
             r.register("preemption_attempts", "Total preemption attempts in the cluster till now", self.preemption_attempts.clone());
@@ -94,6 +97,13 @@ impl Metrics {
         self.algorithm_duration.observe(elapsed.as_secs_f64());
     }
 
+    pub fn point(&self, point: &str, status: &str, profile: &str, elapsed: Duration) {
+        let labels = [("extension_point", point), ("profile", profile), ("status", status)];
+        self.point_duration
+            .get_or_create(&labels.map(|(name, value)| (name, value.to_owned())))
+            .observe(elapsed.as_secs_f64());
+    }
+
     pub fn scheduled(&self, taken: &Taken, now: Instant) {
         self.attempts_per_pod.observe(f64::from(taken.attempts));
         let attempts = [("attempts", taken.attempts.to_string())];
@@ -115,7 +125,8 @@ impl Metrics {
         }
     }
 
-    pub fn queue(&self, queue: &Queue) {
+    pub fn queue(&self, queue: &mut Queue) {
+        queue.uncounted.drain(..).for_each(|(event, place)| self.woken(event, &[place]));
         for place in [Place::Active, Place::Backoff, Place::Unschedulable, Place::Gated] {
             let gauge = self.pending.get_or_create(&[("queue", queue_name(place).to_owned())]);
             gauge.set(queue.count(place) as i64);

@@ -287,6 +287,7 @@ macro_rules! whole {
 whole!(PersistentVolumeClaim, NamespaceResourceScope, core::PersistentVolumeClaim, "", "persistentvolumeclaims");
 whole!(PersistentVolume, ClusterResourceScope, core::PersistentVolume, "", "persistentvolumes");
 whole!(CSINode, ClusterResourceScope, storage::CSINode, "storage.k8s.io", "csinodes");
+whole!(VolumeAttachment, ClusterResourceScope, storage::VolumeAttachment, "storage.k8s.io", "volumeattachments");
 whole!(CSIDriver, ClusterResourceScope, storage::CSIDriver, "storage.k8s.io", "csidrivers");
 whole!(
     CSIStorageCapacity,

@@ -60,6 +60,8 @@ struct Entry {
     /// Until when the last failure keeps it from being tried.
     held_until: Instant,
     failed_with_error: bool,
+    /// What it is being tried with is no longer so.
+    is_outdated: bool,
 }
 
 impl Entry {
@@ -89,6 +91,8 @@ pub struct Queue {
     sociable: usize,
     gated: usize,
     serial: u64,
+    /// Pods that moved by the queue's own rules and are not counted yet: upstream's name for why, and where to.
+    pub uncounted: Vec<(&'static str, Place)>,
 }
 
 impl Queue {
@@ -100,13 +104,18 @@ impl Queue {
     pub fn put(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<Place> {
         let Some(entry) = self.entries.get_mut(&pod.uid) else { return Some(self.insert(pod, gated, now)) };
         let changed = entry.pod.wants_differ(&pod);
+        // It may have been pushed off the node that was being freed for it.
+        let is_demoted = pod.nominated_node.is_empty() && !entry.pod.nominated_node.is_empty();
         entry.pod = pod.clone();
         match (entry.place, gated) {
-            (Place::InFlight, _) => None,
+            (Place::InFlight, _) => {
+                entry.is_outdated |= changed;
+                None
+            }
             (Place::Gated, true) => None,
             (_, true) => self.move_to(&pod.uid, Place::Gated, now),
             (Place::Gated, false) => self.move_to(&pod.uid, Place::Active, now),
-            (Place::Unschedulable, false) if changed => self.retry(&pod.uid, now),
+            (Place::Unschedulable, false) if changed || is_demoted => self.retry(&pod.uid, now),
             (Place::Active, false) if changed => self.move_to(&pod.uid, Place::Active, now),
             _ => None,
         }
@@ -125,6 +134,7 @@ impl Queue {
             plugins: Vec::new(),
             held_until: now,
             failed_with_error: false,
+            is_outdated: false,
         };
         self.entries.insert(uid.clone(), entry);
         let place = if gated { Place::Gated } else { Place::Active };
@@ -150,7 +160,11 @@ impl Queue {
     pub fn pop(&mut self, now: Instant) -> Option<Taken> {
         let uid = match self.active.first() {
             Some((_, uid)) => uid.clone(),
-            None => self.backing_off.iter().find(|(_, _, uid)| !self.entries[uid].failed_with_error)?.2.clone(),
+            None => {
+                let early = self.backing_off.iter().find(|(_, _, uid)| !self.entries[uid].failed_with_error)?;
+                self.uncounted.push(("PopFromBackoffQ", Place::Active));
+                early.2.clone()
+            }
         };
         self.take(&uid, now)
     }
@@ -160,7 +174,7 @@ impl Queue {
         self.place(uid).filter(|place| !matches!(place, Place::InFlight | Place::Gated))?;
         self.move_to(uid, Place::InFlight, now);
         let entry = self.entries.get_mut(uid)?;
-        entry.attempts += 1;
+        (entry.attempts, entry.is_outdated) = (entry.attempts + 1, false);
         Some(Taken { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since })
     }
 
@@ -171,13 +185,16 @@ impl Queue {
         let factor = 1u32.checked_shl(entry.attempts.saturating_sub(1)).unwrap_or(u32::MAX);
         entry.held_until = now + backoff.initial.saturating_mul(factor).min(backoff.max);
         entry.failed_with_error = failure == Failure::Error;
-        match failure {
-            Failure::Error => self.move_to(uid, Place::Backoff, now),
+        let place = match failure {
+            Failure::Error => Place::Backoff,
+            Failure::Unschedulable(_) if entry.is_outdated => Place::Backoff,
             Failure::Unschedulable(plugins) => {
                 entry.plugins = plugins;
-                self.move_to(uid, Place::Unschedulable, now)
+                Place::Unschedulable
             }
-        }
+        };
+        self.uncounted.push(("ScheduleAttemptFailure", place));
+        self.move_to(uid, place, now)
     }
 
     /// Brings a pod that is in flight back, to be tried next among its equals: it has not failed.
@@ -187,6 +204,22 @@ impl Queue {
         {
             self.move_to(uid, Place::Active, since.min(now));
         }
+    }
+
+    /// Has a pod tried again that would wait for a hint, now or when it is back.
+    pub fn nudge(&mut self, uid: &str, now: Instant) {
+        match self.entries.get_mut(uid) {
+            Some(entry) if entry.place == Place::InFlight => entry.is_outdated = true,
+            Some(entry) if entry.place == Place::Unschedulable => drop(self.retry(uid, now)),
+            _ => {}
+        }
+    }
+
+    /// In flight, or backing off from an error.
+    pub fn is_detained(&self, uid: &str) -> bool {
+        self.entries
+            .get(uid)
+            .is_some_and(|it| it.place == Place::InFlight || (it.place == Place::Backoff && it.failed_with_error))
     }
 
     /// Whether any pod waits for other pods to come.
@@ -211,12 +244,14 @@ impl Queue {
             && at <= now
         {
             self.move_to(&uid, Place::Active, now);
+            self.uncounted.push(("BackoffComplete", Place::Active));
             moved += 1;
         }
         while let Some((since, _, uid)) = self.unschedulable.first().cloned()
             && since + UNSCHEDULABLE_FLUSH <= now
         {
-            self.retry(&uid, now);
+            let place = self.retry(&uid, now);
+            self.uncounted.extend(place.map(|place| ("UnschedulableTimeout", place)));
             moved += 1;
         }
         moved
@@ -368,6 +403,9 @@ mod tests {
         queue.fail("a", Failure::Unschedulable(vec![]), now);
         let noted = PodInfo { nominated_node: "n".into(), ..(*pod("a", 0)).clone() };
         assert_eq!(queue.put(Arc::new(noted), false, now), None);
+        assert!(queue.put(pod("a", 0), false, now).is_some(), "it has lost its promise");
+        queue.pop(now);
+        queue.fail("a", Failure::Unschedulable(vec![]), now);
         let labelled = PodInfo { labels: [("a", "b")].into(), ..(*pod("a", 0)).clone() };
         assert!(queue.put(Arc::new(labelled), false, now).is_some());
         assert!(queue.remove("a").is_some());
@@ -385,5 +423,16 @@ mod tests {
         }
         queue.remove("b");
         assert!(!queue.awaits_neighbours());
+    }
+
+    #[test]
+    fn a_change_in_flight_is_not_lost() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        queue.put(pod("a", 0), false, now);
+        queue.pop(now);
+        queue.put(pod("a", 1), false, now);
+        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(Place::Backoff));
+        queue.pop(now);
+        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(Place::Unschedulable));
     }
 }

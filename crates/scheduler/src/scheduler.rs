@@ -93,18 +93,23 @@ fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -
 async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
     match effect {
         Effect::Report(report) => {
-            writer.report(&report).await;
+            if !writer.report(&report).await {
+                shared.core.lock().not_evicted(&report.pod, now());
+                shared.wake.notify_one();
+            }
             if let Some(release) = report.release {
                 let claiming = Claiming { pod: report.pod, steps: vec![release] };
                 carry_out_boxed(shared, writer, Effect::Claim(claiming)).await;
             }
         }
-        // Nothing will change that was not written: the pod looks again.
-        Effect::Tell(selection) if !writer.tell(&selection).await => {
-            shared.core.lock().not_told(&selection, now());
+        Effect::Tell(selection) => {
+            let Err(why) = writer.tell(&selection).await else { return };
+            let report = shared.core.lock().not_told(&selection, &why, now());
             shared.wake.notify_one();
+            if let Some(report) = report {
+                writer.report(&report).await;
+            }
         }
-        Effect::Tell(_) => {}
         Effect::Group(Grouping { group, effects, refusal }) => {
             for some in effects
                 .into_iter()
@@ -126,7 +131,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             let report = shared.core.lock().pleaded(plea, granted, now());
             shared.wake.notify_one();
             if let Some(report) = report {
-                writer.report(&report).await;
+                carry_out_boxed(shared, writer, Effect::Report(report)).await;
             }
         }
         Effect::Consult(asked) => {
@@ -138,14 +143,17 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             }
         }
         Effect::Bind(binding) => {
+            let begun = Instant::now();
             let outcome = writer.bind(&binding).await;
-            conclude(&mut shared.core.lock(), &binding, &outcome);
+            conclude(&mut shared.core.lock(), &binding, &outcome, begun);
             shared.wake.notify_one();
         }
     }
 }
 
-fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound) {
+fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, begun: Instant) {
+    let status = if *outcome == Bound::Yes { "Success" } else { "Error" };
+    core.metrics.point("Bind", status, &binding.pod.scheduler_name, begun.elapsed());
     let now = now();
     match outcome {
         Bound::Yes => core.bound(binding, now),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use api::volumes::{BY_CONTROLLER, SELECTED_NODE};
 use client::Recorder;
-use client::recorder::Type;
+use client::recorder::{Action, Type};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -72,7 +72,12 @@ impl Writer {
 
     fn event(&self, scheduler: &PodInfo, about: &PodInfo, kind: Type, reason: &str, note: String) {
         if let Some(recorder) = self.recorders.get(&scheduler.scheduler_name) {
-            recorder.event(&reference(about), kind, reason, truncated(note));
+            let (action, related) = match reason {
+                "Scheduled" => ("Binding", None),
+                "Preempted" => ("Preempting", Some(reference(scheduler))),
+                _ => ("Scheduling", None),
+            };
+            recorder.act(&reference(about), kind, reason, truncated(note), Some(Action { action, related }));
         }
     }
 
@@ -130,8 +135,8 @@ impl Writer {
         })
     }
 
-    /// Tells volumes whose they are, and claims on which node new ones are wanted; false when not all of them could be told.
-    pub async fn tell(&self, selection: &Selection) -> bool {
+    /// Tells volumes whose they are, and claims on which node new ones are wanted.
+    pub async fn tell(&self, selection: &Selection) -> Result<(), String> {
         for (_, volume) in &selection.volumes {
             let core::PersistentVolume { metadata, spec, .. } = &**volume;
             let (name, claim) =
@@ -142,7 +147,7 @@ impl Writer {
             let volumes = Api::<core::PersistentVolume>::all(self.client.clone());
             if let Err(error) = volumes.patch(name, &PatchParams::default(), &patch).await {
                 tracing::warn!(pod = selection.pod.key(), volume = name, %error, "cannot tell a volume its claim");
-                return false;
+                return Err(words(&error));
             }
         }
         let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &selection.pod.namespace);
@@ -151,10 +156,10 @@ impl Writer {
             self.turn().await;
             if let Err(error) = claims.patch(claim, &PatchParams::default(), &patch).await {
                 tracing::warn!(pod = selection.pod.key(), %claim, %error, "cannot tell a claim its node");
-                return false;
+                return Err(words(&error));
             }
         }
-        true
+        Ok(())
     }
 
     async fn binding_failed(&self, binding: &Binding, error: &str) -> Bound {
@@ -171,13 +176,13 @@ impl Writer {
         Bound::No
     }
 
-    /// Tells why a pod waits, evicts for it, and tells who lost a promised node.
-    pub async fn report(&self, report: &Report) {
-        let pod = &report.pod;
+    /// Tells why a pod waits, evicts for it, and tells who lost a promised node. False if a victim lives on.
+    pub async fn report(&self, report: &Report) -> bool {
+        let (pod, mut evicted) = (&report.pod, true);
         self.event(pod, pod, Type::Warning, "FailedScheduling", report.message.clone());
         for victim in &report.victims {
             if let Nomination::Set(node) = &report.nomination {
-                self.evict(pod, victim, node).await;
+                evicted &= self.evict(pod, victim, node).await;
             }
         }
         for demoted in &report.demoted {
@@ -186,11 +191,12 @@ impl Writer {
         if let Some(patch) = waiting_patch(report, Timestamp::now()) {
             self.patch_status(pod, patch).await;
         }
+        evicted
     }
 
-    async fn evict(&self, preemptor: &PodInfo, victim: &PodInfo, node: &str) {
+    async fn evict(&self, preemptor: &PodInfo, victim: &PodInfo, node: &str) -> bool {
         if victim.terminating {
-            return;
+            return true;
         }
         let message = format!("{}: preempting to accommodate a higher priority pod", preemptor.scheduler_name);
         let condition = json!({
@@ -207,9 +213,13 @@ impl Writer {
                 self.event(preemptor, victim, Type::Normal, "Preempted", note);
                 tracing::info!(pod = victim.key(), by = preemptor.key(), node, "preempted");
             }
-            Err(kube::Error::Api(status)) if status.code == 404 => {}
-            Err(error) => tracing::warn!(pod = victim.key(), %error, "cannot preempt"),
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
+            Err(error) => {
+                tracing::warn!(pod = victim.key(), %error, "cannot preempt");
+                return false;
+            }
         }
+        true
     }
 
     /// The uid makes sure that a namesake created meanwhile is left alone.

@@ -12,6 +12,7 @@ pub enum Event<'a> {
         old: &'a NodeInfo,
         new: &'a NodeInfo,
     },
+    NodeDeleted,
     AssignedPodAdded(&'a PodInfo),
     AssignedPodUpdated {
         old: &'a PodInfo,
@@ -44,6 +45,7 @@ impl<'a> Event<'a> {
         match self {
             Event::NodeAdded(_) => "NodeAdd",
             Event::NodeUpdated { .. } => "NodeUpdate",
+            Event::NodeDeleted => "NodeDelete",
             Event::AssignedPodAdded(_) => "AssignedPodAdd",
             Event::AssignedPodUpdated { .. } => "AssignedPodUpdate",
             Event::AssignedPodDeleted(_) => "AssignedPodDelete",
@@ -75,7 +77,7 @@ impl<'a> Event<'a> {
     /// Whether it is nothing to plugins but those that [`crate::plugins::heeds_neighbours`] names. Most events are.
     pub fn is_of_neighbours(&self) -> bool {
         match self {
-            Event::AssignedPodAdded(_) => true,
+            Event::AssignedPodAdded(_) | Event::NodeDeleted => true,
             Event::AssignedPodUpdated { old, new } => old.requests == new.requests,
             _ => false,
         }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::framework::{Cycle, PreFilter};
+use crate::framework::{Cycle, Filter, PreFilter, Rejection};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
@@ -34,14 +34,15 @@ impl Opinion {
     }
 }
 
-/// The pod itself must not be among the snapshot's.
+/// The pod itself must not be among the snapshot's. One that has a node is taken as if it had none.
 pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Explanation {
+    let pod = &PodInfo { node_name: Box::default(), ..pod.clone() };
     let cycle = Cycle { snapshot, pod };
     let mut anywhere: Vec<Objection> = Vec::new();
     anywhere.extend(profile.gate(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
     let mut against: Vec<Vec<Objection>> = snapshot.nodes().iter().map(|_| Vec::new()).collect();
     for plugin in profile.filters() {
-        let (only, filter) = match plugin.pre_filter(cycle) {
+        let (only, mut filter) = match plugin.pre_filter(cycle) {
             PreFilter::Skip => continue,
             PreFilter::Check(filter) => (None, filter),
             PreFilter::Only(names, filter) => (Some(names), filter),
@@ -51,7 +52,7 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Explana
             }
         };
         for (node, against) in snapshot.nodes().iter().zip(&mut against) {
-            if let Err(rejection) = filter.filter(node) {
+            if let Err(rejection) = verdict(&mut *filter, cycle, node) {
                 against.push((plugin.name(), rejection.to_string()));
             } else if only.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
                 against.push((plugin.name(), "not among the nodes that are asked for".to_owned()));
@@ -73,6 +74,23 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Explana
     let mut nodes: Vec<Opinion> = snapshot.nodes().iter().zip(against).map(opinion).collect();
     nodes.sort_by(|a, b| (a.against.len(), -a.total(), &a.node).cmp(&(b.against.len(), -b.total(), &b.node)));
     Explanation { anywhere, nodes }
+}
+
+/// Also once the pods have come for which the node is kept.
+fn verdict(filter: &mut dyn Filter, Cycle { snapshot, pod }: Cycle<'_>, node: &NodeInfo) -> Result<(), Rejection> {
+    filter.filter(node)?;
+    let expected = snapshot.nominated(&node.name).iter().filter(|it| it.priority >= pod.priority && it.uid != pod.uid);
+    if expected.clone().next().is_none() {
+        return Ok(());
+    }
+    let mut crowded = node.clone();
+    for other in expected.clone() {
+        filter.add_pod(other, &crowded);
+        crowded.add_pod(other.clone());
+    }
+    let verdict = filter.filter(&crowded);
+    expected.for_each(|other| filter.remove_pod(other, &crowded));
+    verdict
 }
 
 /// One list for each node.
@@ -112,5 +130,17 @@ mod tests {
         let gated = pod("p", json!({"spec": {"schedulingGates": [{"name": "later"}]}}));
         let explained = explain(&Profile::default(), &cluster([node("a", json!({}))], []), &gated);
         assert_eq!(explained.anywhere[0].0, "SchedulingGates");
+    }
+
+    #[test]
+    fn a_pod_that_has_a_node_could_have_had_others_but_none_that_is_kept() {
+        let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), []);
+        let all = snapshot.nodes()[2].allocatable.milli_cpu;
+        snapshot.nominate("c", sized("heir", all, 0).into());
+        let mut bound = PodInfo::clone(&sized("p", 100, 0));
+        bound.node_name = "a".into();
+        let explained = explain(&Profile::default(), &snapshot, &bound);
+        let against = explained.nodes.iter().map(|opinion| opinion.against.first().map(|(_, why)| &**why));
+        assert_eq!(Vec::from_iter(against), [None, None, Some("Insufficient cpu")]);
     }
 }

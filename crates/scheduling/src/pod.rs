@@ -46,6 +46,9 @@ pub struct PodInfo {
     pub gates: Box<[Box<str>]>,
     /// Its PersistentVolumeClaims, by name.
     pub claims: Box<[Box<str>]>,
+    /// Those of them that are made for its ephemeral volumes.
+    #[serde(default)]
+    pub own_claims: Box<[Box<str>]>,
     #[serde(default)]
     pub disks: Box<[Disk]>,
     pub device_claims: Box<[DeviceClaim]>,
@@ -166,13 +169,8 @@ impl PodInfo {
             spread: spec.topology_spread_constraints.iter().flatten().map(|c| spread(c, &labels)).collect(),
             images: images(spec),
             gates: spec.scheduling_gates.iter().flatten().map(|g| g.name.as_str().into()).collect(),
-            claims: spec
-                .volumes
-                .iter()
-                .flatten()
-                .filter_map(|v| claim_of(pod, v))
-                .map(String::into_boxed_str)
-                .collect(),
+            claims: claims(pod, |_| true),
+            own_claims: claims(pod, |volume| volume.ephemeral.is_some()),
             disks: Disk::of(spec),
             device_claims: device_claims(pod),
             extended: counted(pod),
@@ -235,6 +233,11 @@ impl PodInfo {
     pub fn key(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
     }
+}
+
+fn claims(pod: &core::Pod, wanted: fn(&core::Volume) -> bool) -> Box<[Box<str>]> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter(|volume| wanted(volume)).filter_map(|volume| claim_of(pod, volume)).map(Box::from).collect()
 }
 
 fn owner(pod: &core::Pod) -> Option<Owner> {

@@ -1,6 +1,7 @@
 //! Which plugins run at which point, with which weight: one scheduler name's behaviour.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -51,6 +52,7 @@ pub enum ProfileError {
 pub struct Profile {
     pub scheduler_name: Box<str>,
     pub percentage_of_nodes_to_score: Option<u8>,
+    pub bind_timeout: Duration,
     plugins: Vec<Box<dyn Plugin>>,
     pre_enqueue: Vec<usize>,
     filter: Vec<usize>,
@@ -61,7 +63,11 @@ pub struct Profile {
 impl Profile {
     pub fn new(config: &ProfileConfig) -> Result<Self, ProfileError> {
         let name = config.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER_NAME);
+        let plugin = "VolumeBinding";
+        let bind_timeout = plugins::volume_binding::bind_timeout(config.args.get(plugin).unwrap_or(&Value::Null))
+            .map_err(|source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source })?;
         let mut profile = Profile {
+            bind_timeout,
             scheduler_name: name.into(),
             percentage_of_nodes_to_score: config.percentage_of_nodes_to_score,
             plugins: Vec::new(),
@@ -155,7 +161,7 @@ fn chosen(config: &ProfileConfig, point: Point) -> Result<Vec<(&'static str, i64
         };
         if row.points.contains(&point) {
             chosen.retain(|(name, _)| *name != row.name);
-            chosen.push((row.name, weight.filter(|w| *w > 0).unwrap_or(row.weight)));
+            chosen.push((row.name, weight.filter(|w| *w > 0).unwrap_or(1)));
         }
     }
     Ok(chosen)

@@ -29,8 +29,8 @@ pub struct Decision {
 #[derive(Debug)]
 pub enum Outcome {
     Bind(Arc<str>),
-    /// The nodes that fit and what the profile thinks of each, where others have a say.
-    Candidates(Vec<(Arc<str>, i64)>),
+    /// The nodes that fit and what the profile thinks of each, where others have a say; and what speaks against the rest.
+    Candidates(Vec<(Arc<str>, i64)>, Box<Diagnosis>),
     /// No node fits; the pod waits, perhaps for victims to leave.
     Unfit(Box<Diagnosis>, PostFilter),
     /// There is no node at all.
@@ -65,7 +65,7 @@ impl Outcome {
     /// The text of the FailedScheduling event and the PodScheduled condition.
     pub fn message(&self) -> Option<String> {
         match self {
-            Outcome::Bind(_) | Outcome::Candidates(_) => None,
+            Outcome::Bind(_) | Outcome::Candidates(..) => None,
             Outcome::NoNodes => Some("no nodes available to schedule pods".into()),
             Outcome::Unfit(diagnosis, post_filter) if post_filter.message.is_empty() => Some(diagnosis.message()),
             Outcome::Unfit(diagnosis, post_filter) => Some(format!("{} {}", diagnosis.message(), post_filter.message)),
@@ -193,7 +193,7 @@ fn check(filters: &[(&'static str, Box<dyn Filter + '_>)], node: &NodeInfo) -> V
 
 /// Decides for one pod. The same arguments always give the same decision.
 pub fn schedule(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64) -> Decision {
-    decide(profile, snapshot, pod, seed, None, false)
+    decide(profile, snapshot, pod, seed, None, false, &mut |_| {})
 }
 
 /// Decides the same, sooner: what was found out for pods that ask for the same is not found out again.
@@ -204,21 +204,23 @@ pub fn schedule_remembering(
     seed: u64,
     memory: &mut Memory,
 ) -> Decision {
-    decide(profile, snapshot, pod, seed, Some(memory), false)
+    decide(profile, snapshot, pod, seed, Some(memory), false, &mut |_| {})
 }
 
 /// Decides which nodes fit, and leaves the choice to the caller.
 pub fn candidates(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64, memory: &mut Memory) -> Decision {
-    decide(profile, snapshot, pod, seed, Some(memory), true)
+    decide(profile, snapshot, pod, seed, Some(memory), true, &mut |_| {})
 }
 
-fn decide(
+/// [`candidates`] if `all`, else [`schedule`]. `passed` is told each extension point when it is over, by upstream's name.
+pub fn decide(
     profile: &Profile,
     snapshot: &Snapshot,
     pod: &PodInfo,
     seed: u64,
     memory: Option<&mut Memory>,
     all: bool,
+    passed: &mut dyn FnMut(&'static str),
 ) -> Decision {
     if snapshot.nodes().is_empty() {
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
@@ -228,25 +230,13 @@ fn decide(
     let promised = snapshot.nomination(&pod.uid).and_then(|node| snapshot.place(node));
     let mut attempt = Attempt { cycle, seed, diagnosis, filters: Vec::new(), local: 0, class: None, promised };
     let (class, mut group) = memory.map(|memory| memory.of(pod)).unzip();
-    let feasible = match pre_filter(profile, &mut attempt, group.as_deref_mut()) {
-        Ok(candidates) => {
-            attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
-            attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_local());
-            attempt.class = class;
-            find_feasible(profile, &mut attempt, &candidates)
-        }
-        Err((plugin, rejection)) => {
-            attempt.diagnosis.plugins.insert(plugin);
-            attempt.diagnosis.absent = Some(rejection.clone());
-            attempt.diagnosis.pre_filter = Some(rejection);
-            Vec::new()
-        }
-    };
+    let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), passed);
     let evaluated = feasible.len() + attempt.diagnosis.count();
-    let post_filter = match feasible.as_slice() {
-        [] => profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt)),
-        _ => None,
-    };
+    let mut post_filter = None;
+    if feasible.is_empty() {
+        post_filter = profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt));
+        passed("PostFilter");
+    }
     let Attempt { diagnosis, filters, class, .. } = attempt;
     for (plugin, filter) in filters {
         if let (Some(group), Some(sums)) = (&mut group, filter.into_sums()) {
@@ -258,12 +248,57 @@ fn decide(
         [] => Outcome::Unfit(diagnosis.into(), post_filter.unwrap_or_default()),
         several if all => {
             let totals = total_scores(profile, cycle, several, class, group);
-            Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect())
+            Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect(), diagnosis.into())
         }
         [only] => Outcome::Bind(name(*only)),
-        several => Outcome::Bind(name(select(several, &total_scores(profile, cycle, several, class, group), seed))),
+        several => Outcome::Bind(name(*select(several, &total_scores(profile, cycle, several, class, group), seed))),
     };
+    if feasible.len() > 1 {
+        passed("Score");
+    }
     Decision { outcome, evaluated, feasible: feasible.len() }
+}
+
+/// Whether a pod that was given a node, and has waited there for its claims, can still go to it. What its neighbours have done
+/// meanwhile is not asked: its volumes could not follow it elsewhere.
+pub fn keeps(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
+    const ASKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
+    let Some(node) = snapshot.node(node) else { return false };
+    let mut asked = profile.filters().filter(|plugin| ASKED.contains(&plugin.name()));
+    asked.all(|plugin| match plugin.pre_filter(Cycle { snapshot, pod }) {
+        PreFilter::Skip => true,
+        PreFilter::Check(filter) => filter.filter(node).is_ok(),
+        PreFilter::Only(names, filter) => names.contains(&*node.name) && filter.filter(node).is_ok(),
+        PreFilter::Reject(_) => false,
+    })
+}
+
+/// The places of the nodes that fit.
+fn filter<'a>(
+    profile: &'a Profile,
+    attempt: &mut Attempt<'a>,
+    class: Option<&'a mut Class>,
+    group: Option<&mut Group>,
+    passed: &mut dyn FnMut(&'static str),
+) -> Vec<usize> {
+    let candidates = pre_filter(profile, attempt, group);
+    passed("PreFilter");
+    match candidates {
+        Ok(candidates) => {
+            attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
+            attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_local());
+            attempt.class = class;
+            let feasible = find_feasible(profile, attempt, &candidates);
+            passed("Filter");
+            feasible
+        }
+        Err((plugin, rejection)) => {
+            attempt.diagnosis.plugins.insert(plugin);
+            attempt.diagnosis.absent = Some(rejection.clone());
+            attempt.diagnosis.pre_filter = Some(rejection);
+            Vec::new()
+        }
+    }
 }
 
 /// Lets every filtering plugin look at the pod; the answer is the places of the nodes worth looking at.
@@ -375,10 +410,10 @@ fn total_scores(
 }
 
 /// The best node; among equals the seed decides.
-fn select(nodes: &[usize], totals: &[i64], seed: u64) -> usize {
-    let best = totals.iter().copied().max().expect("there are several nodes");
+pub fn select<'a, T>(nodes: &'a [T], totals: &[i64], seed: u64) -> &'a T {
+    let best = totals.iter().copied().max().expect("there is a node");
     let equals: Vec<usize> = (0..nodes.len()).filter(|i| totals[*i] == best).collect();
-    nodes[equals[mix(!seed) as usize % equals.len()]]
+    &nodes[equals[mix(!seed) as usize % equals.len()]]
 }
 
 /// Spreads consecutive seeds over the whole range (SplitMix64's finalizer).

@@ -21,6 +21,9 @@ pub struct Storage {
     pub classes: HashMap<Box<str>, Arc<StorageClass>>,
     /// How many volumes each node takes of a driver, where it says so.
     pub limits: HashMap<Box<str>, BTreeMap<Box<str>, usize>>,
+    /// By node and by the name of a VolumeAttachment: its PersistentVolume.
+    #[serde(default)]
+    pub attachments: HashMap<Box<str>, BTreeMap<Box<str>, Box<str>>>,
     /// The drivers that say how much room they have, and what they say.
     pub measured: HashSet<Box<str>>,
     #[serde(with = "crate::record::pairs")]

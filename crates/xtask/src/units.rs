@@ -116,6 +116,7 @@ pub fn controller_manager(bin: &Binaries, cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
     elected(bin.unit("kube-controller-manager"))
         .flag("kubeconfig", cluster.dir.join("controller-manager.conf"))
+        .flag("authentication-kubeconfig", cluster.dir.join("controller-manager.conf"))
         .flag("use-service-account-credentials", "true")
         .flag("load-balancer-addresses", cluster.balancer_addresses())
         .flag("controllers", "*,bootstrap-signer-controller,token-cleaner-controller")
@@ -135,6 +136,7 @@ pub fn scheduler(bin: &Binaries, cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
     elected(bin.unit("kube-scheduler"))
         .flag("kubeconfig", cluster.dir.join("scheduler.conf"))
+        .flag("authentication-kubeconfig", cluster.dir.join("scheduler.conf"))
         .flag("record-decisions-dir", cluster.dir.join("decisions"))
         .flag("bind-address", cluster.address().to_string())
         .flag("tls-cert-file", pki.join("scheduler.crt"))

@@ -133,7 +133,7 @@ fn place(
 
 fn stir(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
     if core.snapshot.node(&node.name).is_some() {
-        core.node_deleted(&node.name);
+        core.node_deleted(&node.name, now);
         core.pod_deleted(pod, now);
     } else {
         core.node_changed(node, now);

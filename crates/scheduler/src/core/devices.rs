@@ -34,7 +34,7 @@ impl Claiming {
 
 impl Core {
     pub(super) fn claim(&mut self, pod: Arc<PodInfo>, node: &str, steps: Vec<Step>, now: Instant) -> Claiming {
-        self.snapshot.nominate(node, pod.clone());
+        self.hold(node, &pod, now);
         for step in &steps {
             // Who shares the claim waits for this write, which its own would only conflict with.
             let assumed = match step {
@@ -56,7 +56,10 @@ impl Core {
         let uid = &claiming.pod.uid;
         match outcomes.iter().any(|outcome| outcome.error.is_some()) {
             _ if claiming.only_waits() => {}
-            true => drop(self.queue.fail(uid, Failure::Error, now)),
+            true => {
+                self.let_go(&claiming.pod, now);
+                self.queue.fail(uid, Failure::Error, now);
+            }
             // The watch will tell that it has gone.
             false if matches!(&claiming.steps[..], [Step::Discard(of)] if self.snapshot.devices.is_current(&key(of), of)) =>
             {

@@ -90,7 +90,14 @@ impl Core {
                 group.admitted.remove(&pod.uid);
             }
         };
-        self.change_group(key, change, now);
+        self.change_group(key.clone(), change, now);
+        // The others may have been waiting for this one. Any of them brings the rest along.
+        let left = self.groups.iter().filter(|_| !is_member).filter_map(|groups| groups.by_name.get(&key));
+        let waiting =
+            left.flat_map(|group| &group.members).find(|uid| self.queue.place(uid) == Some(Place::Unschedulable));
+        if let Some(uid) = waiting {
+            self.queue.nudge(uid, now);
+        }
     }
 
     fn change_group(&mut self, key: Key, change: impl FnOnce(&mut Group), now: Instant) {
@@ -105,9 +112,12 @@ impl Core {
         }
         for pod in told {
             let gated = self.is_gated(&pod);
+            if gated {
+                self.let_go(&pod, now);
+            }
             self.queue.put(pod, gated, now);
         }
-        self.metrics.queue(&self.queue);
+        self.metrics.queue(&mut self.queue);
     }
 
     pub(super) fn lacks_group(&self, pod: &PodInfo) -> bool {
@@ -122,7 +132,7 @@ impl Core {
     }
 
     fn has_seat(&self, group: &Group, uid: &str) -> bool {
-        self.placements.contains_key(uid) || (group.admitted.contains(uid) && self.snapshot.nomination(uid).is_some())
+        self.placements.contains_key(uid) || (group.admitted.contains(uid) && self.is_promised_a_node(uid))
     }
 
     /// How many more must find a node at once.
@@ -140,17 +150,20 @@ impl Core {
         let (group, quorum) = self.group_of(&pod).expect("the pod goes with its group");
         let (object, lacking) = (group.object.clone().expect("it is there"), self.lacking(group, quorum));
         let others: Vec<_> = group.members.iter().filter(|uid| !self.has_seat(group, uid)).cloned().collect();
-        if others.iter().any(|uid| *uid != pod.uid && self.queue.place(uid) == Some(Place::InFlight)) {
-            // Its claims are being written; when it is back it brings the others along.
+        if others.iter().any(|uid| *uid != pod.uid && (self.queue.is_detained(uid) || self.is_refused(uid))) {
+            // Its claims are being written, or could not be; when it is back it brings the others along.
             self.queue.fail(&pod.uid, Failure::Unschedulable(FOR_CLAIMS.into()), now);
             return Grouping { group: object, effects: Vec::new(), refusal: Some(AWAITS_CLAIMS.to_owned()) };
         }
         let mut members: Vec<Taken> =
             others.iter().filter_map(|uid| self.queue.take(uid, now)).chain([first]).collect();
+        for member in &members {
+            self.kept_node(&member.pod, now);
+        }
         members.sort_by_key(|taken| (std::cmp::Reverse(taken.pod.priority), taken.pod.created, taken.pod.name.clone()));
         let (effects, refusal) = self.seat(members, lacking, started, now);
         self.metrics.group_attempt(if refusal.is_none() { "scheduled" } else { "unschedulable" }, &pod.scheduler_name);
-        self.metrics.queue(&self.queue);
+        self.metrics.queue(&mut self.queue);
         Grouping { group: object, effects, refusal: refusal.map(str::to_owned) }
     }
 
@@ -176,8 +189,7 @@ impl Core {
 
     /// Whether nothing but the binding is left to do.
     fn is_ready(&self, pod: &PodInfo, node: &str) -> bool {
-        self.snapshot.storage.claims_of(pod) == Claims::Bound
-            && self.device_steps(pod, node).is_ok_and(|steps| steps.is_empty())
+        self.volume_claims(pod) == Claims::Bound && self.device_steps(pod, node).is_ok_and(|steps| steps.is_empty())
     }
 
     /// Volumes and devices may not come after all, so nobody is bound before enough have theirs. Their nodes are kept meanwhile.
@@ -189,8 +201,9 @@ impl Core {
             match seat.free() {
                 Some(node) if !self.is_ready(&pod, node) => effects.push(self.place(node.clone(), taken, started, now)),
                 node => {
-                    node.into_iter().for_each(|node| self.snapshot.nominate(node, pod.clone()));
-                    self.queue.fail(&pod.uid, Failure::Unschedulable(FOR_CLAIMS.into()), now);
+                    node.into_iter().for_each(|node| self.hold(node, &pod, now));
+                    let plugins = FOR_CLAIMS.into_iter().chain(seat.objectors()).collect();
+                    self.queue.fail(&pod.uid, Failure::Unschedulable(plugins), now);
                 }
             }
         }
@@ -208,6 +221,7 @@ impl Core {
             };
             self.set_admitted(&pod, true);
             if self.is_shared(&pod) {
+                self.lift(&pod.uid);
                 self.snapshot.nominate(&node, pod.clone());
                 self.queue.resume(&pod.uid, now);
             } else {
@@ -228,11 +242,7 @@ impl Core {
 
     /// All wait for whatever may help any of them. Pods are evicted, and nodes kept, only if that `will_do`.
     fn refuse(&mut self, members: Vec<Taken>, seats: Vec<Seat>, why: &str, will_do: bool, now: Instant) -> Vec<Effect> {
-        let unfit = seats.iter().filter_map(|seat| match seat.outcome() {
-            Some(Outcome::Unfit(diagnosis, _)) => Some(&diagnosis.plugins),
-            _ => None,
-        });
-        let plugins: BTreeSet<&str> = unfit.flatten().copied().collect();
+        let plugins: BTreeSet<&str> = seats.iter().flat_map(Seat::objectors).collect();
         let reports = members.iter().zip(seats).map(|(taken, seat)| self.put_off(&taken.pod, seat, why, will_do, now));
         let reports: Vec<Report> = reports.collect();
         for report in reports.iter().filter(|report| report.release.is_none()) {
@@ -243,6 +253,9 @@ impl Core {
 
     fn put_off(&mut self, pod: &Arc<PodInfo>, seat: Seat, why: &str, will_do: bool, now: Instant) -> Report {
         self.set_admitted(pod, false);
+        if self.holds.contains_key(&pod.uid) {
+            self.let_go(pod, now);
+        }
         let message = seat.outcome().and_then(Outcome::message).unwrap_or_else(|| why.to_owned());
         let cleared = PostFilter { nomination: Nomination::Clear, ..PostFilter::default() };
         let post = match seat {

@@ -3,6 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 
 mod groups;
+mod holds;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -80,9 +81,12 @@ fn what_extenders_choose_must_still_fit() {
     };
     let (first, second) = (consult(&mut rig, "first"), consult(&mut rig, "second"));
     assert_eq!((first.candidates.len(), second.candidates.len()), (2, 2));
-    let chosen = rig.core.chosen(first, Choice::Node("a".into()), rig.now);
+    let chosen = rig.core.chosen(first, Choice::Nodes([("a".into(), 0)].into()), rig.now);
     assert!(matches!(&chosen, Some(Effect::Bind(binding)) if &*binding.node == "a"), "{chosen:?}");
-    assert!(rig.core.chosen(second, Choice::Node("a".into()), rig.now).is_none(), "it has no room any more");
+    assert!(
+        rig.core.chosen(second, Choice::Nodes([("a".into(), 0)].into()), rig.now).is_none(),
+        "it has no room any more"
+    );
     assert_eq!(rig.core.waiting(Place::Backoff), 1);
 }
 
@@ -251,4 +255,55 @@ fn pods_that_share_a_claim_write_it_in_turn_and_room_that_was_kept_comes_free() 
     assert!(rig.report().message.contains("Insufficient cpu"));
     rig.core.pod_deleted(&pods[1], rig.now);
     assert!(matches!(rig.step(), Some(Effect::Claim(claiming)) if claiming.pod.uid == pods[2].uid));
+}
+
+#[test]
+fn pods_that_are_with_extenders_together_still_spread() {
+    let mut rig = Rig::new(&["a", "b", "c"]);
+    rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
+    ["1", "2", "3", "4"].iter().for_each(|name| rig.pod(&pod(name, 300, 0)));
+    let asked = [(); 4].map(|()| match rig.step() {
+        Some(Effect::Consult(asked)) => asked,
+        other => panic!("expected a consultation: {other:?}"),
+    });
+    let [taken @ .., refused] = asked;
+    for asked in taken {
+        let all = Choice::Nodes(asked.candidates.iter().map(|node| (node.clone(), 0)).collect());
+        rig.core.chosen(asked, all, rig.now);
+    }
+    assert_eq!(["a", "b", "c"].map(|node| rig.milli_cpu(node)), [300; 3]);
+    rig.core.chosen(refused, Choice::Unfit([("a".into(), "no".into())].into()), rig.now);
+    assert!(rig.step().is_some(), "the cluster has changed while they were asked");
+}
+
+#[test]
+fn a_victim_that_lives_on_is_evicted_again() {
+    let mut rig = Rig::new(&["n"]);
+    rig.pod(&on(&pod("low", 800, 1), "n"));
+    rig.pod(&pod("high", 800, 9));
+    let report = rig.report();
+    rig.core.not_evicted(&report.pod, rig.now);
+    assert!(rig.step().is_none());
+    rig.now += 2 * SECOND;
+    assert_eq!(rig.report().victims.len(), 1);
+}
+
+#[test]
+fn a_pod_whose_devices_cannot_be_written_gives_its_room_back() {
+    let mut rig = Rig::new(&["a"]);
+    claiming(&mut rig, "p", json!({"allocation": {}}));
+    let Some(Effect::Claim(claiming)) = rig.step() else { panic!("expected steps") };
+    assert_eq!(rig.milli_cpu("a"), 400);
+    rig.core.claimed(&claiming, vec![Claimed { claim: None, error: Some("denied".into()) }], rig.now);
+    assert_eq!(rig.milli_cpu("a"), 0);
+}
+
+#[test]
+fn a_pod_that_is_told_to_go_while_it_is_being_bound_is_not_tried_again() {
+    let mut rig = Rig::new(&["n"]);
+    rig.pod(&pod("a", 600, 0));
+    let binding = rig.binding();
+    rig.pod(&Arc::new(PodInfo { terminating: true, ..(*binding.pod).clone() }));
+    rig.core.not_bound(&binding, false, rig.now);
+    assert_eq!((rig.milli_cpu("n"), rig.core.deadline()), (0, None));
 }

@@ -6,6 +6,7 @@ use scheduling::devices::Step;
 use scheduling::schedule::Nomination;
 use scheduling::{Outcome, PodInfo};
 
+use super::volumes::{self, Promises};
 use super::{Core, devices};
 use crate::queue::Taken;
 
@@ -24,6 +25,14 @@ impl Seat {
         if let Self::Free(node) = self { Some(node) } else { None }
     }
 
+    /// The plugins that turned it down.
+    pub fn objectors(&self) -> Vec<&'static str> {
+        match self.outcome() {
+            Some(Outcome::Unfit(diagnosis, _)) => diagnosis.plugins.iter().copied().collect(),
+            _ => Vec::new(),
+        }
+    }
+
     pub fn outcome(&self) -> Option<&Outcome> {
         match self {
             Self::Freed(outcome) | Self::None(outcome) => Some(outcome),
@@ -39,14 +48,19 @@ struct Supposed {
     kept: Option<Box<str>>,
     victims: Vec<Arc<PodInfo>>,
     steps: Vec<Step>,
+    volumes: Promises,
 }
 
 impl Core {
-    /// One seat for each member. Room is made for as few as it takes to seat `enough`.
+    /// One seat for each member; who holds a node has that. Room is made for as few as it takes to seat `enough`.
     pub(super) fn trial(&mut self, members: &[Taken], enough: usize) -> Vec<Seat> {
         let mut supposed = Vec::new();
         let mut seats = Vec::new();
         for Taken { pod, .. } in members {
+            if let Some(hold) = self.holds.get(&pod.uid) {
+                seats.push(Seat::Free(hold.node.clone()));
+                continue;
+            }
             seats.push(match self.decide(pod, false) {
                 Outcome::Bind(node) => {
                     supposed.push(self.suppose(pod, &node, &[]));
@@ -55,7 +69,7 @@ impl Core {
                 outcome => Seat::None(outcome),
             });
         }
-        let mut seated = supposed.len();
+        let mut seated = seats.iter().filter_map(Seat::free).count();
         for (Taken { pod, .. }, seat) in members.iter().zip(&mut seats) {
             if seated < enough && matches!(seat, Seat::None(_)) {
                 *seat = self.make_room(pod, &mut supposed);
@@ -88,20 +102,22 @@ impl Core {
     fn suppose(&mut self, pod: &Arc<PodInfo>, node: &Arc<str>, victims: &[Arc<PodInfo>]) -> Supposed {
         let steps = self.device_steps(pod, node).unwrap_or_default();
         self.suppose_devices(&steps, true);
+        let volumes = self.promise(self.matches(pod, node));
         let kept = self.snapshot.nomination(&pod.uid).map(Box::from);
         self.snapshot.remove_nomination(&pod.uid);
         let victims = victims.iter().filter_map(|victim| self.snapshot.remove_pod(node, &victim.uid)).collect();
         self.snapshot.add_pod(node, pod.clone());
-        Supposed { pod: pod.clone(), node: node.clone(), kept, victims, steps }
+        Supposed { pod: pod.clone(), node: node.clone(), kept, victims, steps, volumes }
     }
 
-    fn take_back(&mut self, Supposed { pod, node, kept, victims, steps }: Supposed) {
+    fn take_back(&mut self, Supposed { pod, node, kept, victims, steps, volumes }: Supposed) {
         self.snapshot.remove_pod(&node, &pod.uid);
         victims.into_iter().for_each(|victim| self.snapshot.add_pod(&node, victim));
         if let Some(kept) = kept {
             self.snapshot.nominate(&kept, pod);
         }
         self.suppose_devices(&steps, false);
+        volumes::take_back(&mut self.snapshot.storage, &volumes);
     }
 
     fn suppose_devices(&mut self, steps: &[Step], are_taken: bool) {

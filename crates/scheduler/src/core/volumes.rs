@@ -3,24 +3,26 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::volumes::claim_ref;
+use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::Resource as _;
-use scheduling::plugins::volume_binding::matches;
+use scheduling::plugins::volume_binding::{Match, matches};
 use scheduling::snapshot::Key;
-use scheduling::storage::Storage;
-use scheduling::{Event, PodInfo};
+use scheduling::storage::{Claims, Storage};
+use scheduling::{Event, PodInfo, Profile};
 
-use super::Core;
+use super::{Core, Report};
 use crate::queue::Failure;
+
+/// Volumes that there are: as they were seen, and promised to their claims.
+pub type Promises = Vec<(Arc<PersistentVolume>, Arc<PersistentVolume>)>;
 
 /// What is to be written. The pod is bound once its claims are.
 #[derive(Clone, Debug)]
 pub struct Selection {
     pub pod: Arc<PodInfo>,
     pub node: Arc<str>,
-    /// Volumes that there are: as they were seen, and promised to their claims.
-    pub volumes: Vec<(Arc<PersistentVolume>, Arc<PersistentVolume>)>,
+    pub volumes: Promises,
     /// Those that need a new volume, and are told the node.
     pub claims: Vec<Box<str>>,
 }
@@ -38,34 +40,65 @@ impl Core {
         mut claims: Vec<Box<str>>,
         now: Instant,
     ) -> Selection {
-        self.snapshot.nominate(&node, pod.clone());
         self.queue.fail(&pod.uid, Failure::Unschedulable(vec!["VolumeBinding"]), now);
-        let found = self.snapshot.node(&node).map(|node| matches(&self.snapshot.storage, &pod, node));
-        let mut volumes = Vec::new();
-        for (claim, volume) in found.into_iter().flatten() {
-            claims.retain(|name| Some(&**name) != claim.metadata.name.as_deref());
-            if claim_ref(&volume).is_none() {
-                let promised = Arc::new(promised(&volume, &claim));
-                self.snapshot.storage.volumes.insert(name(&volume), promised.clone());
-                volumes.push((volume, promised));
-            }
-        }
-        Selection { pod, node, volumes, claims }
+        let found = self.matches(&pod, &node);
+        claims.retain(|name| found.iter().all(|(claim, _)| Some(&**name) != claim.metadata.name.as_deref()));
+        self.hold(&node, &pod, now);
+        claims.iter().for_each(|name| self.suppose_told((pod.namespace.clone(), name.clone()), &node));
+        Selection { volumes: self.promise(found), pod, node, claims }
     }
 
-    /// Not all of it was written. What the watch has not brought is taken back, and the pod looks again.
-    pub fn not_told(&mut self, selection: &Selection, now: Instant) {
-        let take_back = |storage: &mut Storage| {
-            for (seen, promised) in &selection.volumes {
-                if let Some(known) = storage.volumes.get_mut(&name(seen)).filter(|known| Arc::ptr_eq(known, promised)) {
-                    *known = seen.clone();
-                }
-            }
+    /// A profile without the plugin leaves them to somebody else.
+    pub(super) fn volume_claims(&self, pod: &PodInfo) -> Claims {
+        let is_ours = |profile: &Profile| profile.filters().any(|plugin| plugin.name() == "VolumeBinding");
+        match !pod.claims.is_empty() && self.profile(pod).is_some_and(is_ours) {
+            true => self.snapshot.storage.claims_of(pod),
+            false => Claims::Bound,
+        }
+    }
+
+    /// Who shares the claim follows it, and does not tell it another node.
+    fn suppose_told(&mut self, key: Key, node: &str) {
+        let Some(claim) = self.snapshot.storage.claims.get_mut(&key) else { return };
+        self.told.insert(key, claim.clone());
+        Arc::make_mut(claim).metadata.annotations.get_or_insert_default().insert(SELECTED_NODE.into(), node.into());
+    }
+
+    pub(super) fn matches(&self, pod: &PodInfo, node: &str) -> Vec<Match> {
+        self.snapshot.node(node).map(|node| matches(&self.snapshot.storage, pod, node)).unwrap_or_default()
+    }
+
+    /// Nobody else is given these volumes.
+    pub(super) fn promise(&mut self, found: Vec<Match>) -> Promises {
+        let free = found.into_iter().filter(|(_, volume)| claim_ref(volume).is_none());
+        let promise = |(claim, volume): Match| {
+            let promised = Arc::new(promised(&volume, &claim));
+            self.snapshot.storage.volumes.insert(name(&volume), promised.clone());
+            (volume, promised)
         };
-        self.volumes_changed(take_back, now);
+        free.map(promise).collect()
+    }
+
+    /// Not all of it was written. `None`: the pod has gone, or is being tried already.
+    pub fn not_told(&mut self, selection: &Selection, why: &str, now: Instant) -> Option<Report> {
+        if !selection.volumes.is_empty() {
+            self.volumes_changed(|storage| take_back(storage, &selection.volumes), now);
+        }
+        for key in selection.claims.iter().map(|name| (selection.pod.namespace.clone(), name.clone())) {
+            if let Some(seen) = self.told.get(&key).cloned() {
+                self.claim_changed(key, Some(seen), now);
+            }
+        }
+        let taken = self.queue.take(&selection.pod.uid, now)?;
+        Some(self.volumes_failed(taken.pod, why, now))
     }
 
     pub fn claim_changed(&mut self, key: Key, claim: Option<Arc<PersistentVolumeClaim>>, now: Instant) {
+        let was_told = self.told.remove(&key).is_none()
+            && self.snapshot.storage.claims.get(&key).is_some_and(|old| selected_node(old).is_some());
+        if was_told && claim.as_ref().is_some_and(|new| selected_node(new).is_none() && !is_bound(new)) {
+            self.claim_refuses_node(&key.0, &key.1);
+        }
         match claim {
             Some(claim) => drop(self.snapshot.storage.claims.insert(key.clone(), claim)),
             None => drop(self.snapshot.storage.claims.remove(&key)),
@@ -77,6 +110,15 @@ impl Core {
     pub fn volumes_changed(&mut self, change: impl FnOnce(&mut Storage), now: Instant) {
         change(&mut self.snapshot.storage);
         self.wake(Event::VolumesChanged, now);
+    }
+}
+
+/// What the watch has brought meanwhile stays.
+pub(super) fn take_back(storage: &mut Storage, promises: &Promises) {
+    for (seen, promised) in promises {
+        if let Some(known) = storage.volumes.get_mut(&name(seen)).filter(|known| Arc::ptr_eq(known, promised)) {
+            *known = seen.clone();
+        }
     }
 }
 

@@ -21,6 +21,7 @@ const MAX_HARD_WEIGHT: i64 = 100;
 struct InterPodAffinity {
     /// What a *required* affinity of an existing pod is worth when scoring for the pods it attracts.
     hard_pod_affinity_weight: i64,
+    /// For pods that have no preferred terms of their own.
     ignore_preferred_terms_of_existing_pods: bool,
 }
 
@@ -208,7 +209,7 @@ impl Plugin for InterPodAffinity {
         match event {
             Event::AssignedPodAdded(other) | Event::AssignedPodDeleted(other) => concerns(other),
             Event::AssignedPodUpdated { old, new } => old.labels != new.labels && (concerns(old) || concerns(new)),
-            Event::NamespaceLabelled { .. } => true,
+            Event::NamespaceLabelled { .. } | Event::NodeDeleted => true,
             _ => event.node_changed(|n| &n.labels),
         }
     }
@@ -228,10 +229,8 @@ impl InterPodAffinity {
             apply(&own.anti_preferred, other, -1);
         }
         let Some(theirs) = other.pod_affinity.as_deref() else { return };
-        if !self.ignore_preferred_terms_of_existing_pods {
-            apply(&theirs.preferred, pod, 1);
-            apply(&theirs.anti_preferred, pod, -1);
-        }
+        apply(&theirs.preferred, pod, 1);
+        apply(&theirs.anti_preferred, pod, -1);
         let hard = self.hard_pod_affinity_weight;
         for term in theirs.required.iter().filter(|term| hard > 0 && term.covers(pod, snapshot)) {
             sums.add(&term.topology_key, &node.labels, delta * hard);

@@ -182,8 +182,10 @@ impl Score for Fullness<'_> {
         let strategy = &self.plugin.args.scoring_strategy;
         let (mut sum, mut weights) = (0, 0);
         for usage in usages(&strategy.resources, node, &node.assumed, &self.pod.requests.assumed) {
-            sum += self.plugin.rate(strategy.kind, &usage) * usage.weight;
-            weights += usage.weight;
+            let rate = self.plugin.rate(strategy.kind, &usage);
+            sum += rate * usage.weight;
+            // What a shape gives nothing does not pull the mean down.
+            weights += if rate == 0 && strategy.kind == Strategy::RequestedToCapacityRatio { 0 } else { usage.weight };
         }
         match weights {
             0 => 0,
@@ -311,7 +313,7 @@ mod tests {
         };
         check(json!({"scoringStrategy": {"type": "Random"}}), "unknown variant `Random`");
         check(json!({"scoringStrategy": {"type": "RequestedToCapacityRatio"}}), "at least one point");
-        check(json!({"scoringStrategy": {"resources": [{"name": "cpu", "weight": 0}]}}), "weight 0");
+        check(json!({"scoringStrategy": {"resources": [{"name": "cpu", "weight": 101}]}}), "weight 101");
         check(json!({"ignored": []}), "unknown field `ignored`");
     }
 }

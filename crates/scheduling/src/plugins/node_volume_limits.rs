@@ -24,11 +24,15 @@ struct Limits<'a> {
 fn volume_of<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'a str, String)> {
     let claim = storage.claim(pod, name)?;
     if is_bound(claim) {
-        let source = storage.volumes.get(volume_name(claim))?.spec.as_ref()?.csi.as_ref()?;
-        return Some((&source.driver, source.volume_handle.clone()));
+        return source(storage, volume_name(claim));
     }
     let class = storage.classes.get(class_of(claim))?;
     Some((&class.provisioner, format!("{}/{name}", pod.namespace)))
+}
+
+fn source<'a>(storage: &'a Storage, volume: &str) -> Option<(&'a str, String)> {
+    let source = storage.volumes.get(volume)?.spec.as_ref()?.csi.as_ref()?;
+    Some((&source.driver, source.volume_handle.clone()))
 }
 
 fn collect<'a>(storage: &'a Storage, pod: &PodInfo, into: &mut Attached<'a>) {
@@ -63,6 +67,11 @@ impl Filter for Limits<'_> {
         let Some(limits) = self.storage.limits.get(&*node.name) else { return Ok(()) };
         let mut attached = Attached::new();
         node.pods.iter().for_each(|pod| collect(self.storage, pod, &mut attached));
+        // A volume takes its slot until it is detached, which may be long after its pod has gone.
+        let lingering = self.storage.attachments.get(&*node.name).into_iter().flat_map(BTreeMap::values);
+        for (driver, handle) in lingering.filter_map(|volume| source(self.storage, volume)) {
+            attached.entry(driver).or_default().insert(handle);
+        }
         let none = BTreeSet::new();
         let exceeds = |(driver, wanted): (&&str, &BTreeSet<String>)| {
             let there = attached.get(driver).unwrap_or(&none);
@@ -91,7 +100,7 @@ mod tests {
             pod(name, json!({"spec": {"volumes": claims.iter().map(volume).collect::<Vec<_>>()}}))
         };
         let check = |limit: usize, claims: &[&str], fits: bool| {
-            let mut snapshot = cluster([node("a", json!({}))], [("a", claiming("other", &["x", "y"]))]);
+            let mut snapshot = cluster([node("a", json!({}))], [("a", claiming("other", &["x"]))]);
             let storage = &mut snapshot.storage;
             for name in ["x", "y", "z"] {
                 let claim = json!({"metadata": {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}, "spec": {"volumeName": name}});
@@ -100,6 +109,7 @@ mod tests {
                 let volume = json!({"spec": {"csi": {"driver": "d", "volumeHandle": name}}});
                 storage.volumes.insert(name.into(), Arc::new(serde_json::from_value(volume).expect("a volume")));
             }
+            storage.attachments.insert("a".into(), ["x", "y"].map(|name| (name.into(), name.into())).into());
             storage.limits.insert("a".into(), [("d".into(), limit)].into());
             let got = verdicts("NodeVolumeLimits", Value::Null, &snapshot, &claiming("p", claims));
             assert_eq!(got[0].is_none(), fits, "{limit} {claims:?}");

@@ -205,7 +205,8 @@ impl Plugin for PodTopologySpread {
             Event::AssignedPodUpdated { old, new } => {
                 (old.labels != new.labels || old.terminating != new.terminating) && (concerns(old) || concerns(new))
             }
-            Event::NamespaceLabelled { .. } => false,
+            // It may have been the last of a domain that was empty.
+            Event::NodeDeleted => true,
             _ => event.node_changed(|n| (&n.labels, &n.taints)),
         }
     }

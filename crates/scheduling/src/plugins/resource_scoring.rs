@@ -14,8 +14,13 @@ const MAX_WEIGHT: i64 = 100;
 #[serde(deny_unknown_fields)]
 pub struct ResourceSpec {
     pub name: String,
-    #[serde(default = "one")]
+    #[serde(default = "one", deserialize_with = "weight")]
     pub weight: i64,
+}
+
+/// Go's files cannot tell 0 from nothing.
+fn weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+    i64::deserialize(deserializer).map(|weight| if weight == 0 { one() } else { weight })
 }
 
 fn one() -> i64 {

@@ -2,11 +2,15 @@
 //! they follow it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::volumes::{NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
+use serde::Deserialize;
+use serde_json::Value;
 
+use super::{ArgsError, parse};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
 use crate::node::NodeInfo;
@@ -16,6 +20,17 @@ use crate::selector::{NodeTerm, Selector};
 use crate::storage::{Capacity, Storage};
 
 pub struct VolumeBinding;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Args {
+    bind_timeout_seconds: Option<u32>,
+}
+
+/// How long a node is kept for a pod whose claims are being bound.
+pub fn bind_timeout(args: &Value) -> Result<Duration, ArgsError> {
+    Ok(Duration::from_secs(parse::<Args>(args)?.bind_timeout_seconds.unwrap_or(600).into()))
+}
 
 /// Where a volume can be had; `None`: everywhere.
 type Places = Option<Vec<NodeTerm>>;
@@ -46,7 +61,7 @@ impl<'a> Needs<'a> {
     fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
         let mut needs = Needs { bound: Vec::new(), waiting: Vec::new() };
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
-            need(storage, name, storage.claim(pod, name), &mut needs)?;
+            need(storage, name, usable(storage, pod, name)?, &mut needs)?;
         }
         // Each takes the smallest that will do, which leaves the most for those after it.
         needs.waiting.sort_by_key(|waiting| bytes(waiting.claim));
@@ -145,26 +160,42 @@ impl Plugin for VolumeBinding {
     }
 }
 
+/// The claim of that name, if the pod may have it.
+fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc<PersistentVolumeClaim>, String> {
+    let is_ephemeral = pod.own_claims.iter().any(|own| **own == *name);
+    let claim = storage.claim(pod, name).ok_or_else(|| match is_ephemeral {
+        true => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
+        false => format!("persistentvolumeclaim {name:?} not found"),
+    })?;
+    let mut owners = claim.metadata.owner_references.iter().flatten();
+    if claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost")) {
+        Err(without_volume(name, claim))
+    } else if claim.metadata.deletion_timestamp.is_some() {
+        Err(format!("persistentvolumeclaim {name:?} is being deleted"))
+    } else if is_ephemeral && !owners.any(|owner| owner.controller == Some(true) && *owner.uid == *pod.uid) {
+        Err(format!("PVC {}/{name} was not created for pod {} (pod is not owner)", pod.namespace, pod.key()))
+    } else {
+        Ok(claim)
+    }
+}
+
+fn without_volume(name: &str, claim: &PersistentVolumeClaim) -> String {
+    format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {:?}", volume_name(claim))
+}
+
 fn need<'a>(
     storage: &'a Storage,
     name: &str,
-    claim: Option<&'a Arc<PersistentVolumeClaim>>,
+    claim: &'a Arc<PersistentVolumeClaim>,
     needs: &mut Needs<'a>,
 ) -> Result<(), String> {
-    let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
-    if claim.metadata.deletion_timestamp.is_some() {
-        return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
-    }
     if is_bound(claim) {
-        let volume = volume_name(claim);
-        let found = storage.volumes.get(volume);
-        let found = found.ok_or_else(|| {
-            format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}")
-        })?;
+        let found = storage.volumes.get(volume_name(claim)).ok_or_else(|| without_volume(name, claim))?;
         needs.bound.push(places(found));
         return Ok(());
     }
-    let class = storage.classes.get(class_of(claim));
+    // One that names its volume waits for the binder, not for a pod.
+    let class = storage.classes.get(class_of(claim)).filter(|_| volume_name(claim).is_empty());
     let Some(class) = class.filter(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")) else {
         return Err("pod has unbound immediate PersistentVolumeClaims".to_owned());
     };
@@ -184,7 +215,7 @@ fn need<'a>(
 impl Filter for Needs<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if !self.bound.iter().all(|places| reaches(places, node)) {
-            return Err(Rejection::unresolvable("node(s) had volume node affinity conflict"));
+            return Err(Rejection::unresolvable("node(s) didn't match PersistentVolume's node affinity"));
         }
         self.matches(node).map(drop).map_err(Rejection::unresolvable)
     }
@@ -199,7 +230,7 @@ mod tests {
     use crate::snapshot::Snapshot;
     use crate::testing::{cluster, node, pod, verdicts};
 
-    const CONFLICT: &str = "node(s) had volume node affinity conflict";
+    const CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
     const NONE: &str = "node(s) didn't find available persistent volumes to bind";
 
     fn snapshot(claim: Value, provisioner: &str, mode: &str) -> Snapshot {
@@ -235,6 +266,10 @@ mod tests {
         check(claim(bound(), json!("w")), "p", "Immediate", [Some(missing); 2]);
         let immediate = "pod has unbound immediate PersistentVolumeClaims";
         check(claim(json!({}), Value::Null), "p", "Immediate", [Some(immediate); 2]);
+        check(claim(json!({}), json!("v")), "p", waits, [Some(immediate); 2]);
+        let mut lost = claim(bound(), json!("v"));
+        lost["status"] = json!({"phase": "Lost"});
+        check(lost, "p", waits, [Some(&missing.replace("\"w\"", "\"v\"")); 2]);
         check(claim(json!({}), Value::Null), "p", waits, [None, None]);
         check(claim(json!({}), Value::Null), by_hand, waits, [None, Some(NONE)]);
         let selected = json!({"volume.kubernetes.io/selected-node": "b"});
@@ -285,5 +320,21 @@ mod tests {
         let second = Arc::new((*snapshot.storage.volumes["v"]).clone());
         snapshot.storage.volumes.insert("w".into(), second);
         assert!(fits(&snapshot, ["x", "y"]));
+    }
+
+    #[test]
+    fn an_ephemeral_volume_is_its_pods_own() {
+        let claiming = pod("p", json!({"spec": {"volumes": [{"name": "v", "ephemeral": {}}]}}));
+        let verdict = |owner: Option<&str>| {
+            let owners = json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": owner.unwrap_or_default(), "controller": true}]);
+            let claim = json!({"metadata": {"ownerReferences": owners}, "spec": {"storageClassName": "c"}});
+            let mut snapshot = snapshot(claim, "p", "WaitForFirstConsumer");
+            let claim = snapshot.storage.claims.values().next().cloned().filter(|_| owner.is_some());
+            snapshot.storage.claims.extend(claim.map(|claim| (("default".into(), "p-v".into()), claim)));
+            verdicts("VolumeBinding", Value::Null, &snapshot, &claiming).remove(0).unwrap_or_default()
+        };
+        assert_eq!(verdict(Some(&claiming.uid)), "");
+        assert!(verdict(Some("another")).ends_with("(pod is not owner)"));
+        assert!(verdict(None).starts_with("waiting for ephemeral volume controller"));
     }
 }

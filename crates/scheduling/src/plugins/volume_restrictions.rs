@@ -5,7 +5,8 @@ use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
-const IN_USE: &str = "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
+const IN_USE: &str =
+    "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
 
 pub struct VolumeRestrictions;
 

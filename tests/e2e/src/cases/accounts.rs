@@ -65,7 +65,7 @@ spec:
   request: {encoded}
   signerName: kubernetes.io/{signer}
   expirationSeconds: 3600
-  usages: [client auth]
+  usages: [digital signature, client auth]
 "
     ))?;
     Ok(key)
@@ -83,7 +83,7 @@ fn signed(c: &Cluster, name: &str) -> anyhow::Result<String> {
 pub fn a_certificate_is_asked_for_approved_and_used(c: &Cluster) -> anyhow::Result<()> {
     let path = |name: &str| c.dir().join(name).display().to_string();
     let (cert, config) = (path("ann.crt"), path("ann.conf"));
-    let key = request(c, "ann", "/O=people/CN=ann", "kube-apiserver-client")?;
+    let key = request(c, "ann", "/O=people/O=admirals/CN=ann", "kube-apiserver-client")?;
     c.k("certificate approve ann")?;
     std::fs::write(&cert, signed(c, "ann")?)?;
     std::fs::copy(c.dir().join("admin.conf"), &config)?;
@@ -94,7 +94,7 @@ pub fn a_certificate_is_asked_for_approved_and_used(c: &Cluster) -> anyhow::Resu
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let who = Command::new("kubectl").args(["auth", "whoami", "--user", "ann", "--kubeconfig", &config]).output()?;
     let who = String::from_utf8_lossy(&who.stdout).into_owned();
-    crate::cluster::contains(&who, &["ann", "people"])?;
+    crate::cluster::contains(&who, &["ann", "people", "admirals"])?;
     c.k("delete csr ann").map(drop)
 }
 
@@ -159,4 +159,22 @@ pub fn a_kubelet_reads_what_its_pods_need(c: &Cluster) -> anyhow::Result<()> {
     }
     c.k("delete pod courier --now")?;
     c.k("delete secret letter diary").map(drop)
+}
+
+/// As Prometheus reads them.
+pub fn metrics_are_read_with_a_token(c: &Cluster) -> anyhow::Result<()> {
+    c.k("create serviceaccount scraper")?;
+    let token = c.k("create token scraper")?;
+    let server = c.k("config view --minify -o=jsonpath={.clusters[0].cluster.server}")?;
+    let (host, _) = server.rsplit_once(':').context("a port")?;
+    let read = |port: u16, token: &str| {
+        let (header, url) = (format!("Authorization: Bearer {}", token.trim()), format!("{host}:{port}/metrics"));
+        let output = Command::new("curl").args(["-sk", "--noproxy", "*", "-H", &header, &url]).output()?;
+        anyhow::Ok(String::from_utf8(output.stdout)?)
+    };
+    ensure!(read(10259, "nonsense")?.starts_with("401") && read(10259, &token)?.starts_with("403"));
+    c.k("create clusterrolebinding scraper --clusterrole=system:monitoring --serviceaccount=default:scraper")?;
+    eventually(PATIENCE, || crate::cluster::contains(&read(10259, &token)?, &["scheduler_pending_pods"]))?;
+    crate::cluster::contains(&read(10257, &token)?, &["workqueue_depth{name=\"job\"}"])?;
+    c.k("delete clusterrolebinding/scraper serviceaccount/scraper").map(drop)
 }

@@ -116,6 +116,7 @@ cases![ALL:
     accounts::a_secret_is_given_its_accounts_token_and_goes_with_it,
     accounts::a_certificate_is_asked_for_approved_and_used,
     accounts::kubelets_are_approved_by_themselves,
+    accounts::metrics_are_read_with_a_token,
     accounts::a_kubelet_reads_what_its_pods_need,
     accounts::cluster_info_is_signed_with_bootstrap_tokens,
     bad_input::refusals_have_upstreams_words,

@@ -109,7 +109,60 @@ fn nobody_is_bound_before_the_others_have_their_volumes() {
     rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*member("y", 600)).clone() }));
     let first = rig.step();
     assert!(matches!(&first, Some(Effect::Group(of)) if matches!(of.effects[..], [Effect::Tell(_)])), "{first:?}");
-    assert!(rig.step().is_none() && rig.core.snapshot.nomination("x").is_some());
+    assert!(rig.step().is_none() && rig.milli_cpu("a") + rig.milli_cpu("b") == 1200);
     claim(&mut rig, json!({"metadata": {"annotations": {api::volumes::BOUND: "yes"}}, "spec": {"volumeName": "v"}}));
     assert_eq!(grouping(&mut rig).0.len(), 2);
+}
+
+#[test]
+fn two_members_do_not_count_on_one_volume() {
+    let mut rig = rig(&["a", "b"], 2);
+    let class = json!({"provisioner": api::volumes::NO_PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer"});
+    rig.core.snapshot.storage.classes.insert("late".into(), Arc::new(serde_json::from_value(class).expect("a class")));
+    let offer = |rig: &mut Rig, name: &str| {
+        let spec = json!({"storageClassName": "late", "capacity": {"storage": "1Gi"}});
+        let volume = json!({"metadata": {"name": name}, "spec": spec, "status": {"phase": "Available"}});
+        let volume = Arc::new(serde_json::from_value(volume).expect("a volume"));
+        rig.core.volumes_changed(|storage| drop(storage.volumes.insert(name.into(), volume)), rig.now);
+    };
+    offer(&mut rig, "v");
+    for name in ["x", "y"] {
+        let spec = json!({"storageClassName": "late", "resources": {"requests": {"storage": "1Gi"}}});
+        let claim = json!({"metadata": {"namespace": "default", "name": name, "uid": name}, "spec": spec});
+        let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
+        rig.core.claim_changed(("default".into(), name.into()), Some(claim), rig.now);
+        rig.pod(&Arc::new(PodInfo { claims: [name.into()].into(), ..(*member(name, 100)).clone() }));
+    }
+    assert_eq!(grouping(&mut rig).1.len(), 2);
+    assert!(api::volumes::claim_ref(&rig.core.snapshot.storage.volumes["v"]).is_none());
+    offer(&mut rig, "w");
+    let Some(Effect::Group(turn)) = rig.step() else { panic!("expected a group's turn") };
+    assert!(matches!(turn.effects[..], [Effect::Tell(_), Effect::Tell(_)]), "{turn:?}");
+}
+
+#[test]
+fn a_gang_that_loses_its_quorum_keeps_nothing() {
+    let mut rig = rig(&["a"], 2);
+    let class = json!({"provisioner": "p", "volumeBindingMode": "WaitForFirstConsumer"});
+    rig.core.snapshot.storage.classes.insert("late".into(), Arc::new(serde_json::from_value(class).expect("a class")));
+    let claim = serde_json::from_value(json!({"spec": {"storageClassName": "late"}})).expect("a claim");
+    rig.core.claim_changed(("default".into(), "data".into()), Some(Arc::new(claim)), rig.now);
+    let waiting = Arc::new(PodInfo { claims: ["data".into()].into(), ..(*member("y", 300)).clone() });
+    [&member("x", 300), &waiting].into_iter().for_each(|pod| rig.pod(pod));
+    rig.step();
+    assert_eq!(rig.milli_cpu("a"), 600);
+    rig.core.pod_deleted(&waiting, rig.now);
+    assert_eq!((rig.milli_cpu("a"), rig.core.snapshot.nomination("x")), (0, None));
+}
+
+#[test]
+fn a_member_that_backs_off_is_not_dragged_along() {
+    let mut rig = rig(&["a", "b"], 2);
+    ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
+    let (bindings, _) = grouping(&mut rig);
+    bindings.iter().for_each(|binding| rig.core.not_bound(binding, false, rig.now));
+    rig.pod(&member("z", 100));
+    assert!(matches!(rig.step(), Some(Effect::Group(turn)) if turn.effects.is_empty()));
+    rig.now += 2 * SECOND;
+    assert_eq!(grouping(&mut rig).0.len(), 3);
 }
