@@ -73,6 +73,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         is_shutting_down: Default::default(),
         processors: crate::devices::cpus::Processors::new(config)?,
         pressure: Default::default(),
+        busy: Default::default(),
         images_used: Default::default(),
         settings,
         cri,

@@ -36,6 +36,8 @@ pub struct Context {
     pub pressure: Mutex<podsync::eviction::Watch>,
     /// Which images were used when.
     pub images_used: Mutex<podsync::image_gc::Ledger>,
+    /// Of the node's processors.
+    pub busy: crate::stats::Rate,
     pub node: Own,
     pub plugins: Plugins,
     pub turns: Turns,

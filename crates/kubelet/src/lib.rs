@@ -20,5 +20,6 @@ pub mod pods;
 pub mod probes;
 pub mod records;
 pub mod server;
+pub mod stats;
 pub mod streaming;
 pub mod volumes;

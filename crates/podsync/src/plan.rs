@@ -421,7 +421,8 @@ pub(crate) fn is_started(input: &Input, spec: &Spec, container: &Container) -> b
 fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Container) {
     let name = &spec.name;
     let probed = input.probes.get(&container.id).copied().unwrap_or_default();
-    let (probe, message) = if container.hash != pod::container_hash(spec) {
+    let is_changed = container.hash != pod::container_hash(spec);
+    let (probe, message) = if is_changed {
         (None, format!("Container {name} definition changed"))
     } else if probed.startup == Some(Outcome::Failure) {
         (spec.startup_probe.as_ref(), format!("Container {name} failed startup probe"))
@@ -435,7 +436,7 @@ fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Containe
         plan.resizes.extend(resize::due(spec, container));
         return;
     };
-    let restarted = restart::policy(input.pod, spec) != RestartPolicy::Never;
+    let restarted = is_changed || restart::policy(input.pod, spec) != RestartPolicy::Never;
     plan.restarting.extend(restarted.then(|| container.id.clone()));
     let message = if restarted { format!("{message}, will be restarted") } else { message };
     let own = probe.and_then(|p| p.termination_grace_period_seconds);

@@ -47,6 +47,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         true if has_failed_to_initialize(input) => Phase::Failed,
         true if old.phase.as_deref() == Some("Running") => Phase::Running,
         true => Phase::Pending,
+        false if matches!(input.stage, Stage::Run) && one_returns(input) => Phase::Running,
         false => phase(pod, &init, &main),
     };
     // A pod that has ended has given back its ports and its room: not before its sidecars have.
@@ -90,6 +91,13 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         ephemeral_container_statuses: Some(ephemeral).filter(|list| !list.is_empty()),
         ..PodStatus::default()
     }
+}
+
+/// A container whose image is changed starts again whatever its policy.
+fn one_returns(input: &Input) -> bool {
+    let never = |spec: &&_| restart::policy(input.pod, spec) == pod::RestartPolicy::Never;
+    let specs = pod::containers(input.pod).iter().filter(never);
+    specs.filter_map(|spec| input.runtime.latest(&spec.name)).any(|latest| is_restarting(input, latest))
 }
 
 /// Init containers run again in a new sandbox. Unless the pod restarts everything, the API server does not let one that
@@ -232,9 +240,11 @@ impl View<'_> {
                     self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(container, exit)))
             }
-            // The API server lets nothing that has ended well run again.
+            // The API server lets nothing run again that has ended for good.
             State::Exited(exit)
-                if matches!(self.input.stage, Stage::Run) && exit.code == 0 && is_restarting(self.input, container) =>
+                if matches!(self.input.stage, Stage::Run)
+                    && (exit.code == 0 || !restart::follows(self.input.pod, spec, exit.code))
+                    && is_restarting(self.input, container) =>
             {
                 (self.waiting(spec), Some(terminated(container, exit)))
             }

@@ -194,3 +194,13 @@ fn containers_share_the_room_for_last_words() {
     let status = serde_json::to_value(status).expect("plain data");
     assert_eq!(status["containerStatuses"][0]["state"]["terminated"]["message"], "ä".repeat(1228));
 }
+
+#[test]
+fn a_container_that_is_given_another_image_returns_though_it_is_never_restarted() {
+    let mut replaced = case(one("Never"), vec![exited("a", 0, 143, 50)]);
+    assert_eq!(replaced.status().phase.as_deref(), Some("Failed"));
+    replaced.memory.restarting.insert(replaced.containers[0].id.clone());
+    let status = serde_json::to_value(replaced.status()).expect("plain data");
+    assert_eq!(status["phase"], "Running");
+    assert!(status["containerStatuses"][0]["state"]["waiting"].is_object(), "{status}");
+}

@@ -54,6 +54,13 @@ impl Hierarchy {
         text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
+    /// A file of the group in `path` that has `id` in its name.
+    pub fn read_child(&self, controller: &str, path: &str, id: &str, file: &str) -> Option<String> {
+        let mut children = std::fs::read_dir(self.dir(controller, path)).ok()?.flatten();
+        let child = children.find(|child| child.file_name().to_string_lossy().contains(id))?;
+        std::fs::read_to_string(child.path().join(file)).ok()
+    }
+
     pub fn exists(&self, path: &str) -> bool {
         self.dirs(path).iter().any(|dir| dir.exists())
     }

@@ -163,6 +163,11 @@ impl Cgroups {
         if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }
     }
 
+    /// A file of the group that the runtime has made for a pod's container or sandbox.
+    pub fn read(&self, pod: &Pod, id: &str, controller: &str, file: &str) -> Option<String> {
+        self.hierarchy.read_child(controller, &self.parent(pod), id, file)
+    }
+
     /// Removes a pod's groups, by uid: its class may not be known any more. True when none is left.
     pub async fn remove_pod(&self, uid: &str) -> bool {
         let mut gone = true;

@@ -1,7 +1,7 @@
 //! Ends pods when the node runs out of memory, disk or process ids: one after the other, until it has enough again.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::container::sandbox;
 use crate::context::Context;
 use crate::node::{image_gc, pressure, register};
 use crate::pods::Pods;
+use crate::stats::disk;
 
 /// Upstream's.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -145,7 +146,9 @@ async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usa
 async fn sizes_in(dir: PathBuf) -> BTreeMap<String, u64> {
     let measure = move || {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), below(&entry.path()))).collect()
+        entries
+            .map(|entry| (entry.file_name().to_string_lossy().into_owned(), disk::below(&entry.path()).bytes))
+            .collect()
     };
     tokio::task::spawn_blocking(measure).await.unwrap_or_default()
 }
@@ -154,44 +157,4 @@ fn of_container(name: String, stats: &ContainerStats) -> ContainerUsage {
     let memory = stats.memory.as_ref().and_then(|m| m.working_set_bytes.as_ref()).map_or(0, |v| v.value);
     let disk = stats.writable_layer.as_ref().and_then(|w| w.used_bytes.as_ref()).map_or(0, |v| v.value);
     ContainerUsage { name, memory, disk }
-}
-
-/// What the files below a directory take of its own disk: what is mounted there is somebody else's.
-fn below(dir: &Path) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    let Ok(dir) = &dir.canonicalize() else { return 0 };
-    let Ok(top) = std::fs::symlink_metadata(dir) else { return 0 };
-    let (mut bytes, mut open) = (0, vec![dir.to_owned()]);
-    // Not even looked at: its server may be away.
-    let mounted = crate::volumes::mounts_below(dir).unwrap_or_default();
-    while let Some(dir) = open.pop() {
-        for entry in
-            std::fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| !mounted.contains(&entry.path()))
-        {
-            match entry.metadata() {
-                Ok(found) if found.dev() == top.dev() => {
-                    bytes += found.blocks() * 512;
-                    if found.is_dir() {
-                        open.push(entry.path());
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-    bytes
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn files_are_counted_with_those_below() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        std::fs::create_dir(dir.path().join("a")).expect("writable");
-        std::fs::write(dir.path().join("a/file"), vec![1; 100_000]).expect("writable");
-        assert!((100_000..1_000_000).contains(&below(dir.path())), "{}", below(dir.path()));
-        assert_eq!(below(&dir.path().join("missing")), 0);
-    }
 }

@@ -41,7 +41,7 @@ pub async fn image_disk(ctx: &Context) -> Option<Level> {
     levels.first().map(|(_, level)| *level)
 }
 
-fn memory() -> Option<Level> {
+pub fn memory() -> Option<Level> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let kib = |name: &str| -> Option<u64> {
         let line = text.lines().find_map(|line| line.strip_prefix(name))?;
@@ -50,7 +50,7 @@ fn memory() -> Option<Level> {
     Some(Level { available: kib("MemAvailable:")? * 1024, capacity: kib("MemTotal:")? * 1024 })
 }
 
-fn pids() -> Option<Level> {
+pub fn pids() -> Option<Level> {
     let max: u64 = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok()?.trim().parse().ok()?;
     let load = std::fs::read_to_string("/proc/loadavg").ok()?;
     let threads: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;

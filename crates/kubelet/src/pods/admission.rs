@@ -19,13 +19,12 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
     if over || !runtime.sandboxes.is_empty() {
         return Ok(Vec::new());
     }
-    if spec::is_static(pod) {
-        if let Err(error) = housekeeping::end_predecessors(ctx, pods, pod).await {
-            tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
-        }
-        return Ok(Vec::new());
+    if spec::is_static(pod)
+        && let Err(error) = housekeeping::end_predecessors(ctx, pods, pod).await
+    {
+        tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
     }
-    let (others, node) = (pods.staying_except(spec::uid(pod)), ctx.node.get());
+    let (others, node) = (pods.staying_beside(pod), ctx.node.get());
     let (allocatable, sysctls) = (&ctx.machine.allocatable, &ctx.settings.config.allowed_unsafe_sysctls);
     let others = Vec::from_iter(others.iter().map(AsRef::as_ref));
     let victims = victims(pod, &others, allocatable);

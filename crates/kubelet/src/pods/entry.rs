@@ -8,6 +8,9 @@ use parking_lot::Mutex;
 use podsync::{PodRuntime, Probed, Reason};
 use tokio::sync::Notify;
 
+use crate::stats::Measurements;
+use crate::volumes::Volumes;
+
 /// What the kubelet says of a pod, and nobody else.
 pub const OWN_CONDITIONS: [&str; 7] = [
     "PodReadyToStartContainers",
@@ -47,6 +50,9 @@ pub struct Entry {
     view: Mutex<View>,
     /// The status that the API server last took, and the version that the object had then.
     pub written: Mutex<Option<(PodStatus, u64)>>,
+    /// Where its volumes are, while they are set up.
+    pub volumes: Mutex<Option<Volumes>>,
+    pub measured: Measurements,
     /// Why the node ends the pod, and how many seconds it has for that.
     eviction: Mutex<Option<(Reason, i64)>>,
     /// Pods that are to have its room, by their uids.
@@ -65,6 +71,8 @@ impl Entry {
             probed: Mutex::default(),
             view: Mutex::new(view),
             written: Mutex::default(),
+            volumes: Mutex::default(),
+            measured: Measurements::default(),
             eviction: Mutex::default(),
             heirs: Mutex::default(),
             wake: Notify::new(),

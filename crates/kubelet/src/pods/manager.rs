@@ -174,8 +174,13 @@ impl Pods {
 
     /// Those that a newcomer must fit beside. One that was deleted by force is still being stopped, but the scheduler has
     /// given its room away, and a pod that is refused has failed for good.
-    pub fn staying_except(&self, uid: &str) -> Vec<Arc<Pod>> {
-        self.active(|entry| entry.uid != uid && !entry.desired().removed)
+    /// Of static pods that come together the first by name is taken: else each would be refused for the other.
+    pub fn staying_beside(&self, pod: &Pod) -> Vec<Arc<Pod>> {
+        self.active(|entry| {
+            let other = entry.desired();
+            let is_later = spec::is_static(pod) && spec::is_static(&other.pod) && key(&other.pod) > key(pod);
+            entry.uid != spec::uid(pod) && !other.removed && (!is_later || entry.view().runtime.any_running())
+        })
     }
 
     fn active(&self, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {

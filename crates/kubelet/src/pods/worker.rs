@@ -63,7 +63,6 @@ pub struct Worker {
     stopping: bool,
     resizing: bool,
     notes: (mpsc::Sender<Note>, mpsc::Receiver<Note>),
-    volumes: Option<volumes::Volumes>,
     refreshing: bool,
     /// When to try again what could not be brought up to date.
     refresh_again: Option<Timestamp>,
@@ -106,7 +105,6 @@ impl Worker {
             stopping: false,
             resizing: false,
             notes: mpsc::channel(NOTES),
-            volumes: None,
             refreshing: false,
             refresh_again: None,
             refresh_pause: REFRESH_RETRY,
@@ -211,7 +209,7 @@ impl Worker {
         } else {
             self.retry_volumes(&volumes.failures);
         }
-        self.volumes = Some(volumes);
+        *self.entry.volumes.lock() = Some(volumes);
     }
 
     /// Less and less often: what can be watched tells when there is something new.
@@ -378,7 +376,7 @@ impl Worker {
             instances.entry(container.name.clone()).or_insert_with(|| container.id.clone());
         }
         let (ctx, notes) = (self.ctx.clone(), self.notes.0.clone());
-        let (volumes, cancel) = (self.volumes.clone(), self.cancel.clone());
+        let (volumes, cancel) = (self.entry.volumes.lock().clone(), self.cancel.clone());
         if job.create_sandbox.is_some() {
             self.memory.group = Some(Group::of(pod));
             if podsync::qos::class(pod) == podsync::qos::Qos::Burstable {
@@ -483,7 +481,7 @@ impl Worker {
             return;
         }
         let due = self.refresh_at().is_some_and(|at| at <= now);
-        let stale = match &self.volumes {
+        let stale = match *self.entry.volumes.lock() {
             Some(_) => marked || due,
             None => runtime.any_running() && (due || self.refresh_again.is_none()),
         };
@@ -492,7 +490,7 @@ impl Worker {
         }
         self.refreshing = true;
         self.refresh_again = None;
-        let (ctx, pod, earlier) = (self.ctx.clone(), pod.clone(), self.volumes.clone());
+        let (ctx, pod, earlier) = (self.ctx.clone(), pod.clone(), self.entry.volumes.lock().clone());
         let ips = pod.status.as_ref().and_then(|s| s.pod_ips.clone()).unwrap_or_default();
         let ips: Vec<String> = ips.into_iter().map(|ip| ip.ip).collect();
         self.tasks.spawn(async move {
@@ -503,7 +501,7 @@ impl Worker {
 
     /// The end of what is under way wakes the worker by itself.
     fn refresh_at(&self) -> Option<Timestamp> {
-        let next = self.refresh_again.or_else(|| self.volumes.as_ref().and_then(|v| v.refresh_at));
+        let next = self.refresh_again.or_else(|| self.entry.volumes.lock().as_ref().and_then(|v| v.refresh_at));
         next.filter(|_| !self.refreshing && !self.memory.busy)
     }
 
@@ -557,7 +555,7 @@ impl Worker {
         self.ctx.tokens.forget(&self.entry.uid);
         self.ctx.cgroups.remove_pod(&self.entry.uid).await;
         crate::devices::cpus::confine(&self.ctx).await;
-        self.volumes = None;
+        *self.entry.volumes.lock() = None;
         self.released
     }
 

@@ -1,97 +1,80 @@
-//! `/stats/summary`, `/metrics/resource` and `/metrics/cadvisor`, from the runtime's own accounting; `/metrics/probes`.
+//! `/stats/summary`, and the pages for Prometheus: `/metrics`, and its `resource`, `cadvisor` and `probes`.
+//! https://kubernetes.io/docs/reference/instrumentation/metrics/
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use cri::v1::{ContainerStats, ListContainerStatsRequest};
+use futures::{StreamExt as _, stream};
 use http::{Response, StatusCode};
-use jiff::Timestamp;
-use podsync::labels;
-use serde_json::{Value, json};
+use podsync::{State, pod as spec};
 
-use crate::pods::observe::timestamp;
+use crate::node::pressure;
 use crate::server::Server;
-use crate::server::body::{Body, json as respond, page, text};
+use crate::server::body::{Body, json, page, text};
+use crate::stats::disk::Disk;
+use crate::stats::kernel::{self, Interface, Throttling};
+use crate::stats::{self, Running, Sample};
+use crate::volumes::claim;
 
-async fn stats(server: &Server) -> Result<Vec<ContainerStats>, Box<Response<Body>>> {
-    let listed = server.ctx.cri.list_container_stats(ListContainerStatsRequest::default()).await;
-    listed.map(|list| list.stats).map_err(|e| Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string())))
+/// Name, help, and how it is read.
+type Figure<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+
+/// The first three are those of `/metrics/resource`, too.
+const CONTAINERS: [Figure<Sample>; 7] = [
+    ("container_cpu_usage_seconds_total", "Processor time used, in seconds", cpu_seconds),
+    ("container_memory_working_set_bytes", "Memory that cannot be taken back", working_set),
+    ("container_start_time_seconds", "When it started", |it| Some(it.container.started_at()?.as_second() as f64)),
+    ("container_memory_usage_bytes", "All memory, caches included", |it| Some(it.memory().usage_bytes?.value as f64)),
+    ("container_memory_rss", "Anonymous memory, in bytes", |it| Some(it.memory().rss_bytes?.value as f64)),
+    ("container_fs_usage_bytes", "Size of the writable layer", |it| {
+        Some(it.stats.writable_layer.as_ref()?.used_bytes?.value as f64)
+    }),
+    ("container_fs_inodes_used", "Files in the writable layer", |it| {
+        Some(it.stats.writable_layer.as_ref()?.inodes_used?.value as f64)
+    }),
+];
+
+const PODS: [Figure<Running>; 2] = [
+    ("pod_cpu_usage_seconds_total", "Processor time used by its running containers", |it| {
+        it.containers.iter().filter_map(cpu_seconds).reduce(|sum, one| sum + one)
+    }),
+    ("pod_memory_working_set_bytes", "Memory that cannot be taken back", |it| {
+        it.containers.iter().filter_map(working_set).reduce(|sum, one| sum + one)
+    }),
+];
+
+const THROTTLING: [Figure<Throttling>; 3] = [
+    ("container_cpu_cfs_periods_total", "Periods in which it ran under its limit", |it| Some(it.periods)),
+    ("container_cpu_cfs_throttled_periods_total", "Those in which it was held back", |it| Some(it.throttled_periods)),
+    ("container_cpu_cfs_throttled_seconds_total", "For how long it was held back", |it| Some(it.seconds)),
+];
+
+const NETWORKS: [Figure<Interface>; 8] = [
+    ("container_network_receive_bytes_total", "Bytes received", |it| Some(it.rx_bytes as f64)),
+    ("container_network_receive_packets_total", "Packets received", |it| Some(it.rx_packets as f64)),
+    ("container_network_receive_errors_total", "Errors in receiving", |it| Some(it.rx_errors as f64)),
+    ("container_network_receive_packets_dropped_total", "Packets dropped on arrival", |it| Some(it.rx_dropped as f64)),
+    ("container_network_transmit_bytes_total", "Bytes sent", |it| Some(it.tx_bytes as f64)),
+    ("container_network_transmit_packets_total", "Packets sent", |it| Some(it.tx_packets as f64)),
+    ("container_network_transmit_errors_total", "Errors in sending", |it| Some(it.tx_errors as f64)),
+    ("container_network_transmit_packets_dropped_total", "Packets dropped unsent", |it| Some(it.tx_dropped as f64)),
+];
+
+const CLAIMS: [Figure<Disk>; 6] = [
+    ("kubelet_volume_stats_capacity_bytes", "Size of a claim's volume", |it| Some(it.capacity_bytes as f64)),
+    ("kubelet_volume_stats_available_bytes", "What can still be written to it", |it| Some(it.available_bytes as f64)),
+    ("kubelet_volume_stats_used_bytes", "What has been written to it", |it| Some(it.used_bytes as f64)),
+    ("kubelet_volume_stats_inodes", "Files that it has room for", |it| Some(it.inodes as f64)),
+    ("kubelet_volume_stats_inodes_free", "Files that can still be made", |it| Some(it.inodes_free as f64)),
+    ("kubelet_volume_stats_inodes_used", "Files that there are", |it| Some(it.inodes_used as f64)),
+];
+
+fn cpu_seconds(of: &Sample) -> Option<f64> {
+    Some(of.cpu().usage_core_nano_seconds?.value as f64 / 1e9)
 }
 
-fn label(stats: &ContainerStats, name: &str) -> String {
-    stats.attributes.as_ref().and_then(|a| a.labels.get(name)).cloned().unwrap_or_default()
-}
-
-fn cpu_nanos(stats: &ContainerStats) -> u64 {
-    stats.cpu.as_ref().and_then(|c| c.usage_core_nano_seconds.as_ref()).map_or(0, |v| v.value)
-}
-
-fn working_set(stats: &ContainerStats) -> u64 {
-    stats.memory.as_ref().and_then(|m| m.working_set_bytes.as_ref()).map_or(0, |v| v.value)
-}
-
-fn container(stats: &ContainerStats) -> Value {
-    let at = |nanos: i64| timestamp(nanos).map(|t| t.to_string());
-    let cpu = stats.cpu.unwrap_or_default();
-    let memory = stats.memory.unwrap_or_default();
-    json!({
-        "name": label(stats, labels::CONTAINER_NAME),
-        "cpu": {"time": at(cpu.timestamp), "usageCoreNanoSeconds": cpu_nanos(stats),
-            "usageNanoCores": cpu.usage_nano_cores.map(|v| v.value)},
-        "memory": {"time": at(memory.timestamp), "workingSetBytes": working_set(stats),
-            "usageBytes": memory.usage_bytes.map(|v| v.value), "rssBytes": memory.rss_bytes.map(|v| v.value)},
-    })
-}
-
-/// CPU seconds used by the whole host and its memory in use.
-fn node() -> (f64, u64) {
-    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let first = stat.lines().next().unwrap_or_default();
-    let ticks: Vec<u64> = first.split_whitespace().skip(1).filter_map(|word| word.parse().ok()).collect();
-    // user nice system idle iowait irq softirq steal, in hundredths of a second
-    let busy: u64 = ticks.iter().take(8).sum::<u64>() - ticks.iter().skip(3).take(2).sum::<u64>();
-    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let field = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)).unwrap_or("0");
-        line.trim().trim_end_matches(" kB").trim().parse::<u64>().unwrap_or(0) * 1024
-    };
-    #[allow(clippy::cast_precision_loss)]
-    (busy as f64 / 100.0, field("MemTotal:").saturating_sub(field("MemAvailable:")))
-}
-
-pub async fn summary(server: &Server) -> Response<Body> {
-    let stats = match stats(server).await {
-        Ok(stats) => stats,
-        Err(refusal) => return *refusal,
-    };
-    let mut pods: BTreeMap<String, Vec<&ContainerStats>> = BTreeMap::new();
-    for one in &stats {
-        pods.entry(label(one, labels::POD_UID)).or_default().push(one);
-    }
-    let pods: Vec<Value> = pods
-        .into_iter()
-        .map(|(uid, all)| {
-            let named = |name: &str| all.first().map(|one| label(one, name)).unwrap_or_default();
-            json!({
-                "podRef": {"name": named(labels::POD_NAME), "namespace": named(labels::POD_NAMESPACE), "uid": uid},
-                "containers": all.iter().map(|one| container(one)).collect::<Vec<_>>(),
-                "cpu": {"usageCoreNanoSeconds": all.iter().map(|one| cpu_nanos(one)).sum::<u64>()},
-                "memory": {"workingSetBytes": all.iter().map(|one| working_set(one)).sum::<u64>()},
-            })
-        })
-        .collect();
-    let (cpu, memory) = node();
-    let now = Timestamp::now().to_string();
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-    let nanos = (cpu * 1e9) as u64;
-    respond(&json!({
-        "node": {
-            "nodeName": server.ctx.settings.node_name,
-            "cpu": {"time": now, "usageCoreNanoSeconds": nanos},
-            "memory": {"time": now, "workingSetBytes": memory},
-        },
-        "pods": pods,
-    }))
+fn working_set(of: &Sample) -> Option<f64> {
+    Some(of.memory().working_set_bytes?.value as f64)
 }
 
 /// Prometheus' text, a family at a time.
@@ -104,7 +87,19 @@ impl Page {
         // Writing to a string cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
         for (labels, value) in samples {
+            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
             let _ = writeln!(self.0, "{name}{labels} {value}");
+        }
+    }
+
+    fn one(&mut self, name: &str, help: &str, value: f64) {
+        self.family(name, help, [(String::new(), value)]);
+    }
+
+    /// Every figure of everything, by its labels.
+    fn table<T>(&mut self, figures: &[Figure<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
+        for (name, help, read) in figures {
+            self.family(name, help, of.iter().filter_map(|(labels, it)| Some((labels.clone(), read(it.borrow())?))));
         }
     }
 
@@ -113,81 +108,108 @@ impl Page {
     }
 }
 
-fn whose(one: &ContainerStats) -> String {
-    let [container, namespace, pod] =
-        [labels::CONTAINER_NAME, labels::POD_NAMESPACE, labels::POD_NAME].map(|name| label(one, name));
-    format!("container={container:?},namespace={namespace:?},pod={pod:?}")
+fn of_pod(pod: &Running) -> String {
+    format!("namespace={:?},pod={:?}", spec::namespace(&pod.pod), spec::name(&pod.pod))
 }
 
-/// A family of which every container has a sample, if its runtime knows it.
-type Figure = (&'static str, &'static str, fn(&ContainerStats) -> Option<f64>);
+fn of_container(pod: &Running, sample: &Sample) -> String {
+    format!("container={:?},{}", sample.container.name, of_pod(pod))
+}
 
-/// The first two are those of `/metrics/resource`, too.
-const FIGURES: [Figure; 6] = [
-    ("container_cpu_usage_seconds_total", "Processor time used, in seconds", |one| Some(cpu_nanos(one) as f64 / 1e9)),
-    ("container_memory_working_set_bytes", "Memory that cannot be taken back", |one| Some(working_set(one) as f64)),
-    ("container_memory_usage_bytes", "All memory, caches included", |one| Some(one.memory?.usage_bytes?.value as f64)),
-    ("container_memory_rss", "Anonymous memory, in bytes", |one| Some(one.memory?.rss_bytes?.value as f64)),
-    ("container_fs_usage_bytes", "Size of the writable layer", |one| {
-        Some(one.writable_layer.as_ref()?.used_bytes?.value as f64)
-    }),
-    ("container_fs_inodes_used", "Files in the writable layer", |one| {
-        Some(one.writable_layer.as_ref()?.inodes_used?.value as f64)
-    }),
-];
+fn containers(running: &[Running]) -> impl Iterator<Item = (&Running, &Sample)> {
+    running.iter().flat_map(|pod| pod.containers.iter().map(move |sample| (pod, sample)))
+}
 
-/// Of containers that have ended the runtime has no figures.
-async fn containers(
-    server: &Server,
-    figures: &[Figure],
-    labels: impl Fn(&ContainerStats) -> String,
-) -> Result<Page, Box<Response<Body>>> {
-    let (mut page, stats) = (Page::default(), stats(server).await?);
-    for (name, help, read) in figures {
-        let running = stats.iter().filter(|one| one.cpu.is_some());
-        page.family(name, help, running.filter_map(|one| Some((format!("{{{}}}", labels(one)), read(one)?))));
+/// A page that takes the runtime's figures: `summary`, `resource` or `cadvisor`.
+pub async fn usage(server: &Server, name: &str, query: &str) -> Response<Body> {
+    let running = match stats::running(&server.ctx, &server.pods).await {
+        Ok(running) => running,
+        Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
+    let whole = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
+    match name {
+        "summary" => json(&stats::summary::summary(&server.ctx, &running, whole).await),
+        "resource" => resource(&running).respond(),
+        _ => cadvisor(server, &running).respond(),
     }
-    Ok(page)
 }
 
-pub async fn resource(server: &Server) -> Response<Body> {
-    let mut page = match containers(server, &FIGURES[..2], whose).await {
-        Ok(page) => page,
-        Err(refusal) => return *refusal,
-    };
-    let (cpu, memory) = node();
-    page.family("node_cpu_usage_seconds_total", "Processor time used, in seconds", [(String::new(), cpu)]);
-    page.family("node_memory_working_set_bytes", "Memory that cannot be taken back", [(String::new(), memory as f64)]);
-    page.respond()
+fn resource(running: &[Running]) -> Page {
+    let mut page = Page::default();
+    let samples = containers(running).map(|(pod, sample)| (of_container(pod, sample), sample));
+    page.table(&CONTAINERS[..3], &Vec::from_iter(samples));
+    page.table(&PODS, &Vec::from_iter(running.iter().map(|pod| (of_pod(pod), pod))));
+    let memory = pressure::memory().map_or(0, |level| level.capacity.saturating_sub(level.available));
+    page.one("node_cpu_usage_seconds_total", "Processor time used, in seconds", kernel::processors().0 as f64 / 1e9);
+    page.one("node_memory_working_set_bytes", "Memory that cannot be taken back", memory as f64);
+    page
 }
 
-/// Dashboards tell containers from their pods' groups by `image` and `name`.
-pub async fn cadvisor(server: &Server) -> Response<Body> {
-    let labels = |one: &ContainerStats| {
-        let id = one.attributes.as_ref().map_or("", |attributes| &attributes.id);
-        let view = server.pods.get(&label(one, labels::POD_UID)).map(|entry| entry.view()).unwrap_or_default();
-        let image = view.runtime.containers.iter().find(|known| known.id == id).map_or("", |known| &known.image);
-        format!("{},image={image:?},name={id:?}", whose(one))
+/// Dashboards tell containers from their pods' groups by `image` and `name`. A network is its sandbox's.
+fn cadvisor(server: &Server, running: &[Running]) -> Page {
+    let (mut page, ctx) = (Page::default(), &*server.ctx);
+    let labels = |pod, it: &Sample| {
+        format!("{},image={:?},name={:?}", of_container(pod, it), it.container.image, it.container.id)
     };
-    let mut page = match containers(server, &FIGURES, labels).await {
-        Ok(page) => page,
-        Err(refusal) => return *refusal,
-    };
-    let machine = &server.ctx.machine;
-    let cores = machine.capacity.get("cpu").map_or(0, podsync::quantity::value);
-    page.family("machine_cpu_cores", "Processors of the node", [(String::new(), cores as f64)]);
-    page.family("machine_memory_bytes", "Memory of the node", [(String::new(), machine.memory_bytes as f64)]);
-    page.respond()
+    page.table(&CONTAINERS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
+    let throttled = containers(running).filter_map(|(pod, it)| Some((labels(pod, it), pod.throttling(ctx, it)?)));
+    page.table(&THROTTLING, &Vec::from_iter(throttled));
+    let mut interfaces = Vec::new();
+    for (pod, network) in running.iter().filter_map(|pod| Some((pod, pod.network(ctx)?))) {
+        let id = pod.sandbox.as_ref().map_or("", |sandbox| &sandbox.id);
+        let whose = format!("container=\"\",{},image=\"pause\",name={id:?}", of_pod(pod));
+        interfaces
+            .extend(network.interfaces.into_iter().map(|it| (format!("{whose},interface={}", quoted(&it.name)), it)));
+    }
+    page.table(&NETWORKS, &interfaces);
+    let cores = ctx.machine.capacity.get("cpu").map_or(0, podsync::quantity::value);
+    page.one("machine_cpu_cores", "Processors of the node", cores as f64);
+    page.one("machine_memory_bytes", "Memory of the node", ctx.machine.memory_bytes as f64);
+    page
+}
+
+/// For a name that a pod may have chosen.
+fn quoted(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// `/metrics`: what every daemon tells, and the pods and their claims.
+pub async fn own(server: &Server) -> Response<Body> {
+    let (mut own, entries) = (Page::default(), server.pods.all());
+    let runtimes = Vec::from_iter(entries.iter().map(|entry| entry.view().runtime));
+    own.family("kubelet_node_name", "Always 1", [(format!("node={:?}", server.ctx.settings.node_name), 1.0)]);
+    let pods = runtimes.iter().filter(|runtime| runtime.sandboxes.iter().any(|sandbox| sandbox.ready)).count();
+    own.one("kubelet_running_pods", "Pods whose sandbox runs", pods as f64);
+    let mut states = BTreeMap::new();
+    for container in runtimes.iter().flat_map(|runtime| &runtime.containers) {
+        let state = match container.state {
+            State::Created => "created",
+            State::Running { .. } => "running",
+            State::Exited(_) => "exited",
+            State::Unknown => "unknown",
+        };
+        *states.entry(format!("container_state={state:?}")).or_default() += 1.0;
+    }
+    own.family("kubelet_running_containers", "Containers by their state", states);
+    let volumes = Vec::from_iter(entries.iter().map(|entry| stats::volumes::of(&server.ctx, entry, claim::is_one)));
+    let volumes = stream::iter(volumes).buffer_unordered(stats::AT_A_TIME).concat().await;
+    // Several pods may have one claim.
+    let claims = BTreeMap::from_iter(volumes.into_iter().filter_map(|volume| {
+        let claim = volume.claim?;
+        Some((format!("namespace={:?},persistentvolumeclaim={:?}", claim.namespace, claim.name), volume.disk))
+    }));
+    own.table(&CLAIMS, &Vec::from_iter(claims));
+    page(StatusCode::OK, daemon::metrics::CONTENT_TYPE, own.0 + &server.health.metrics().encode())
 }
 
 pub fn probes(server: &Server) -> Response<Body> {
     let (mut page, mut samples) = (Page::default(), Vec::new());
     for entry in server.pods.all() {
         let (pod, uid) = (entry.desired().pod, &entry.uid);
-        let (namespace, name) = (podsync::pod::namespace(&pod), podsync::pod::name(&pod));
+        let (namespace, name) = (spec::namespace(&pod), spec::name(&pod));
         for ((container, kind, result), count) in entry.probed.lock().iter() {
             let whose = format!("container={container:?},namespace={namespace:?},pod={name:?},pod_uid={uid:?}");
-            samples.push((format!("{{{whose},probe_type={kind:?},result={result:?}}}"), *count as f64));
+            samples.push((format!("{whose},probe_type={kind:?},result={result:?}"), *count as f64));
         }
     }
     page.family("prober_probe_total", "Probes of containers, by how they ended", samples);

@@ -115,11 +115,12 @@ impl Server {
             ["exec" | "attach", ..] => streams::exec_or_attach(self, request, &parts).await,
             ["portForward", ..] => streams::port_forward(self, request, &parts).await,
             ["run", ..] if *request.method() == Method::POST => streams::run(self, &request, &parts).await,
-            ["stats", "summary"] if read => metrics::summary(self).await,
-            ["metrics", "resource"] if read => metrics::resource(self).await,
-            ["metrics", "cadvisor"] if read => metrics::cadvisor(self).await,
+            ["stats", name @ "summary"] | ["metrics", name @ ("resource" | "cadvisor")] if read => {
+                Box::pin(metrics::usage(self, name, request.uri().query().unwrap_or_default())).await
+            }
+            ["metrics"] if read => Box::pin(metrics::own(self)).await,
             ["metrics", "probes"] if read => metrics::probes(self),
-            ["healthz" | "livez" | "readyz" | "metrics", ..] if read => {
+            ["healthz" | "livez" | "readyz", ..] if read => {
                 match self.health.respond(&path, request.uri().query().unwrap_or_default()) {
                     Some((status, kind, page)) => body::page(status, kind, page),
                     None => text(StatusCode::NOT_FOUND, "404 page not found\n"),

@@ -50,7 +50,7 @@ impl Volumes {
 /// A `FailedMount` message.
 pub type Result<T> = std::result::Result<T, String>;
 
-fn list(pod: &Pod) -> &[Volume] {
+pub fn list(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default()
 }
 

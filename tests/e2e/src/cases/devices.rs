@@ -199,6 +199,8 @@ pub fn a_volume_is_attached_for_as_long_as_it_is_used(c: &Cluster) -> anyhow::Re
     c.apply(&pod("reader", "volumeMounts: [{name: v, mountPath: /v, subPath: part}]", more))?;
     runs(c, "reader")?;
     contains(&c.k("exec reader -- ls /v")?, &["written"])?;
+    let full = r#"kubelet_volume_stats_used_bytes{namespace="default",persistentvolumeclaim="d1"} 300"#;
+    contains(&c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?, &[full, "kubelet_running_pods "])?;
     grows(c)?;
 
     restart_kubelet(c)?;

@@ -53,19 +53,42 @@ pub fn cordon_drain_and_uncordon(c: &Cluster) -> anyhow::Result<()> {
 
 pub fn containers_and_probes_are_counted(c: &Cluster) -> anyhow::Result<()> {
     let probe = "    readinessProbe: {periodSeconds: 1, exec: {command: ['true']}}\n";
-    c.apply(&(super::client("counted").replace("spec:\n", "spec:\n  nodeName: node-1\n") + probe))?;
+    let uses = "    resources: {limits: {cpu: 200m}}\n    volumeMounts: [{name: scratch, mountPath: /scratch}]\n";
+    let spec = "spec:\n  nodeName: node-1\n  volumes: [{name: scratch, emptyDir: {}}]\n";
+    c.apply(&(super::client("counted").replace("spec:\n", spec) + probe + uses))?;
     c.k("wait pod/counted --for=condition=Ready --timeout=60s")?;
     let page = |name: &str| c.k(&format!("get --raw /api/v1/nodes/node-1/proxy/metrics/{name}"));
     let whose = r#"{container="shell",namespace="default",pod="counted""#;
     contains(
         &page("cadvisor")?,
-        &[&format!("container_memory_working_set_bytes{whose},image=\""), "machine_cpu_cores"],
+        &[
+            &format!("container_memory_working_set_bytes{whose},image=\""),
+            &format!("container_cpu_cfs_throttled_periods_total{whose}"),
+            r#"container_network_transmit_bytes_total{container="",namespace="default",pod="counted""#,
+            "machine_cpu_cores",
+        ],
     )?;
     contains(
         &page("probes")?,
         &[&format!("prober_probe_total{whose}"), r#"probe_type="Readiness",result="successful"}"#],
     )?;
+    c.k("exec counted -- dd if=/dev/zero of=/scratch/file bs=1024 count=1024")?;
+    is_summed_up(c)?;
     c.k("delete pod counted").map(drop)
+}
+
+fn is_summed_up(c: &Cluster) -> anyhow::Result<()> {
+    eventually(PATIENCE, || {
+        let summary: serde_json::Value = c.k("get --raw /api/v1/nodes/node-1/proxy/stats/summary")?.parse()?;
+        let mut pods = summary["pods"].as_array().into_iter().flatten();
+        let pod = pods.find(|pod| pod["podRef"]["name"] == "counted").unwrap_or_default();
+        for used in [&pod["volume"][0]["usedBytes"], &pod["ephemeral-storage"]["usedBytes"]] {
+            ensure!(used.as_u64().is_some_and(|bytes| (1 << 20..2 << 20).contains(&bytes)), "{pod}");
+        }
+        ensure!(pod["network"]["name"] == "eth0" && pod["containers"][0]["logs"].is_object(), "{pod}");
+        ensure!(summary["node"]["runtime"]["imageFs"]["usedBytes"].is_u64(), "{}", summary["node"]);
+        Ok(())
+    })
 }
 
 pub fn a_pod_has_its_own_users_or_does_not_run(c: &Cluster) -> anyhow::Result<()> {

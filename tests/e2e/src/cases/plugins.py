@@ -82,7 +82,7 @@ def volumes():
             return csi.NodeGetInfoResponse(node_id="machine-2", max_volumes_per_node=5, accessible_topology=rack)
 
         def NodeGetCapabilities(self, request, context):
-            can = [{"rpc": {"type": name}} for name in ("STAGE_UNSTAGE_VOLUME", "EXPAND_VOLUME")]
+            can = [{"rpc": {"type": name}} for name in ("STAGE_UNSTAGE_VOLUME", "GET_VOLUME_STATS", "EXPAND_VOLUME")]
             return csi.NodeGetCapabilitiesResponse(capabilities=can)
 
         @told
@@ -108,6 +108,10 @@ def volumes():
         def NodeUnstageVolume(self, request):
             unbind(request.staging_target_path)
             return csi.NodeUnstageVolumeResponse()
+
+        def NodeGetVolumeStats(self, request, context):
+            usage = [{"unit": "BYTES", "total": 1000, "used": 300, "available": 700}]
+            return csi.NodeGetVolumeStatsResponse(usage=usage if is_mounted(request.volume_path) else [])
 
         @told
         def NodeExpandVolume(self, request):

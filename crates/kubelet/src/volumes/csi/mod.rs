@@ -22,7 +22,8 @@ use super::plain::{describe, is_mount};
 use super::{Place, Result, owner};
 use crate::context::Context;
 use crate::plugins::wire::csi::{
-    NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest,
+    NodeGetVolumeStatsRequest, NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest,
+    NodeUnstageVolumeRequest, VolumeUsage,
 };
 use crate::plugins::{Ability, CsiDriver, call};
 use crate::records::{self, BOOT, Record};
@@ -79,6 +80,22 @@ pub fn in_use(ctx: &Context) -> BTreeSet<String> {
 pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<(Place, bool)> {
     let held = records::read::<Held>(pod_dir, &volume.name).filter(Held::is_published)?;
     Some(((held.target, held.read_only), held.needs_upkeep))
+}
+
+/// How full a published volume is, if its driver tells.
+pub async fn usage(ctx: &Context, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
+    let held = records::read::<Held>(&ctx.settings.pod_dir(uid), volume).filter(Held::is_published)?;
+    let driver = ctx.plugins.csi.get(&held.driver).filter(|it| it.abilities.contains(&Ability::GetVolumeStats))?;
+    let asked = NodeGetVolumeStatsRequest {
+        volume_id: held.handle,
+        volume_path: text(Some(&held.target)),
+        staging_target_path: text(held.staging.as_ref()),
+    };
+    let answer = call(ASK, driver.client.clone().node_get_volume_stats(asked)).await;
+    answer
+        .inspect_err(|why| tracing::debug!(why, volume, "the driver does not say how full"))
+        .ok()
+        .map(|said| said.usage)
 }
 
 pub fn next_upkeep() -> Timestamp {
