@@ -148,6 +148,11 @@ fn pod(_: &Api, object: &Value) -> Vec<String> {
     if is_live(object) && object["status"]["phase"] != "Running" {
         wanted.0.push("does not run".to_owned());
     }
+    // Whoever marked it died before the deletion. The mark is taken back after two minutes.
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    if is_live(object) && conditions.any(|c| c["type"] == "DisruptionTarget" && c["status"] == "True") {
+        wanted.0.push("is marked for a disruption that does not come".to_owned());
+    }
     wanted.0
 }
 

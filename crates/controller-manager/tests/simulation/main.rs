@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use world::{Daemon, Figures, World};
 
-/// `hack/test` runs more, up to 2,000, beside the tests that mostly wait.
+/// `hack/test controllers` runs 2,000.
 const SEEDS: u64 = 300;
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 /// How long a cluster may take to come to rest: longer than the longest back-off.
