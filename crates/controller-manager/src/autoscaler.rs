@@ -179,8 +179,9 @@ impl Autoscalers {
     ) -> Result<Values, String> {
         let version = object.api_version.as_deref().unwrap_or("v1");
         let (name, only) = (&metric.name, selector(metric)?);
+        // Whichever namespace is named, it is the autoscaler's own: others are none of its business.
         let path = if (version, object.kind.as_str()) == ("v1", "Namespace") {
-            format!("{}/metrics/{name}", self.custom_metrics(&object.name).await?)
+            format!("{}/metrics/{name}", self.custom_metrics(namespace).await?)
         } else {
             let plural = scale::plural(self.executor.client(), version, &object.kind).await?;
             let resource = version.split_once('/').map_or(plural.clone(), |(group, _)| format!("{plural}.{group}"));

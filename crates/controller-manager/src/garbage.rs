@@ -28,6 +28,8 @@ use crate::work::Work;
 const IGNORED: [&str; 2] = ["events.", "events.events.k8s.io"];
 /// A live look that found the owner there is trusted this long: its deletion would be heard of later.
 const LATER: Duration = Duration::from_secs(30);
+/// With the first lists, as upstream.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Collector {
     executor: Executor,
@@ -79,12 +81,15 @@ impl Collector {
         *self.discovered.write() = discovered;
     }
 
-    /// Waits until every kind watched now has been listed.
+    /// Waits until every kind watched now has been listed, but not for ever: one may be broken.
     pub async fn synced(&self) {
-        let receivers: Vec<watch::Receiver<bool>> = self.watched.lock().values().cloned().collect();
-        for mut receiver in receivers {
-            // An error means that the watch ended: nothing more will come.
-            let _ = receiver.wait_for(|synced| *synced).await;
+        let receivers = self.watched.lock().clone();
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        for (kind, mut receiver) in receivers {
+            // An error of the receiver means that the watch ended: nothing more will come.
+            if tokio::time::timeout_at(deadline, receiver.wait_for(|synced| *synced)).await.is_err() {
+                tracing::warn!(kind, "not listed; garbage is collected without it meanwhile");
+            }
         }
     }
 
@@ -121,7 +126,7 @@ impl Collector {
                 }
             }
         }
-        seen.all.iter().for_each(|uid| self.remove(&kind, uid));
+        seen.all.iter().for_each(|uid| self.remove(&kind, uid, Graph::remove));
     }
 
     fn step(&self, kind: &Kind, event: watcher::Event<PartialObjectMeta<DynamicObject>>, seen: &mut Seen) -> bool {
@@ -143,12 +148,12 @@ impl Collector {
             watcher::Event::Delete(object) => {
                 let uid = object.metadata.uid.unwrap_or_default();
                 seen.all.remove(&uid);
-                self.remove(kind, &uid);
+                self.remove(kind, &uid, Graph::bury);
             }
             watcher::Event::InitDone => {
                 let fresh = std::mem::take(&mut seen.fresh);
                 let gone: Vec<Uid> = seen.all.difference(&fresh).cloned().collect();
-                gone.iter().for_each(|uid| self.remove(kind, uid));
+                gone.iter().for_each(|uid| self.remove(kind, uid, Graph::remove));
                 seen.all = fresh;
                 return true;
             }
@@ -172,8 +177,8 @@ impl Collector {
         uid
     }
 
-    fn remove(&self, kind: &Kind, uid: &str) {
-        let woken = self.graph.lock().remove(uid);
+    fn remove(&self, kind: &Kind, uid: &str, how: fn(&mut Graph, &str) -> Vec<Uid>) {
+        let woken = how(&mut self.graph.lock(), uid);
         self.wake(woken);
         self.note_kinds(kind);
     }
@@ -185,7 +190,10 @@ impl Collector {
     }
 
     fn wake(&self, uids: Vec<Uid>) {
-        uids.into_iter().for_each(|uid| self.work.add(client::Key::new("", &uid)));
+        let graph = self.graph.lock();
+        for node in uids.iter().filter_map(|uid| graph.node(uid)) {
+            self.work.add(client::Key::new(node.target.namespace.as_deref().unwrap_or_default(), &node.uid));
+        }
     }
 
     pub async fn sync(self: Arc<Self>, key: client::Key) -> Outcome {

@@ -3,7 +3,7 @@
 //! An object is deleted when the last of its owners is gone, never while one exists. `foregroundDeletion` makes an
 //! owner wait for those dependents that block it; `orphan` lets dependents live on without it. The graph only knows
 //! what the watches told it: before an owner counts as absent, somebody looks (see `OwnerState`), and every write
-//! carries the uid.
+//! carries the uid and the version that it was decided on.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -75,6 +75,9 @@ pub enum OwnerState {
 pub struct Graph {
     nodes: HashMap<Uid, Node>,
     dependents: HashMap<Uid, BTreeSet<Uid>>,
+    /// Owners that were seen being deleted, while they have dependents; whether each had a namespace. They cannot be looked for
+    /// once their kind has gone, too.
+    deleted: HashMap<Uid, bool>,
 }
 
 impl Graph {
@@ -123,6 +126,14 @@ impl Graph {
         affected
     }
 
+    /// As [`Graph::remove`], of an object whose deletion was seen.
+    pub fn bury(&mut self, uid: &str) -> Vec<Uid> {
+        if let Some(node) = self.nodes.get(uid).filter(|_| self.dependents.contains_key(uid)) {
+            self.deleted.insert(uid.to_owned(), node.target.namespace.is_some());
+        }
+        self.remove(uid)
+    }
+
     /// Takes out an object; its dependents and the owners that waited for it deserve a look.
     pub fn remove(&mut self, uid: &str) -> Vec<Uid> {
         let Some(node) = self.nodes.remove(uid) else { return Vec::new() };
@@ -143,13 +154,18 @@ impl Graph {
             set.remove(dependent);
             if set.is_empty() {
                 self.dependents.remove(owner);
+                self.deleted.remove(owner);
             }
         }
     }
 
     /// The state of an owner by what the graph knows. A namespaced owner must be in the dependent's namespace.
     pub fn owner_state(&self, dependent: &Node, owner: &OwnerReference) -> OwnerState {
-        let Some(found) = self.nodes.get(&owner.uid) else { return OwnerState::Unknown };
+        let Some(found) = self.nodes.get(&owner.uid) else {
+            let is_resolved = |&had_namespace: &bool| !had_namespace || dependent.target.namespace.is_some();
+            let is_gone = self.deleted.get(&owner.uid).is_some_and(is_resolved);
+            return if is_gone { OwnerState::Absent } else { OwnerState::Unknown };
+        };
         match is_in_reach(found, dependent) {
             // Of what has no namespace such a reference is never resolved.
             false if dependent.target.namespace.is_none() => OwnerState::Present,
@@ -222,10 +238,13 @@ impl Graph {
             }
             return;
         }
+        // The watch may not have told yet that the object was given other owners, or none.
+        let mut version = node.resource_version.clone();
         let policy = if has(OwnerState::Waiting) && self.dependents(&node.uid).next().is_some() {
             // Two that wait for each other would wait for ever.
             if self.dependents(&node.uid).any(Node::waits) {
                 plan.push(unblock(node));
+                version = None;
             }
             Propagation::Foreground
         } else if node.has(ORPHAN) {
@@ -235,7 +254,7 @@ impl Graph {
         } else {
             Propagation::Background
         };
-        plan.push(delete(node, policy));
+        plan.push(delete(node, version, policy));
     }
 }
 
@@ -251,10 +270,10 @@ fn op(node: &Node, verb: Verb) -> Op {
     }
 }
 
-fn delete(node: &Node, propagation: Propagation) -> Op {
+fn delete(node: &Node, resource_version: Option<String>, propagation: Propagation) -> Op {
     let verb = Verb::Delete {
         uid: Some(node.uid.clone()),
-        resource_version: None,
+        resource_version,
         propagation: Some(propagation),
         grace_period_seconds: None,
     };
@@ -336,5 +355,25 @@ mod tests {
         check(Some("here"), &[], 0);
         check(Some("there"), &["delete configmaps/d"], 1);
         check(None, &[], 1);
+    }
+
+    #[test]
+    fn what_a_deleted_owner_leaves_goes_if_it_is_still_as_it_was_seen() {
+        let mut graph = Graph::default();
+        let owners = json!([{"apiVersion": "v1", "kind": "X", "name": "o", "uid": "o"}]);
+        let (own, foreign) = (node("d", Some("ns"), owners.clone()), node("c", None, owners));
+        let own = Node { resource_version: Some("7".into()), ..own };
+        for node in [node("o", Some("ns"), json!([])), own.clone(), foreign.clone()] {
+            graph.observe(node);
+        }
+        graph.bury("o");
+        assert_eq!(graph.owner_state(&foreign, &foreign.owners[0]), OwnerState::Unknown);
+        let (plan, _) = graph.plan("d", &|owner| graph.owner_state(&own, owner));
+        assert!(
+            matches!(&plan.ops[0].verb, Verb::Delete { resource_version: Some(seen), .. } if seen == "7"),
+            "{plan:?}"
+        );
+        let _ = ["d", "c"].map(|uid| graph.bury(uid));
+        assert!(graph.deleted.is_empty());
     }
 }

@@ -72,7 +72,7 @@ async fn no_spelling_makes_an_administrator() {
     let c = h.admin();
     let (signer, base64) = ("kubernetes.io/kube-apiserver-client", base64::prelude::BASE64_STANDARD);
     let wide = request("a", signer, rcgen::DnValue::BmpString("system:masters".parse().expect("ASCII")));
-    assert_eq!(c.post(REQUESTS, &wide).await.0, 403);
+    assert_eq!(c.post(REQUESTS, &wide).await.0, 422);
     let mut both = request("a", signer, "people");
     let blocks = [&both, &wide].map(|of| base64.decode(of["spec"]["request"].as_str().expect("text")).expect("PEM"));
     both["spec"]["request"] = base64.encode(blocks.concat()).into();

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::index::{Index, Indexes};
 use crate::informers::{Caches, NODE_LEASES};
 use crate::work::Controller;
 
@@ -30,13 +30,13 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.nodes);
     let waker = work.clone();
     setup.informers.leases.on_change(move |change| waker.add(Key::new("", &Key::of(change.object().as_ref()).name)));
-    // When the first node comes back or the last goes silent, the others are judged differently.
-    let (nodes, waker) = (setup.caches.nodes.clone(), work.clone());
+    // Nodes that are not ready are judged by how the others of their zone are.
+    let waker = work.clone();
+    let unready = Index::follow(&mut setup.informers.nodes, |node| (!is_ready(node)).then(String::new));
     setup.informers.nodes.on_change(move |change| {
-        if let Change::Updated { old, new } = change
-            && is_ready(old) != is_ready(new)
-        {
-            nodes.list().iter().for_each(|node| waker.add(Key::of(node.as_ref())));
+        let counts_as = |node: &Node| (is_ready(node), node.meta().labels.clone());
+        if !matches!(change, Change::Updated { old, new } if counts_as(old) == counts_as(new)) {
+            unready.get("").iter().for_each(|node| waker.add(Key::of(node.as_ref())));
         }
     });
     let config =

@@ -1,8 +1,6 @@
 //! What signers are called, and the PEM that they are given and give.
 
-use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::Pem;
-use x509_parser::prelude::FromDer as _;
 
 use super::{Error, ErrorList, Path, names};
 
@@ -54,8 +52,7 @@ pub fn request(pem: &[u8]) -> Result<(), String> {
     }
     let block = blocks(pem).next().filter(|block| block.label == "CERTIFICATE REQUEST");
     let block = block.ok_or("PEM block type must be CERTIFICATE REQUEST")?;
-    let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(|e| e.to_string())?;
-    request.verify_signature().map_err(|e| e.to_string())
+    pki::request::check(&block.contents).map_err(|error| error.to_string())
 }
 
 /// One certificate or several.
