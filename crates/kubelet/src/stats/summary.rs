@@ -20,7 +20,8 @@ use crate::pods::observe::timestamp;
 /// The node's file systems.
 struct Disks {
     node: Disk,
-    images: Disk,
+    /// Unless the runtime does not say where they are.
+    images: Option<Disk>,
 }
 
 /// `whole`: not only processor and memory.
@@ -35,12 +36,11 @@ pub async fn summary(ctx: &Arc<Context>, running: &[Running], whole: bool) -> Va
 
 async fn disks(ctx: &Context) -> Option<Disks> {
     let node = Disk::at(&ctx.settings.root_dir)?;
-    let info = ctx.cri.image_fs_info(cri::v1::ImageFsInfoRequest {}).await.unwrap_or_default();
-    let images = info
-        .image_filesystems
-        .first()
-        .and_then(|usage| Some(Disk::at(usage.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage))));
-    Some(Disks { node, images: images.unwrap_or(node) })
+    let info = ctx.cri.image_fs_info(cri::v1::ImageFsInfoRequest {}).await;
+    let info = info.inspect_err(|error| tracing::warn!(%error, "the summary has no figures of images")).ok();
+    let usage = info.as_ref().and_then(|info| info.image_filesystems.first());
+    let images = usage.and_then(|usage| Some(Disk::at(usage.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage))));
+    Some(Disks { node, images })
 }
 
 fn used(usage: &cri::v1::FilesystemUsage) -> Used {
@@ -76,7 +76,7 @@ async fn pod(ctx: &Arc<Context>, running: &Running, disks: Option<&Disks>) -> Va
         let volumes = volumes::of(ctx, entry, |_| true).await;
         let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_on_the_node).map(|it| it.disk));
         for (sample, container) in samples.iter().zip(&mut containers) {
-            let rootfs = sample.stats.writable_layer.as_ref().map(|layer| disks.images.with(used(layer)));
+            let rootfs = sample.stats.writable_layer.as_ref().zip(disks.images).map(|(layer, on)| on.with(used(layer)));
             let logs = logs(ctx, running, pod, &sample.container.name).await;
             (container["rootfs"], container["logs"]) = (json!(rootfs), json!(logs));
             parts.extend(rootfs.into_iter().chain(logs));
