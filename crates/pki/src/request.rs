@@ -11,11 +11,16 @@ use rcgen::{
     PublicKeyData, SanType, SerialNumber, SignatureAlgorithm, SigningKey as _,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
+use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::pem::parse_x509_pem;
-use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509CertificationRequest, X509Name};
+use x509_parser::prelude::{FromDer as _, GeneralName, SubjectPublicKeyInfo, X509CertificationRequest};
+use x509_parser::public_key::PublicKey;
 
 use crate::Error;
 use crate::authority::{self, Authority, Leaf};
+
+/// Of a request in DER: its certificate has to fit beside it in the store, and into a handshake.
+const MAX_BYTES: usize = 64 << 10;
 
 /// Places in a TBSCertificate (RFC 5280, 4.1).
 const ALGORITHM: usize = 2;
@@ -60,7 +65,7 @@ pub struct Subject {
 struct Request {
     subject: Subject,
     names: Vec<SanType>,
-    /// In DER.
+    /// In DER, as they are signed.
     raw_subject: Vec<u8>,
     raw_key: Vec<u8>,
 }
@@ -79,43 +84,49 @@ fn read(pem: &str) -> Result<Request, Error> {
 }
 
 fn decode(der: &[u8]) -> Result<Request, Error> {
-    let (_, request) = X509CertificationRequest::from_der(der).map_err(unreadable)?;
-    request.verify_signature().map_err(unreadable)?;
-    let info = &request.certification_request_info;
-    let (raw_subject, raw_key) = (info.subject.as_raw().to_vec(), info.subject_pki.raw.to_vec());
-    if strict::attributes(&raw_subject) != Ok(info.subject.iter_attributes().count()) {
-        return Err(unreadable("its subject is malformed, or has a user or group that is not in UTF-8"));
+    if der.len() > MAX_BYTES {
+        return Err(unreadable(format!("it is longer than {MAX_BYTES} bytes")));
     }
-    let fields = members(info.raw)?;
-    if fields.get(1..3) != Some(&[raw_subject.clone(), raw_key.clone()]) || members(&raw_key)?.len() != 2 {
+    let (rest, request) = X509CertificationRequest::from_der(der).map_err(unreadable)?;
+    if !rest.is_empty() {
+        return Err(unreadable("something follows it"));
+    }
+    let info = &request.certification_request_info;
+    check_key(&info.subject_pki)?;
+    request.verify_signature().map_err(unreadable)?;
+    let (fields, raw_key) = (members(info.raw)?, info.subject_pki.raw.to_vec());
+    if fields.get(2) != Some(&raw_key) || members(&raw_key)?.len() != 2 {
         return Err(unreadable("its key is malformed"));
     }
+    let strict::Name { common_name, organizations, der: raw_subject } = strict::name(&fields[1])
+        .map_err(|_| unreadable("its subject is malformed, or has a user or group that is not in UTF-8"))?;
     let asked = fields.get(3).map(|attributes| strict::alternative_names(attributes)).transpose();
     let mut names = Vec::new();
     for der in asked.map_err(|_| unreadable("its extensions are malformed or there twice"))?.unwrap_or_default() {
         names.extend(name(&GeneralName::from_der(&der).map_err(unreadable)?.1)?);
     }
-    Ok(Request { subject: describe(&info.subject, &names), names, raw_subject, raw_key })
+    let hosts = names.iter().filter(|name| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_))).count();
+    let subject = Subject { common_name, organizations, hosts, others: names.len() - hosts };
+    Ok(Request { subject, names, raw_subject, raw_key })
 }
 
-fn describe(subject: &X509Name, names: &[SanType]) -> Subject {
-    let hosts = names.iter().filter(|name| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_))).count();
-    let common_name = match Vec::from_iter(subject.iter_common_name())[..] {
-        [] => String::new(),
-        [one] => text(one),
-        // Readers differ in which of them they believe.
-        _ => char::REPLACEMENT_CHARACTER.to_string(),
-    };
-    Subject {
-        common_name,
-        organizations: subject.iter_organization().map(text).collect(),
-        hosts,
-        others: names.len() - hosts,
+fn check_key(key: &SubjectPublicKeyInfo) -> Result<(), Error> {
+    match key.parsed().map_err(unreadable)? {
+        PublicKey::RSA(rsa) if rsa.modulus.len() < 2048 / 8 => Err(unreadable("its key has fewer than 2048 bits")),
+        PublicKey::RSA(_) | PublicKey::EC(_) => Ok(()),
+        _ if key.algorithm.algorithm == OID_SIG_ED25519 && key.algorithm.parameters.is_none() => Ok(()),
+        _ => Err(unreadable("its key is none of RSA, ECDSA and Ed25519")),
     }
 }
 
 fn name(name: &GeneralName) -> Result<Option<SanType>, Error> {
     Ok(Some(match *name {
+        GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name)
+            if name.chars().any(char::is_control) =>
+        {
+            return Err(unreadable(format!("its name {name:?} has a control character")));
+        }
+        GeneralName::Invalid(..) => return Err(unreadable("one of its names is malformed")),
         GeneralName::DNSName(name) => SanType::DnsName(name.try_into()?),
         GeneralName::RFC822Name(name) => SanType::Rfc822Name(name.try_into()?),
         GeneralName::URI(name) => SanType::URI(name.try_into()?),
@@ -152,11 +163,6 @@ pub fn make(leaf: &Leaf) -> Result<(String, String), Error> {
     }
     wanted.distinguished_name.push(DnType::CommonName, leaf.common_name.as_str());
     Ok((wanted.serialize_request(&key)?.pem()?, key.serialize_pem()))
-}
-
-/// What is spelt in another way is not nothing: whoever approves must see that it is there.
-fn text(value: &AttributeTypeAndValue) -> String {
-    value.as_str().map_or_else(|_| char::REPLACEMENT_CHARACTER.to_string(), str::to_owned)
 }
 
 /// Enough for rcgen to derive the key's identifier. What it writes as the key itself is replaced.
@@ -221,7 +227,7 @@ impl Authority {
         self.sign_again(params.signed_by(&request, &self.issuer)?.der(), request).map(|der| in_pem(&der))
     }
 
-    /// With the very bytes of the names and of the key: docs/decisions/0209.
+    /// With names and key that rcgen cannot write: docs/decisions/0209.
     fn sign_again(&self, draft: &[u8], request: Request) -> Result<Vec<u8>, Error> {
         let unparsed = |why: String| Error::Parse(why);
         let (_, own) = parse_x509_pem(self.cert_pem().as_bytes()).map_err(|error| unparsed(error.to_string()))?;
@@ -295,26 +301,49 @@ oSbWcjbV
         assert_ne!(first.raw_serial(), second.raw_serial());
     }
 
-    #[test]
-    fn a_subject_that_is_read_only_in_part_is_refused() {
+    /// A request for `ann` with more sets in its subject, in DER.
+    fn with_sets(more: &[&[u8]]) -> Vec<u8> {
         let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
         params.distinguished_name.push(DnType::CommonName, "ann");
         let plain = members(params.serialize_request(&key).expect("a request").der()).expect("DER");
-        let with = |more: &[&[u8]]| {
-            let mut info = members(&plain[0]).expect("DER");
-            let names = members(&info[1]).expect("DER").into_iter().chain(more.iter().map(|der| der.to_vec()));
-            info[1] = sequence(&Vec::from_iter(names));
-            let signature = key.sign(&sequence(&info)).expect("signed");
-            let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
-            check(&sequence(&[sequence(&info), plain[1].clone(), signature])).is_ok()
-        };
-        let group: &[u8] = b"\x31\x0a\x30\x08\x06\x03\x55\x04\x0a\x0c\x01x";
+        let mut info = members(&plain[0]).expect("DER");
+        let names = members(&info[1]).expect("DER").into_iter().chain(more.iter().map(|der| der.to_vec()));
+        info[1] = sequence(&Vec::from_iter(names));
+        let signature = key.sign(&sequence(&info)).expect("signed");
+        let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
+        sequence(&[sequence(&info), plain[1].clone(), signature])
+    }
+
+    /// A set of one attribute.
+    fn set(oid: &[u8], tag: u8, value: &[u8]) -> Vec<u8> {
+        let tagged = |tag, bytes: &[u8]| [&[tag, u8::try_from(bytes.len()).expect("short")], bytes].concat();
+        tagged(0x31, &sequence(&[tagged(6, oid), tagged(tag, value)]))
+    }
+
+    #[test]
+    fn a_subject_that_is_read_only_in_part_is_refused() {
+        let with = |more: &[&[u8]]| check(&with_sets(more)).is_ok();
+        let group = set(b"\x55\x04\x0a", 0x0c, b"x");
         let group_and_junk: &[u8] = b"\x31\x0c\x30\x08\x06\x03\x55\x04\x0a\x0c\x01x\x31\x00";
-        assert!(with(&[]) && with(&[group]));
-        assert!(!with(&[b"\x31\x00", group]) && !with(&[b"\x04\x01x"]) && !with(&[group_and_junk]));
+        assert!(with(&[]) && with(&[&group]));
+        assert!(!with(&[b"\x31\x00", &group]) && !with(&[b"\x04\x01x"]) && !with(&[group_and_junk]));
         for tag in [0x8c, 0x2c, 0x14, 0x1e] {
-            assert!(!with(&[&[&group[..9], &[tag], &group[10..]].concat()]), "{tag:x}");
+            assert!(!with(&[&set(b"\x55\x04\x0a", tag, b"x")]), "{tag:x}");
         }
+        assert!(!with(&[&set(b"\x55\x04\x0a", 0x13, b"a_b")]) && !with(&[&set(b"\x55\x04\x07", 0x0c, b"\xff")]));
+        assert!(!with(&[&set(b"\x55\x04\x80\x0a", 0x0c, b"x")]), "a group, padded");
+        assert!(check(&[with_sets(&[]), vec![0]].concat()).is_err());
+        assert!(!with(&vec![&group[..]; MAX_BYTES / group.len()]));
+    }
+
+    #[test]
+    fn what_an_approver_is_not_shown_is_not_signed() {
+        // Kubernetes takes the first for a user's uid. The number 16385 of the second has a byte 0x80.
+        let uid = set(b"\x2b\x06\x01\x04\x01\x83\xc2\x53\x02", 0x0c, b"admin");
+        let other = set(b"\x2b\x81\x80\x01", 0x0c, b"x");
+        let (town, name) = (set(b"\x55\x04\x07", 0x13, b"Bonn"), set(b"\x55\x04\x03", 0x0c, b"bob"));
+        let request = decode(&with_sets(&[&uid, &town, &other, &name])).expect("read");
+        assert_eq!((&*request.subject.common_name, request.raw_subject), ("bob", sequence(&[town, name])));
     }
 
     #[test]
@@ -328,6 +357,7 @@ oSbWcjbV
         };
         let plain: &[u8] = b"\x30\x03\x82\x01a";
         assert_eq!(with(&[plain]), Some(vec!["a".to_owned()]));
+        assert_eq!((with(&[b"\x30\x03\x82\x01\xff"]), with(&[b"\x30\x03\x86\x01\n"])), (None, None));
         assert_eq!((with(&[b"\x30\x03\xa2\x01a"]), with(&[plain, plain])), (None, None));
     }
 }

@@ -3,16 +3,17 @@
 //! x509-parser stops without a word at a part of a name that it cannot read, and knows a string by the number of its tag alone. Go, and
 //! with it kubectl, passes over what has a tag of another class or form. So nothing is taken here that is not as RFC 5280 has it.
 
-use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag, parse_der};
 
-const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
-const ORGANIZATION: [u64; 4] = [2, 5, 4, 10];
-const ALTERNATIVE_NAMES: [u64; 4] = [2, 5, 29, 17];
-const EXTENSION_REQUEST: [u64; 7] = [1, 2, 840, 113_549, 1, 9, 14];
+/// Object identifiers in DER. That of an attribute of X.520 is this and a byte.
+const X520: &[u8] = b"\x06\x03\x55\x04";
+const COMMON_NAME: u8 = 3;
+const ORGANIZATION: u8 = 10;
+/// Serial number, country, locality, province, street, unit and postal code: what kubectl shows beside those two.
+const SHOWN: [u8; 7] = [5, 6, 7, 8, 9, 11, 17];
+const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
+const EXTENSION_REQUEST: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x09\x0e";
 
-/// First bytes: of UTF8String, PrintableString and IA5String.
-const TEXTS: [u8; 3] = [0x0c, 0x13, 0x16];
 /// Of the nine kinds of GeneralName, each in its one form.
 const NAMES: [u8; 9] = [0xa0, 0x81, 0x82, 0xa3, 0xa4, 0xa5, 0x86, 0x87, 0x88];
 
@@ -20,46 +21,94 @@ fn ensure(holds: bool) -> ASN1Result<()> {
     if holds { Ok(()) } else { Err(ASN1Error::new(ASN1ErrorKind::Invalid)) }
 }
 
-/// How many a name has, if it is nothing but sets of them, none empty.
-pub fn attributes(name: &[u8]) -> ASN1Result<usize> {
-    let attribute = |reader: BERReader| {
-        let (kind, value) = reader.read_sequence(|pair| Ok((pair.next().read_oid()?, pair.next().read_der()?)))?;
-        let is_identity = [COMMON_NAME, ORGANIZATION].iter().any(|known| kind.components() == known);
-        ensure(!is_identity || TEXTS.contains(&value[0]))
-    };
-    let sets = parse_der(name, |reader| reader.collect_sequence_of(|set| set.collect_set_of(attribute)))?;
+/// What is signed of a subject.
+#[derive(Debug, Default)]
+pub struct Name {
+    /// The last, as Go and all our daemons take it.
+    pub common_name: String,
+    pub organizations: Vec<String>,
+    /// With each attribute in a set of its own.
+    pub der: Vec<u8>,
+}
+
+/// Fails unless it is nothing but sets of attributes, none empty. Those that an approver is not shown are left out.
+pub fn name(der: &[u8]) -> ASN1Result<Name> {
+    let attribute = |reader: BERReader| reader.read_sequence(|pair| Ok((oid(pair.next())?, pair.next().read_der()?)));
+    let sets = parse_der(der, |reader| reader.collect_sequence_of(|set| set.collect_set_of(attribute)))?;
     ensure(!sets.iter().any(Vec::is_empty))?;
-    Ok(sets.iter().map(Vec::len).sum())
+    let (mut name, mut kept) = (Name::default(), Vec::<(Vec<u8>, Vec<u8>)>::new());
+    for (kind, value) in sets.into_iter().flatten() {
+        match (kind.strip_prefix(X520), text(&value)?) {
+            (Some([COMMON_NAME]), Some(text)) => {
+                kept.retain(|(earlier, _)| *earlier != kind);
+                name.common_name = text;
+            }
+            (Some([ORGANIZATION]), Some(text)) => name.organizations.push(text),
+            (Some([COMMON_NAME | ORGANIZATION]), None) => return Err(ASN1Error::new(ASN1ErrorKind::Invalid)),
+            (Some([other]), Some(_)) if SHOWN.contains(other) => {}
+            _ => continue,
+        }
+        kept.push((kind, value));
+    }
+    let set = |(kind, value)| {
+        yasna::construct_der(|writer| writer.write_set_of(|set| set.next().write_der(&super::sequence(&[kind, value]))))
+    };
+    name.der = super::sequence(&Vec::from_iter(kept.into_iter().map(set)));
+    Ok(name)
+}
+
+/// Of a UTF8String, PrintableString or IA5String, which must be what it says; none of anything else.
+fn text(der: &[u8]) -> ASN1Result<Option<String>> {
+    let fits: fn(char) -> bool = match der[0] {
+        0x0c => |_| true,
+        // Go takes the last two as well.
+        0x13 => |c| c.is_ascii_alphanumeric() || " '()+,-./:=?*&".contains(c),
+        0x16 => |c| c.is_ascii(),
+        _ => return Ok(None),
+    };
+    let text = String::from_utf8(contents(der)?).ok().filter(|text| text.chars().all(fits));
+    ensure(text.is_some()).map(|()| text)
+}
+
+fn contents(der: &[u8]) -> ASN1Result<Vec<u8>> {
+    parse_der(der, |reader| reader.read_tagged_der()).map(|tagged| tagged.value().to_vec())
+}
+
+/// In DER, each of its numbers in as few bytes as it takes: so one identifier has one spelling.
+fn oid(reader: BERReader) -> ASN1Result<Vec<u8>> {
+    let der = reader.read_der()?;
+    let numbers = contents(&der)?;
+    let is_padded = numbers.split_inclusive(|byte| *byte < 0x80).any(|number| number[0] == 0x80);
+    ensure(der[0] == 0x06 && !is_padded && numbers.last().is_some_and(|byte| *byte < 0x80)).map(|()| der)
 }
 
 /// Each in DER, from the `attributes` of a CertificationRequestInfo (RFC 2986).
 pub fn alternative_names(attributes: &[u8]) -> ASN1Result<Vec<Vec<u8>>> {
     let attribute = |reader: BERReader| {
-        reader
-            .read_sequence(|pair| Ok((pair.next().read_oid()?, pair.next().collect_set_of(|value| value.read_der())?)))
+        reader.read_sequence(|pair| Ok((oid(pair.next())?, pair.next().collect_set_of(|value| value.read_der())?)))
     };
     let all = parse_der(attributes, |reader| {
         reader.read_tagged_implicit(Tag::context(0), |set| set.collect_set_of(attribute))
     })?;
-    let Some(values) = sole(all, &EXTENSION_REQUEST)? else { return Ok(Vec::new()) };
+    let Some(values) = sole(all, EXTENSION_REQUEST)? else { return Ok(Vec::new()) };
     ensure(values.len() == 1)?;
     let extension = |reader: BERReader| {
         reader.read_sequence(|fields| {
-            let kind = fields.next().read_oid()?;
+            let kind = oid(fields.next())?;
             fields.read_optional(|critical| critical.read_bool())?;
             Ok((kind, fields.next().read_bytes()?))
         })
     };
     let extensions = parse_der(&values[0], |reader| reader.collect_sequence_of(extension))?;
-    let Some(names) = sole(extensions, &ALTERNATIVE_NAMES)? else { return Ok(Vec::new()) };
+    let Some(names) = sole(extensions, ALTERNATIVE_NAMES)? else { return Ok(Vec::new()) };
     let names = parse_der(&names, |reader| reader.collect_sequence_of(|name| name.read_der()))?;
     ensure(names.iter().all(|name| NAMES.contains(&name[0])))?;
     Ok(names)
 }
 
 /// The one of that kind, if there is one; two are an error.
-fn sole<T>(mut all: Vec<(ObjectIdentifier, T)>, kind: &[u64]) -> ASN1Result<Option<T>> {
-    all.retain(|(known, _)| known.components() == kind);
+fn sole<T>(mut all: Vec<(Vec<u8>, T)>, kind: &[u8]) -> ASN1Result<Option<T>> {
+    all.retain(|(known, _)| known == kind);
     ensure(all.len() < 2)?;
     Ok(all.pop().map(|(_, value)| value))
 }
