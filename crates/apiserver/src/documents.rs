@@ -26,14 +26,14 @@ const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2be
 /// A document whose URL carries its hash never changes.
 const IMMUTABLE: &str = "public, immutable, max-age=31536000";
 
-#[derive(Clone)]
-struct Document {
+#[derive(Clone, Debug)]
+pub struct Document {
     bytes: Bytes,
-    hash: String,
+    pub hash: String,
 }
 
 impl Document {
-    fn new(bytes: Vec<u8>) -> Self {
+    pub fn new(bytes: Vec<u8>) -> Self {
         let hash = openapi::hash(&bytes);
         Self { bytes: bytes.into(), hash }
     }
@@ -113,18 +113,13 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
 fn health(api: &Api, request: &Request, path: &str) -> Option<Reply> {
     // `/readyz/etcd` asks for one check; its line of the verbose report is the answer.
     let (endpoint, check) = match path.trim_start_matches('/').split_once('/') {
-        Some((endpoint, check)) => (format!("/{endpoint}"), Some(check)),
-        None => (path.to_owned(), None),
+        Some((endpoint, check)) if endpoint != "metrics" => (format!("/{endpoint}"), Some(check)),
+        _ => (path.to_owned(), None),
     };
-    if !matches!(endpoint.as_str(), "/healthz" | "/livez" | "/readyz" | "/metrics") {
-        return None;
-    }
-    let verbose = request.query.get("verbose").is_some() || check.is_some();
-    let (mut code, content_type, mut body) = api.health.respond(&endpoint, if verbose { "verbose" } else { "" })?;
-    if let Some(check) = check.filter(|c| !c.is_empty()) {
-        if endpoint == "/metrics" {
-            return Some(Reply::not_found());
-        }
+    let check = check.filter(|check| !check.is_empty());
+    let query = if check.is_some() { "verbose" } else { request.uri.query().unwrap_or_default() };
+    let (mut code, content_type, mut body) = api.health.respond(&endpoint, query)?;
+    if let Some(check) = check {
         let Some(line) = body
             .lines()
             .find(|l| l.get(3..).is_some_and(|l| l.strip_prefix(check).is_some_and(|r| r.starts_with(' '))))
@@ -151,7 +146,7 @@ fn index(api: &Api, catalog: &Catalog) -> Value {
     }
     let other =
         ["/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/openid/v1/jwks", "/readyz", "/version"];
-    paths.extend(other.into_iter().chain(["/flagz", "/statusz"]).map(str::to_owned));
+    paths.extend(other.into_iter().chain(["/flagz", "/metrics/slis", "/statusz"]).map(str::to_owned));
     paths.sort();
     json!({"paths": paths})
 }
@@ -251,7 +246,7 @@ fn openapi_v2(api: &Api, catalog: &Catalog, request: &Request) -> Reply {
 }
 
 /// A document; 304 for a client that has it, 301 for one that names an older one.
-fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
+pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
     if hash.is_some_and(|hash| hash != document.hash) {
         let current = format!("{}?hash={}", request.uri.path(), document.hash).parse().expect("a URI fits a header");
         return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with(header::LOCATION, current);

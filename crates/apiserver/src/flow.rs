@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::authn::User;
 use crate::http::info::RequestInfo;
-use crate::metrics::{Counted, FlowLabels, Metrics};
+use crate::metrics::{Counted, FlowLabels, Flows};
 use classify::Schema;
 pub use keep::{bootstrap, check_mandatory, keep};
 pub use memory::Ceiling;
@@ -117,7 +117,7 @@ impl Flow {
         info: &RequestInfo,
         objects: usize,
         patience: Duration,
-        metrics: &Metrics,
+        metrics: &Flows,
     ) -> (Option<Classified>, Result<Option<Seat>, ApiError>) {
         let config = self.config.load_full();
         // A schema whose level is not there takes nothing.
@@ -145,7 +145,7 @@ impl Flow {
         flow: u64,
         width: usize,
         patience: Duration,
-        metrics: &Metrics,
+        metrics: &Flows,
     ) -> Result<Seat, ApiError> {
         let id = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (came, (sender, started)) = (Instant::now(), oneshot::channel());
@@ -286,7 +286,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_waits_too_long_is_refused_and_who_leaves_costs_nothing() {
         let health = daemon::health::Health::new();
-        let (flow, metrics) = (flow(1), Metrics::register(health.metrics()));
+        let (flow, metrics) = (flow(1), crate::metrics::Metrics::register(health.metrics()).flows);
         let user = User { name: "ann".to_owned(), groups: vec!["system:authenticated".to_owned()], ..User::default() };
         let info = RequestInfo::parse(&Method::GET, "/api/v1/pods/a", &Query::parse(""));
         let enter = || flow.enter(&user, &info, 0, Duration::from_secs(60), &metrics);

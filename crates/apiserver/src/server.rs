@@ -29,7 +29,7 @@ use crate::flow::{self, Ceiling, Flow, SeatLimits};
 use crate::http::chain::Chain;
 use crate::http::porch::Porch;
 use crate::http::serve;
-use crate::metrics::{Metrics, Objects};
+use crate::metrics::{Metrics, Standing};
 use crate::network::{Services, kubernetes};
 use crate::proxy::{AnyCertificate, Backend};
 use crate::rest::turns::Turns;
@@ -88,7 +88,6 @@ impl Server {
         let services = Services::new(&config.service_ranges, config.node_ports);
         let health = Health::new();
         let metrics = Metrics::register(health.metrics());
-        health.metrics().register(|all| all.register_collector(Box::new(Objects(Arc::downgrade(&caches)))));
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
         // Requests that are drained need the caches to the last.
@@ -122,6 +121,7 @@ impl Server {
         });
         let started = Arc::new(Checks { store: Mutex::new(Some("not reached yet".to_owned())), ..Checks::default() });
         checks(&api, &started);
+        api.health.metrics().register(|all| all.register_collector(Box::new(Standing(Arc::downgrade(&api)))));
         let porch = Porch::new().context("starting a thread")?;
         Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, porch, tasks, started })
     }

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::{self, Metrics};
+use crate::metrics::{self, Indicators, Metrics};
 
 /// A peer that opens a connection and says nothing is let go after this.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,6 +59,7 @@ struct Inner {
     resource: RwLock<Option<Resource>>,
     reviewer: RwLock<Option<Reviewer>>,
     metrics: Metrics,
+    indicators: Indicators,
 }
 
 impl std::fmt::Debug for Health {
@@ -134,11 +135,10 @@ impl Health {
     /// serve these paths on their main port.
     pub fn respond(&self, path: &str, query: &str) -> Option<(StatusCode, &'static str, String)> {
         let plain = "text/plain; charset=utf-8";
-        let verbose = query.split('&').any(|part| part.starts_with("verbose"));
         match path {
-            "/healthz" | "/livez" => Some(self.check(path, verbose, false)),
-            "/readyz" => Some(self.check(path, verbose, true)),
+            "/healthz" | "/livez" | "/readyz" => Some(self.check(&path[1..], query)),
             "/metrics" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.metrics.encode())),
+            "/metrics/slis" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.indicators.encode())),
             _ => {
                 let page = self.inner.pages.read().get(path).cloned();
                 page.map(|page| {
@@ -149,24 +149,28 @@ impl Health {
         }
     }
 
-    fn check(&self, path: &str, verbose: bool, ready: bool) -> (StatusCode, &'static str, String) {
+    /// `?verbose` asks for a line of each check, `?exclude=NAME` leaves one out.
+    fn check(&self, endpoint: &str, query: &str) -> Answer {
         let plain = "text/plain; charset=utf-8";
-        let mut checks: Vec<(String, Check)> =
-            self.inner.live.read().iter().map(|(n, c)| (n.clone(), c.clone())).collect();
-        if ready {
-            checks.extend(self.inner.ready.read().iter().map(|(n, c)| (n.clone(), c.clone())));
+        let verbose = query.split('&').any(|part| part.starts_with("verbose"));
+        let excluded = query.split('&').filter_map(|part| part.strip_prefix("exclude="));
+        let excluded: Vec<String> = excluded.map(|name| name.replace("%2F", "/")).collect();
+        let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
+        checks.extend(self.inner.live.read().clone());
+        if endpoint == "readyz" {
+            checks.extend(self.inner.ready.read().clone());
         }
-        let endpoint = path.trim_start_matches('/');
-        let mut report = String::from("[+]ping ok\n");
-        let mut failed = false;
+        let (mut report, mut failed) = (String::new(), false);
         for (name, check) in checks {
-            match check() {
-                Ok(()) => report.push_str(&format!("[+]{name} ok\n")),
-                Err(why) => {
-                    failed = true;
-                    report.push_str(&format!("[-]{name} failed: {why}\n"));
-                }
+            if excluded.contains(&name) {
+                report.push_str(&format!("[+]{name} excluded: ok\n"));
+                continue;
             }
+            let outcome = check();
+            self.inner.indicators.note(&name, endpoint, outcome.is_ok());
+            failed |= outcome.is_err();
+            let line = outcome.map_or_else(|why| format!("[-]{name} failed: {why}\n"), |()| format!("[+]{name} ok\n"));
+            report.push_str(&line);
         }
         match (failed, verbose) {
             (true, _) => (StatusCode::INTERNAL_SERVER_ERROR, plain, format!("{report}{endpoint} check failed\n")),
@@ -328,6 +332,9 @@ mod tests {
         check(&health, "/readyz", "", 500, "[-]synced failed: informers not synced");
         health.live("loop", || Err("stuck".into()));
         check(&health, "/healthz", "", 500, "[-]loop failed: stuck");
+        check(&health, "/readyz", "exclude=loop&exclude=synced&verbose", 200, "[+]synced excluded: ok");
+        check(&health, "/metrics/slis", "", 200, r#"kubernetes_healthcheck{name="synced",type="readyz"} 0"#);
+        check(&health, "/metrics/slis", "", 200, r#"healthchecks_total{name="ping",status="success",type="livez"} 2"#);
         assert!(health.respond("/other", "").is_none());
     }
 }

@@ -8,8 +8,9 @@ use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
-use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -22,6 +23,9 @@ impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Process));
+        let build = Family::<_, Gauge>::default();
+        build.get_or_create(&[("major", "1"), ("minor", "36"), ("git_version", crate::VERSION)]).set(1);
+        registry.register("kubernetes_build_info", "The version, in its labels", build);
         Self(Arc::new(Mutex::new(registry)))
     }
 }
@@ -35,6 +39,30 @@ impl Metrics {
         let mut out = String::new();
         text::encode(&mut out, &self.0.lock()).expect("writing to a string cannot fail");
         out
+    }
+}
+
+/// What the checks of health have said, for `/metrics/slis` (KEP-3466).
+#[derive(Default)]
+pub(crate) struct Indicators {
+    last: Family<[(&'static str, String); 2], Gauge>,
+    all: Family<[(&'static str, String); 3], Counter>,
+}
+
+impl Indicators {
+    /// `endpoint` is `livez`, `readyz` or `healthz`.
+    pub fn note(&self, check: &str, endpoint: &str, is_well: bool) {
+        let (name, endpoint) = (("name", check.to_owned()), ("type", endpoint.to_owned()));
+        self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(is_well.into());
+        let status = ("status", if is_well { "success" } else { "error" }.to_owned());
+        self.all.get_or_create(&[name, status, endpoint]).inc();
+    }
+
+    pub fn encode(&self) -> String {
+        let mut registry = Registry::default();
+        registry.register("kubernetes_healthcheck", "1 if a check passed when it was last asked", self.last.clone());
+        registry.register("kubernetes_healthchecks", "How often it was asked", self.all.clone());
+        Metrics(Arc::new(Mutex::new(registry))).encode()
     }
 }
 

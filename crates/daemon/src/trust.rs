@@ -176,6 +176,11 @@ impl Shown {
         self.chain.first()
     }
 
+    /// Until it expires; negative when it has.
+    pub fn seconds_left(&self) -> Option<i64> {
+        Some(self.validity.as_ref()?.not_after.timestamp() - i64::try_from(UnixTime::now().as_secs()).ok()?)
+    }
+
     /// When it has expired, in seconds since 1970, if nothing else is wrong with it.
     pub fn expired_at(&self) -> Option<u64> {
         let end = u64::try_from(self.validity.as_ref()?.not_after.timestamp()).ok()?;

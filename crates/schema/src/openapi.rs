@@ -6,6 +6,7 @@ mod discovery;
 mod foreign;
 mod paths;
 mod protobuf;
+mod upgrade;
 
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -39,6 +39,7 @@ use serde_json::{Value, json};
 
 use crate::authz::escalation;
 use crate::catalog::Kind;
+use crate::metrics::Step;
 use crate::rest::Call;
 use crate::rest::options::Deletion;
 use crate::rest::write::Writer;
@@ -100,6 +101,16 @@ impl Attributes<'_> {
         self.api.config.admission.is_on(plugin)
     }
 
+    /// What a plugin does to an object, if it is on.
+    async fn admit(&self, plugin: Plugin, work: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
+        run(self.api, plugin, Step::Admit, self.operation, work).await
+    }
+
+    /// What it has against one.
+    async fn check(&self, plugin: Plugin, work: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
+        run(self.api, plugin, Step::Validate, self.operation, work).await
+    }
+
     /// The pod as it was, if this write resizes it.
     fn resized(&self, pod: &Value) -> Option<&Value> {
         self.old.filter(|old| self.subresource == "resize" && self.kind.is("", "pods") && old["spec"] != pod["spec"])
@@ -119,6 +130,20 @@ impl Attributes<'_> {
     }
 }
 
+/// Does and times a plugin's work, unless it is off.
+async fn run<T: Default>(
+    api: &Api,
+    plugin: Plugin,
+    step: Step,
+    operation: Operation,
+    work: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    if !api.config.admission.is_on(plugin) {
+        return Ok(T::default());
+    }
+    api.metrics.admission.timed(Some(plugin.name()), step, operation, work).await
+}
+
 /// Lets plugins and webhooks change the object, in upstream's order.
 pub async fn mutate(
     api: &Api,
@@ -130,54 +155,46 @@ pub async fn mutate(
     object: &mut Value,
 ) -> Result<(), ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
-    plugins(&attributes, object).await?;
-    let Some(mut asking) = Asking::of(&attributes, object).await? else { return Ok(()) };
+    api.metrics.admission.timed(None, Step::Admit, operation, Box::pin(changes(&attributes, object))).await
+}
+
+async fn changes(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    plugins(a, object).await?;
+    let Some(mut asking) = Asking::of(a, object).await? else { return Ok(()) };
     if !asking.mutate(object).await? {
         return Ok(());
     }
     // What was added may lack what plugins give.
     let left = object.clone();
-    plugins(&attributes, object).await?;
+    plugins(a, object).await?;
     asking.mutate_again(object, left != *object).await
 }
 
-async fn plugins(attributes: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    if attributes.is_on(Plugin::NamespaceLifecycle) {
-        namespace_lifecycle::admit(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::LimitRanger) {
-        limit_ranger::admit(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::ServiceAccount) {
-        service_account::admit(attributes, object).await?;
-    }
+async fn plugins(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    a.admit(Plugin::NamespaceLifecycle, namespace_lifecycle::admit(a, object)).await?;
+    a.admit(Plugin::LimitRanger, limit_ranger::admit(a, object)).await?;
+    a.admit(Plugin::ServiceAccount, service_account::admit(a, object)).await?;
     // Before validation, whose refusals would show a node what other nodes' pods are like.
-    if attributes.is_on(Plugin::NodeRestriction) {
-        node_restriction::check(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::TaintNodesByCondition) {
-        taint_nodes::admit(attributes, object);
-    }
-    if attributes.is_on(Plugin::AlwaysPullImages) {
-        always_pull_images::admit(attributes, object);
-    }
-    if attributes.is_on(Plugin::Priority) {
-        priority::admit(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::DefaultTolerationSeconds) {
-        default_tolerations::admit(attributes, object);
-    }
-    if attributes.is_on(Plugin::StorageObjectInUseProtection) {
-        storage_protection::admit(attributes, object);
-    }
-    if attributes.is_on(Plugin::RuntimeClass) {
-        runtime_class::admit(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::PodTopologyLabels) {
-        topology_labels::admit(attributes, object).await?;
-    }
-    certificates::admit(attributes, object);
-    default_classes::admit(attributes, object).await
+    a.admit(Plugin::NodeRestriction, node_restriction::check(a, object)).await?;
+    a.admit(Plugin::TaintNodesByCondition, surely(a, taint_nodes::admit, object)).await?;
+    a.admit(Plugin::AlwaysPullImages, surely(a, always_pull_images::admit, object)).await?;
+    a.admit(Plugin::Priority, priority::admit(a, object)).await?;
+    a.admit(Plugin::DefaultTolerationSeconds, surely(a, default_tolerations::admit, object)).await?;
+    a.admit(Plugin::StorageObjectInUseProtection, surely(a, storage_protection::admit, object)).await?;
+    a.admit(Plugin::RuntimeClass, runtime_class::admit(a, object)).await?;
+    a.admit(Plugin::PodTopologyLabels, topology_labels::admit(a, object)).await?;
+    certificates::admit(a, object);
+    default_classes::admit(a, object).await
+}
+
+/// A change that neither waits nor fails.
+async fn surely(
+    a: &Attributes<'_>,
+    change: fn(&Attributes<'_>, &mut Value),
+    object: &mut Value,
+) -> Result<(), ApiError> {
+    change(a, object);
+    Ok(())
 }
 
 /// Runs what only refuses.
@@ -191,14 +208,17 @@ pub async fn validate(
     object: &Value,
 ) -> Result<(), ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
-    crate::flow::check_mandatory(kind, object)?;
-    checks(&attributes, object).await?;
-    custom_warnings::warn(&attributes, object);
-    escalation::check(&api.authorizer, kind, writer, old, object)?;
-    match Asking::of(&attributes, object).await? {
-        Some(asking) => asking.validate(Some(object)).await,
-        None => Ok(()),
-    }
+    let verdict = async {
+        crate::flow::check_mandatory(kind, object)?;
+        checks(&attributes, object).await?;
+        custom_warnings::warn(&attributes, object);
+        escalation::check(&api.authorizer, kind, writer, old, object)?;
+        match Asking::of(&attributes, object).await? {
+            Some(asking) => asking.validate(Some(object)).await,
+            None => Ok(()),
+        }
+    };
+    api.metrics.admission.timed(None, Step::Validate, operation, Box::pin(verdict)).await
 }
 
 /// The same of a deletion, with its options.
@@ -211,51 +231,34 @@ pub async fn delete(
 ) -> Result<(), ApiError> {
     let (operation, options) = (Operation::Delete, Some(options));
     let attributes = Attributes { api, kind, writer, operation, subresource: "", old: Some(old), options };
-    if attributes.is_on(Plugin::NodeRestriction) {
-        node_restriction::check(&attributes, old).await?;
-    }
-    checks(&attributes, old).await?;
-    match Asking::of(&attributes, old).await? {
-        Some(mut asking) => asking.delete().await,
-        None => Ok(()),
-    }
+    let verdict = async {
+        attributes.admit(Plugin::NodeRestriction, node_restriction::check(&attributes, old)).await?;
+        checks(&attributes, old).await?;
+        match Asking::of(&attributes, old).await? {
+            Some(mut asking) => asking.delete().await,
+            None => Ok(()),
+        }
+    };
+    api.metrics.admission.timed(None, Step::Validate, operation, Box::pin(verdict)).await
 }
 
-async fn checks(attributes: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    if attributes.is_on(Plugin::NamespaceLifecycle) {
-        namespace_lifecycle::check(attributes, object)?;
-    }
-    if attributes.is_on(Plugin::LimitRanger) {
-        limit_ranger::check(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::Priority) {
-        priority::check(attributes, object)?;
-    }
-    if attributes.is_on(Plugin::ServiceAccount) {
-        mountable_secrets::check(attributes, object)?;
-    }
-    privileged::check(attributes, object)?;
-    if attributes.is_on(Plugin::PodSecurity) {
-        pod_security::check(attributes, object)?;
-    }
-    certificates::check(attributes, object)?;
-    if attributes.is_on(Plugin::PersistentVolumeClaimResize) {
-        claim_resize::check(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::NodeDeclaredFeatureValidator) {
-        declared_features::check(attributes, object).await?;
-    }
-    if attributes.is_on(Plugin::PodResizeValidator) {
-        pod_resize::check(attributes, object).await?;
-    }
+async fn checks(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    a.check(Plugin::NamespaceLifecycle, async { namespace_lifecycle::check(a, object) }).await?;
+    a.check(Plugin::LimitRanger, limit_ranger::check(a, object)).await?;
+    a.check(Plugin::Priority, async { priority::check(a, object) }).await?;
+    a.check(Plugin::ServiceAccount, async { mountable_secrets::check(a, object) }).await?;
+    privileged::check(a, object)?;
+    a.check(Plugin::PodSecurity, async { pod_security::check(a, object) }).await?;
+    certificates::check(a, object)?;
+    a.check(Plugin::PersistentVolumeClaimResize, claim_resize::check(a, object)).await?;
+    a.check(Plugin::NodeDeclaredFeatureValidator, declared_features::check(a, object)).await?;
+    a.check(Plugin::PodResizeValidator, pod_resize::check(a, object)).await?;
     for (plugin, check) in OPTIONAL_CHECKS {
-        if attributes.is_on(plugin) {
-            check(attributes, object)?;
-        }
+        a.check(plugin, async { check(a, object) }).await?;
     }
-    admin_access::check(attributes, object).await?;
-    claim_status::check(attributes, object)?;
-    policy_parameters::check(attributes, object)
+    admin_access::check(a, object).await?;
+    claim_status::check(a, object)?;
+    policy_parameters::check(a, object)
 }
 
 /// What is posted to a subresource counts as new content of its namespace. `kubectl drain` knows this refusal, and waits.
@@ -306,10 +309,8 @@ pub async fn charge(
     object: &Value,
 ) -> Result<Charge, ApiError> {
     let attributes = Attributes { api, kind, writer, operation, subresource, old, options: None };
-    if !attributes.is_on(Plugin::ResourceQuota) {
-        return Ok(Charge::default());
-    }
-    resource_quota::charge(&attributes, object).await
+    run(api, Plugin::ResourceQuota, Step::Validate, operation, Box::pin(resource_quota::charge(&attributes, object)))
+        .await
 }
 
 /// Of a list that may not be there.

@@ -1,9 +1,10 @@
 //! The plugins by upstream's names, and which of them are on.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use anyhow::ensure;
+use clap::ValueEnum as _;
 
 use super::OPTIONAL_CHECKS;
 use super::settings::Settings;
@@ -38,6 +39,14 @@ pub enum Plugin {
     AlwaysPullImages,
     EventRateLimit,
     DenyServiceExternalIPs,
+}
+
+impl Plugin {
+    pub fn name(self) -> &'static str {
+        static NAMES: LazyLock<Vec<String>> =
+            LazyLock::new(|| Plugin::value_variants().iter().map(|plugin| format!("{plugin:?}")).collect());
+        &NAMES[self as usize]
+    }
 }
 
 #[derive(Clone, Debug, clap::Args)]

@@ -143,8 +143,9 @@ pub fn merge(groups: &mut Vec<Value>, form: Form, versions: &Versions) {
 /// Adds the documents of others to the index of OpenAPI v3.
 pub fn merge_index(index: &mut Value, versions: &Versions) {
     for remote in versions.remotes() {
-        if let Some(url) = &remote.known().openapi {
-            let path = path(&remote.group, &remote.version);
+        let (known, path) = (remote.known(), path(&remote.group, &remote.version));
+        let converted = known.converted.as_ref().map(|document| format!("/openapi/v3{path}?hash={}", document.hash));
+        if let Some(url) = known.openapi.clone().or(converted) {
             index["paths"][path.trim_start_matches('/')] = json!({"serverRelativeURL": url});
         }
     }

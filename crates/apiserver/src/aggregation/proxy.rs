@@ -7,6 +7,7 @@ use http::{HeaderValue, StatusCode, header};
 
 use super::identity;
 use super::remote::Remote;
+use crate::documents;
 use crate::http::info::RequestInfo;
 use crate::http::reply::Reply;
 use crate::http::request::Request;
@@ -28,6 +29,9 @@ fn refused(code: StatusCode, why: &str) -> Reply {
 /// Who asks has been authorized here, and will be there.
 pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> Result<Reply, ApiError> {
     check_path(&request.info)?;
+    if let Some(converted) = remote.known().converted.as_ref().filter(|_| request.info.path.starts_with("/openapi/")) {
+        return Ok(documents::document(request, converted, request.query.filled("hash")));
+    }
     let of = &remote.service;
     if !remote.known().available {
         return Ok(unavailable("service unavailable"));

@@ -11,6 +11,7 @@ use schema::openapi::Foreign;
 use serde_json::Value;
 
 use super::availability::Reference;
+use crate::documents::Document;
 use crate::proxy::service::Address;
 use crate::proxy::{AnyCertificate, Destination, Security};
 use crate::webhook;
@@ -37,6 +38,8 @@ pub struct Known {
     pub openapi: Option<String>,
     /// Its part of the one document of v2.
     pub openapi_v2: Option<Arc<Foreign>>,
+    /// The same as v3, if it has none of its own.
+    pub converted: Option<Document>,
 }
 
 impl Remote {

@@ -16,6 +16,7 @@ use super::availability::{self, Finding};
 use super::remote::{Known, Remote};
 use super::{GROUP, PATH, PLURAL, discovery, identity};
 use crate::authn::{MASTERS, User};
+use crate::documents::Document;
 use crate::proxy::{self, Destination, service};
 use crate::rest::own;
 use crate::rest::update::Rules;
@@ -96,7 +97,8 @@ async fn ask(api: &Api, remote: &Remote) -> (Finding, bool) {
                 // It is large: the same resources and the same hash of v3 are taken for the same document.
                 let is_same = known.available && known.resources == resources && known.openapi == openapi;
                 let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
-                remote.learn(Known { available: true, resources, openapi, openapi_v2 });
+                let converted = known.converted.clone().filter(|_| openapi.is_none());
+                remote.learn(Known { available: true, resources, openapi, openapi_v2, converted });
                 return (Finding::passed(), has_answered);
             }
             Err(error) => why = error.to_string(),
@@ -114,7 +116,9 @@ async fn learn_openapi_v2(api: &Api, remote: &Remote) {
         tracing::warn!(name = remote.name, "the OpenAPI v2 of an APIService is incomplete, and left out");
         Foreign::default()
     });
-    remote.learn(Known { openapi_v2: Some(part.into()), ..(*remote.known()).clone() });
+    let known = remote.known();
+    let converted = known.openapi.is_none().then(|| part.v3()).flatten().map(Document::new);
+    remote.learn(Known { openapi_v2: Some(part.into()), converted, ..(*known).clone() });
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -161,6 +165,9 @@ async fn tell(api: &Api, remote: &Remote, finding: &Finding) -> Result<(), api::
     let object = api.cached(PATH).get(&remote.name).map(|entry| entry.value());
     if object.is_none_or(|object| availability::is_told(&object, finding)) {
         return Ok(());
+    }
+    if !finding.available {
+        api.metrics.unavailable(&remote.name, finding.reason);
     }
     let kind = api.kind(GROUP, "v1", PLURAL);
     let now = Timestamp::now();

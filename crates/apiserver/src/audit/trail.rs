@@ -80,8 +80,12 @@ impl Trail {
         Some(trail)
     }
 
-    pub fn impersonates(&mut self, user: &User) {
+    /// `constraint` is the mode by which that is allowed, unless it is for all requests.
+    pub fn impersonates(&mut self, user: &User, constraint: Option<&str>) {
         self.event["impersonatedUser"] = user_info(user);
+        if let Some(mode) = constraint {
+            self.event["authenticationMetadata"] = json!({"impersonationConstraint": format!("impersonate:{mode}")});
+        }
     }
 
     pub fn decided(&mut self, decision: &Decision) {

@@ -4,14 +4,15 @@ mod mode;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use api::ApiError;
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User, header_text};
-use crate::authz::Authorizer;
-use crate::http::info::RequestInfo;
+use crate::http::request::Request;
+use crate::state::Api;
 use mode::Mode;
 
 const USER: &str = "impersonate-user";
@@ -20,31 +21,35 @@ const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
-/// The user that the request is to be carried out as.
-pub async fn apply(
-    user: User,
-    headers: &HeaderMap,
-    info: &RequestInfo,
-    authorizer: &Authorizer,
-) -> Result<User, ApiError> {
-    let Some(wanted) = wanted(headers)? else { return Ok(user) };
+/// The other user that a request is to be carried out as, and the constrained mode that allows it, if one does.
+pub async fn apply(api: &Api, request: &Request) -> Result<Option<(User, Option<&'static str>)>, ApiError> {
+    let Some(wanted) = wanted(&request.headers)? else { return Ok(None) };
+    let (attempts, begun) = (&api.metrics.access.impersonations, Instant::now());
     let mut refusals = Vec::new();
-    'modes: for mode in Mode::all(&user, &wanted) {
-        for (passed, step) in mode.steps(&wanted, info).into_iter().enumerate() {
-            let allowed = match step {
-                Ok(asked) => authorizer.ask(&user, &asked).await.enforce(&user, &asked),
-                Err(refusal) => Err(refusal),
-            };
-            if let Err(refusal) = allowed {
-                refusals.push((passed, refusal));
-                continue 'modes;
+    for mode in Mode::all(&request.user, &wanted) {
+        match Box::pin(allows(api, request, mode, &wanted)).await {
+            Ok(()) => {
+                attempts.note(mode.label(), true, begun);
+                return Ok(Some((complete(mode.identity(wanted)), mode.name())));
             }
+            Err(refusal) => refusals.push(refusal),
         }
-        return Ok(complete(mode.identity(wanted)));
     }
+    attempts.note("", false, begun);
     // Where the user got furthest is most likely what they were meant to have.
     let furthest = refusals.into_iter().min_by_key(|(passed, _)| Reverse(*passed));
     Err(furthest.expect("the unconstrained mode is always tried").1)
+}
+
+/// A refusal comes with how many steps were passed.
+async fn allows(api: &Api, request: &Request, mode: Mode, wanted: &User) -> Result<(), (usize, ApiError)> {
+    for (passed, step) in mode.steps(wanted, &request.info).into_iter().enumerate() {
+        let (asked, begun) = (step.map_err(|refusal| (passed, refusal))?, Instant::now());
+        let decision = api.authorizer.ask(&request.user, &asked).await;
+        api.metrics.access.impersonation_questions.note(mode.label(), decision.allowed, begun);
+        decision.enforce(&request.user, &asked).map_err(|refusal| (passed, refusal))?;
+    }
+    Ok(())
 }
 
 fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
@@ -92,6 +97,7 @@ mod tests {
 
     use super::*;
     use crate::authz::Attributes;
+    use crate::http::info::RequestInfo;
 
     fn asked(wanted: &User) -> Vec<Attributes> {
         Mode::Unconstrained.steps(wanted, &RequestInfo::default()).into_iter().flatten().collect()

@@ -43,6 +43,7 @@ struct Forms {
     metadata: OnceLock<Range<usize>>,
     message: Message,
     partial_message: Message,
+    yaml: Message,
     line: OfRow<Line>,
     turned: OfRow<(Arc<Entry>, Share)>,
 }
@@ -160,6 +161,11 @@ impl Entry {
 
     pub fn partial_message_length(&self) -> usize {
         self.forms.partial_message.length(|| wire::partial(&self.metadata()))
+    }
+
+    /// The object as an item of a list in YAML, which `write` makes of it.
+    pub fn yaml(&self, write: impl FnOnce(Value) -> Vec<u8>) -> Bytes {
+        self.forms.yaml.get(|| write(self.value()))
     }
 
     /// That part of the body.

@@ -36,7 +36,7 @@ impl Drop for Share {
     }
 }
 
-/// A protobuf message.
+/// A protobuf message, or YAML.
 #[derive(Debug, Default)]
 pub(super) struct Message {
     kept: OnceLock<Box<(Bytes, Share)>>,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::ApiError;
+use bytes::Buf;
 use daemon::trust::ClientTrust;
 use http::{HeaderValue, Response};
-use http_body::Body as _;
+use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
@@ -19,12 +20,13 @@ use super::loan::Loan;
 use super::query::Query;
 use super::reply::{Reply, Sent, respond};
 use super::request::Request;
+use super::rope::Rope;
 use super::websocket;
-use crate::audit::Trail;
 use crate::authn::request_header::FrontProxies;
 use crate::authn::{self, Certified, impersonation};
 use crate::authz::Attributes;
 use crate::flow::{Classified, Seat};
+use crate::metrics::Series;
 use crate::state::Api;
 use crate::{aggregation, documents, rest};
 
@@ -65,14 +67,13 @@ fn on_loan(list: Sent, seat: Option<Seat>, deadline: Instant) -> Sent {
     Loan::until(due, list).boxed_unsync()
 }
 
-/// The last event of a watch is written when it ends.
-fn until_its_end(stream: Sent, mut trail: Box<Trail>) -> Sent {
-    trail.started();
+/// Keeps something alive for as long as a body is sent.
+fn holding(body: Sent, held: impl Send + 'static) -> Sent {
     let carry = move |error| {
-        let _held = &trail;
+        let _held = &held;
         error
     };
-    stream.map_err(carry).boxed_unsync()
+    body.map_err(carry).boxed_unsync()
 }
 
 impl Chain {
@@ -108,33 +109,52 @@ impl Chain {
         } else if request.info.is_listing() {
             response = response.map(|list| on_loan(list, seat, started + self.timeout(&request)));
         }
-        if let Some(trail) = request.take_trail().filter(|_| request.info.is_long_running() && !is_refused) {
-            response = response.map(|stream| until_its_end(stream, trail));
+        if let Some(mut trail) = request.take_trail().filter(|_| request.info.is_long_running() && !is_refused) {
+            // The last event of a watch is written when it ends.
+            trail.started();
+            response = response.map(|stream| holding(stream, trail));
         }
-        self.api.metrics.request(&self.counted(request), response.status().as_u16(), started.elapsed());
-        response
+        self.counted(request, response, started)
     }
 
-    /// What is not in the table gets no series of its own: names and methods are the client's to invent.
-    fn counted(&self, Request { info, method, .. }: Request) -> RequestInfo {
-        let catalog = self.api.catalog();
-        let kind = catalog.find(&info.group, &info.version, &info.resource);
-        if kind.is_some_and(|kind| info.subresource.is_empty() || kind.row.subresource(&info.subresource).is_some()) {
-            return info;
+    fn series(&self, request: &Request) -> Series {
+        let (catalog, info) = (self.api.catalog(), &request.info);
+        Series::of(request, catalog.find(&info.group, &info.version, &info.resource).map(|kind| &*kind.row))
+    }
+
+    fn counted(&self, mut request: Request, response: Response<Sent>, started: Instant) -> Response<Sent> {
+        let (requests, series) = (&self.api.metrics.requests, self.series(&request));
+        requests.answered(&series, response.status(), started.elapsed(), request.waited());
+        // A watch holds its count itself.
+        if let Some(counted) = request.lasting.take().filter(|_| request.info.verb != "watch") {
+            return response.map(|stream| holding(stream, counted));
         }
-        let verb = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|known| method == *known);
-        RequestInfo { verb: verb.unwrap_or("other").to_owned(), ..RequestInfo::default() }
+        let Some(mut size) = requests.size(&series) else { return response };
+        if let Some(length) = response.body().size_hint().exact() {
+            size.add(length);
+            return response;
+        }
+        let measure = move |frame: &Frame<Rope>| size.add(frame.data_ref().map_or(0, Buf::remaining) as u64);
+        response.map(|body| body.inspect_frame(measure).boxed_unsync())
+    }
+
+    /// Counts a refusal by which the server protects itself.
+    fn shed(&self, request: &Request, error: ApiError) -> ApiError {
+        self.api.metrics.requests.terminated(&self.series(request), error.code());
+        error
     }
 
     async fn admitted(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
-        let _counted = self.api.metrics.inflight(&request.info);
+        let _counted = self.api.metrics.requests.inflight(&request.info);
         asked_timeout(request)?;
         let timeout = self.timeout(request);
         let handled = self.handle(request, certificate);
         // The answer of a watch or stream begins at once; its length is its own affair.
         match tokio::time::timeout(timeout, handled).await {
             Ok(result) => result,
-            Err(_) => Err(ApiError::timeout("request did not complete within the allotted timeout", 0)),
+            Err(_) => {
+                Err(self.shed(request, ApiError::timeout("request did not complete within the allotted timeout", 0)))
+            }
         }
     }
 
@@ -144,17 +164,15 @@ impl Chain {
         // Refusals, too, are written as the client likes to read them.
         request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
         self.identify(request, certificate).await?;
-        let objects = self.listed(request);
-        let patience = self.timeout(request);
-        let (classified, seat) = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics).await;
-        request.classified = classified;
-        *request.seat.get_mut() = seat?;
-        let room = api.memory.check(&request.info, &request.query, request.body_bytes());
-        room.inspect_err(|_| api.caches.all().for_each(|cache| cache.tighten()))?;
+        self.seat(request).await?;
         let asked = Attributes::from(&request.info);
         let decision = api.authorizer.ask(&request.user, &asked).await;
+        api.metrics.access.authorized(&decision);
         request.audit(|trail| trail.decided(&decision));
         decision.enforce(&request.user, &asked)?;
+        if request.info.is_long_running() {
+            request.lasting = Some(api.metrics.requests.lasting(&self.series(request)).into());
+        }
         if let Some(remote) = api.aggregated.find(&request.info) {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
         }
@@ -165,6 +183,11 @@ impl Chain {
             if is_discovery && accept?.encoding == Encoding::Yaml {
                 request.accept.encoding = Encoding::Yaml;
             }
+            if request.info.path == "/metrics"
+                && let Some(bytes) = Box::pin(api.store.size()).await
+            {
+                api.metrics.store_size(bytes);
+            }
             return documents::handle(api, request);
         }
         request.accept = match accept {
@@ -174,6 +197,19 @@ impl Chain {
             Err(error) => return Err(error),
         };
         request.drive(Box::pin(rest::handle(api, request))).await
+    }
+
+    /// Waits for a seat, and sees whether there is memory.
+    async fn seat(&self, request: &mut Request) -> Result<(), ApiError> {
+        let (api, objects, patience) = (&self.api, self.listed(request), self.timeout(request));
+        let entered = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics.flows);
+        let (classified, seat) = request.wait_for(entered).await;
+        request.classified = classified;
+        *request.seat.get_mut() = seat.map_err(|error| self.shed(request, error))?;
+        api.memory.check(&request.info, &request.query, request.body_bytes()).map_err(|error| {
+            api.caches.all().for_each(|cache| cache.tighten());
+            self.shed(request, error)
+        })
     }
 
     async fn identify(&self, request: &mut Request, certificate: Certified<'_>) -> Result<(), ApiError> {
@@ -190,9 +226,10 @@ impl Chain {
         if user.in_group(authn::AUTHENTICATED) {
             request.caller.note_authenticated();
         }
-        request.user = impersonation::apply(user, &request.headers, &request.info, &api.authorizer).await?;
-        if request.headers.contains_key("impersonate-user") {
-            request.audit(|trail| trail.impersonates(&request.user));
+        request.user = user;
+        if let Some((user, constraint)) = impersonation::apply(api, request).await? {
+            request.audit(|trail| trail.impersonates(&user, constraint));
+            request.user = user;
         }
         Ok(())
     }

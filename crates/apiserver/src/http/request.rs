@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use api::ApiError;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use super::query::Query;
 use crate::audit::{Auditor, Trail};
 use crate::authn::User;
 use crate::flow::{Classified, Seat};
+use crate::metrics::Counted;
 use crate::rest::conversions::Conversions;
 
 /// More warnings than this are not sent: header space is bounded at the other end.
@@ -45,6 +47,10 @@ pub struct Request {
     /// Whoever goes on after the answer has begun takes it along.
     pub seat: Mutex<Option<Seat>>,
     pub conversions: Conversions,
+    /// Counts one that runs long; whoever goes on after the answer has begun keeps a copy.
+    pub lasting: Option<Arc<Counted>>,
+    /// For a seat, and for admission webhooks.
+    waited: Mutex<Duration>,
     trail: Mutex<Option<Box<Trail>>>,
     is_heavy: AtomicBool,
     body: Mutex<Option<Incoming>>,
@@ -78,6 +84,8 @@ impl Request {
             classified: None,
             seat: Mutex::default(),
             conversions: Conversions::default(),
+            lasting: None,
+            waited: Mutex::default(),
             body: Mutex::new(Some(body)),
             upgrade: Mutex::new(upgrade),
             warnings: Mutex::default(),
@@ -123,6 +131,18 @@ impl Request {
             if self.is_heavy.load(Ordering::Relaxed) { crate::busy::apart(poll) } else { poll() }
         })
         .await
+    }
+
+    /// Waits for what the server is not to answer for, if it is slow.
+    pub async fn wait_for<T>(&self, others: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        let outcome = others.await;
+        *self.waited.lock() += begun.elapsed();
+        outcome
+    }
+
+    pub fn waited(&self) -> Duration {
+        *self.waited.lock()
     }
 
     /// As far as the client has said.

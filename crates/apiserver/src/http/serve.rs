@@ -163,6 +163,10 @@ async fn connection(
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
             let named = named.or_else(|| peer.expired_node(&chain, request.uri().path()));
             let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
+            // Anybody can show a certificate that has run out; only one that is believed raises an alarm.
+            if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
+                chain.api.metrics.access.certificate(left);
+            }
             let response = Box::pin(chain.serve(request, caller.clone(), certified)).await;
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
                 Box::pin(chain.porch.before_refusing(caller.address)).await;

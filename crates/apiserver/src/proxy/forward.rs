@@ -1,5 +1,6 @@
 //! Passing a request on and its answer back, and joining two connections once both have switched protocols.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::ApiError;
@@ -14,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use super::{Backend, Destination, Place, empty};
 use crate::http::reply::{Body, BoxError, Payload, Reply};
 use crate::http::request::Request as ClientRequest;
+use crate::metrics::Counted;
 
 /// What a backend says when it refuses is quoted up to here.
 const MAX_ERROR: usize = 50 << 10;
@@ -180,7 +182,7 @@ pub async fn tunnel(
         return Ok(reply(response));
     }
     let server = hyper::upgrade::on(&mut response);
-    tokio::spawn(join(client, server));
+    tokio::spawn(join(client, server, request.lasting.clone()));
     let mut switched = Reply::new(StatusCode::SWITCHING_PROTOCOLS, "", Payload::Bytes(Bytes::new()));
     switched.headers = switching_headers(response.headers());
     Ok(switched)
@@ -196,7 +198,7 @@ fn switching_headers(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
     headers.iter().filter(|(name, _)| kept(name)).map(|(n, v)| (n.clone(), v.clone())).collect()
 }
 
-async fn join(client: OnUpgrade, server: OnUpgrade) {
+async fn join(client: OnUpgrade, server: OnUpgrade, _counted: Option<Arc<Counted>>) {
     let both = async { tokio::try_join!(client, server) };
     match tokio::time::timeout(UPGRADE_TIMEOUT, both).await {
         Ok(Ok((client, server))) => daemon::join::join(TokioIo::new(client), TokioIo::new(server)).await,

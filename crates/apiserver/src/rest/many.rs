@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::present::{Include, Table};
 use super::yaml;
@@ -16,7 +16,6 @@ use crate::http::parts::Parts;
 use crate::http::reply::Payload;
 use crate::object;
 
-const KEPT: &str = "an entry's body was parsed when the entry was made";
 const ENCODES: &str = "API types have string keys and encode into memory";
 
 /// Objects as they are kept, between commas. The list says of which kind they are, so they do not, but for custom ones, as
@@ -39,9 +38,12 @@ pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) ->
     let (row, is_custom) = (&kind.row, kind.custom.is_some());
     let head = yaml::write(&json!({"apiVersion": row.api_version(), "kind": row.list_kind(), "metadata": metadata}));
     let pieces = items.into_iter().map(move |item| {
-        let mut object: Map<String, Value> = item.typed().expect(KEPT);
-        object.retain(|name, _| is_custom || !matches!(name.as_str(), "kind" | "apiVersion"));
-        yaml::write(&Value::Array(vec![object.into()])).into()
+        item.yaml(|mut object| {
+            if let Some(members) = object.as_object_mut().filter(|_| !is_custom) {
+                members.retain(|name, _| !matches!(name.as_str(), "kind" | "apiVersion"));
+            }
+            yaml::write(&Value::Array(vec![object]))
+        })
     });
     Parts::written([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
 }

@@ -116,7 +116,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             let seated = tokio::time::sleep(timeout).map(move |()| drop(seat));
             let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
             let initial = (!initial.is_empty()).then(|| Loan::until(due, initial.into_iter()));
-            let session = Session::new(api, watcher, selection, encoder, &options, initial, revision);
+            let session = Session::new(call, watcher, selection, encoder, &options, initial, revision);
             Ok(Reply::stream(content_type, session.stream(websocket::is_asked_for(&request.headers))))
         }
         Err(lost) => {
@@ -156,12 +156,12 @@ struct Session {
     initial: Option<Loan<Entries>>,
     initial_end: Option<u64>,
     done: bool,
-    _count: crate::metrics::Counted,
+    _count: Option<Arc<crate::metrics::Counted>>,
 }
 
 impl Session {
     fn new(
-        api: &Arc<Api>,
+        &Call { api, request, .. }: &Call<'_>,
         watcher: Watcher,
         selection: Selection,
         encoder: Encoder,
@@ -183,7 +183,7 @@ impl Session {
             initial_end: options.initial_end.then_some(revision),
             initial,
             done: false,
-            _count: api.metrics.watcher(&encoder.kind.row),
+            _count: request.lasting.clone(),
             encoder,
         }
     }

@@ -171,6 +171,12 @@ impl Store {
         answer.map(drop).map_err(Error::Read)
     }
 
+    /// Bytes of the database of whichever member answers; none if that is not at once.
+    pub async fn size(&self) -> Option<i64> {
+        let mut maintenance = self.client.load().maintenance_client();
+        Some(tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok()?.ok()?.db_size())
+    }
+
     async fn ask_revision(&self) -> Result<GetResponse, etcd_client::Error> {
         let key = format!("{}/\0revision", self.prefix);
         self.kv().get(key, Some(GetOptions::new().with_count_only())).await

@@ -101,6 +101,8 @@ async fn another_server_serves_a_group() {
     assert_eq!(c.delete("/api/v1/namespaces/default/services/api", &json!({})).await.0, 200);
     until_that(&c, &service, |_, found| reason(found) == "ServiceNotFound").await;
     assert_eq!(c.get(TABS).await, (503, json!("service unavailable\n")));
+    let unavailable = crate::metrics::sum(&c, "aggregator_unavailable_apiservice", "name=v1.stable.example.com").await;
+    assert_eq!(unavailable, 1.0);
     let version = listed(&c, "stable.example.com").await;
     assert_eq!((&version["freshness"], &version["resources"][0]["resource"]), (&json!("Stale"), &json!("crontabs")));
     assert_eq!(c.delete(&service, &json!({})).await.0, 200);
@@ -117,6 +119,9 @@ async fn streams_go_through_to_another_server() {
     until_that(&c, &service, |_, found| reason(found) == "Passed").await;
     let path = "/apis/echo.example.com/v1/namespaces/a/things/b/exec?command=a%2Fb";
     streams::upgraded(&h, path, path).await;
+    let index = until_that(&c, "/openapi/v3", |_, index| index["paths"]["apis/echo.example.com/v1"].is_object()).await;
+    let url = index["paths"]["apis/echo.example.com/v1"]["serverRelativeURL"].as_str().expect("a document");
+    assert_eq!(c.get(url).await.1["components"]["schemas"], json!({"Thing": {}}), "made of its v2");
     let patch = json!({"spec": {"caBundle": null}});
     assert_eq!(c.patch(&service, "merge", &patch).await.0, 200);
     let found = until_that(&c, &service, |_, found| reason(found) == "FailedDiscoveryCheck").await;

@@ -277,5 +277,5 @@ async fn strangers_name_no_metric() {
     h.nobody().get(&format!("{PODS}/a/INVENTED")).await;
     h.nobody().send("INVENTED".parse().expect("a method"), "/", JSON, Vec::new()).await;
     let metrics = String::from_utf8(crate::encodings::raw(&c, "/metrics", "*/*").await.2).expect("text");
-    assert!(metrics.contains("OTHER") && !metrics.contains("INVENTED"), "{metrics}");
+    assert!(metrics.contains(r#"verb="other""#) && !metrics.contains("INVENTED"), "{metrics}");
 }

@@ -215,8 +215,12 @@ async fn webhooks_refuse() {
     let warning = headers.get("warning").and_then(|value| value.to_str().ok()).unwrap_or_default();
     assert!(code == 201 && warning.contains("mind the gap"), "{warning}");
 
-    let counted = r#"admission_duration_seconds_count{name="deny.example.com",operation="DELETE",rejected="true",type="validating"} 1"#;
-    assert!(c.get("/metrics").await.1.as_str().is_some_and(|all| all.contains(counted)));
+    for (name, labels) in
+        [("admission_duration_seconds_count", "rejected=true"), ("rejection_count", "rejection_code=403")]
+    {
+        let (name, own) = (format!("apiserver_admission_webhook_{name}"), "name=deny.example.com type=validating");
+        assert_eq!(crate::metrics::sum(&c, &name, &format!("{own} operation=DELETE {labels}")).await, 1.0, "{name}");
+    }
 
     // Nobody is locked out of the configuration itself.
     assert_eq!(c.delete(&format!("{VALIDATING}/deny"), &json!({})).await.0, 200);

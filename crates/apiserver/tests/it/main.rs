@@ -23,6 +23,7 @@ mod lenience;
 mod lifecycle;
 mod limits;
 mod matrix;
+mod metrics;
 mod narrow_rights;
 mod optional_plugins;
 mod outsider;

@@ -45,8 +45,15 @@ pub async fn kubelet(h: &Harness) -> u16 {
 
 async fn answer(mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>, std::convert::Infallible> {
     let asked = request.uri().to_string();
-    // As another API server it has nothing to list.
-    let body = if request.uri().path().starts_with("/apis") { "{}".to_owned() } else { asked.clone() };
+    // As another API server it has nothing to list, and no OpenAPI but v2.
+    let things = json!({"get": {"responses": {"200": {"schema": {"$ref": "#/definitions/Thing"}}}}});
+    let body = match request.uri().path() {
+        "/openapi/v2" => {
+            json!({"paths": {"/apis/echo.example.com/v1/things": things}, "definitions": {"Thing": {}}}).to_string()
+        }
+        path if path.starts_with("/apis") => "{}".to_owned(),
+        _ => asked.clone(),
+    };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     if request.uri().path().contains("waiting") {
         *response.status_mut() = StatusCode::BAD_REQUEST;

@@ -1,8 +1,8 @@
 //! The part of another API server's v2 document that is about one group version.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::document_path;
+use super::{VERSION, bytes, document_path, upgrade};
 
 #[derive(Debug, Default)]
 pub struct Foreign {
@@ -25,6 +25,16 @@ impl Foreign {
             }
         }
         Some(part)
+    }
+
+    /// As a document of v3 by itself; none if there is nothing in it.
+    pub fn v3(&self) -> Option<Vec<u8>> {
+        let paths: Map<_, _> = self.paths.iter().map(|(path, item)| (path.clone(), upgrade::path(item))).collect();
+        let schemas: Map<_, _> =
+            self.definitions.iter().map(|(name, of)| (name.clone(), upgrade::schema(of))).collect();
+        let info = json!({"title": "Kubernetes", "version": VERSION});
+        let document = json!({"openapi": "3.0.0", "info": info, "paths": paths, "components": {"schemas": schemas}});
+        (!self.paths.is_empty()).then(|| bytes(&document))
     }
 
     /// What the document has of the same name stays.
@@ -57,8 +67,6 @@ fn copied<'a>(value: &'a Value, parameters: &'a Value, wanted: &mut Vec<&'a str>
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -11,7 +11,7 @@ use super::conditions;
 use super::matching::Criteria;
 use super::review::{self, Answer};
 use super::subject::{Objects, Subject};
-use crate::metrics::WebhookLabels;
+use crate::metrics::{Answered, Step};
 use crate::rest::operations;
 use crate::webhook::Endpoint;
 
@@ -152,19 +152,19 @@ impl Hook {
     ) -> Result<Option<Answer>, ApiError> {
         let begun = Instant::now();
         let answer = self.ask(subject, objects, turn.version, mutating).await;
+        let answered = match &answer {
+            Ok(_) => Answered::Allowed,
+            Err(Failure::Refused(error)) => Answered::Refused(error.code()),
+            Err(Failure::Call(_)) => Answered::Failed { is_ignored: self.ignores_failure },
+        };
+        let step = if mutating { Step::Admit } else { Step::Validate };
+        subject.api.metrics.admission.webhook(&self.name, step, subject.operation, answered, begun);
         let answer = answer.map(Some).or_else(|failure| self.bear(failure).map(|()| None));
         if matches!(answer, Ok(None)) {
             turn.annotate(subject, if mutating { "failed-open.mutation" } else { "failed-open.validating" }, || {
                 self.name.clone()
             });
         }
-        let labels = WebhookLabels {
-            name: self.name.clone(),
-            operation: subject.operation.name(),
-            rejected: answer.is_err(),
-            r#type: if mutating { "admit" } else { "validating" },
-        };
-        subject.api.metrics.asked_webhook(&labels, begun);
         answer
     }
 

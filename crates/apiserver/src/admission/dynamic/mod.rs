@@ -22,7 +22,8 @@ use api::{ApiError, meta};
 use futures::future;
 use serde_json::Value;
 
-use super::{Attributes, Operation, Plugin};
+use super::{Attributes, Operation, Plugin, run};
+use crate::metrics::Step;
 use crate::rest::options::Deletion;
 use crate::rest::{Call, decode, versions, write};
 use crate::state::Api;
@@ -189,29 +190,36 @@ async fn mutate(
     objects: &mut Objects,
     rounds: &mut Rounds,
 ) -> Result<bool, ApiError> {
-    let is_on = |plugin| subject.api.config.admission.is_on(plugin);
-    let mut any = is_on(Plugin::MutatingAdmissionPolicy)
-        && policies::mutate(&prepared.mutating_policies, subject, objects, rounds).await?;
-    for (index, hook) in prepared.mutating.iter().enumerate().filter(|_| is_on(Plugin::MutatingAdmissionWebhook)) {
-        let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
-        let changed = hook.mutate(subject, objects, Turn { round: rounds.number(), index, version }).await?;
-        rounds.note(&hook.id, hook.again, changed);
-        any |= changed;
-    }
-    Ok(any)
+    let (api, operation) = (subject.api, subject.operation);
+    let policies = Box::pin(policies::mutate(&prepared.mutating_policies, subject, objects, rounds));
+    let by_policies = run(api, Plugin::MutatingAdmissionPolicy, Step::Admit, operation, policies).await?;
+    let hooks = Box::pin(async {
+        let mut any = false;
+        for (index, hook) in prepared.mutating.iter().enumerate() {
+            let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
+            let turn = Turn { round: rounds.number(), index, version };
+            let changed = subject.request.wait_for(hook.mutate(subject, objects, turn)).await?;
+            rounds.note(&hook.id, hook.again, changed);
+            any |= changed;
+        }
+        Ok(any)
+    });
+    Ok(run(api, Plugin::MutatingAdmissionWebhook, Step::Admit, operation, hooks).await? || by_policies)
 }
 
 /// Policies, then all webhooks at once; the first refusal counts.
 async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
-    let is_on = |plugin| subject.api.config.admission.is_on(plugin);
-    if is_on(Plugin::ValidatingAdmissionPolicy) {
-        policies::validate(&prepared.validating_policies, subject, objects).await?;
-    }
-    let mut asked = Vec::new();
-    for (index, hook) in prepared.validating.iter().enumerate().filter(|_| is_on(Plugin::ValidatingAdmissionWebhook)) {
-        if let Some(version) = hook.wants(subject, objects).await? {
-            asked.push(hook.validate(subject, objects, Turn { round: 0, index, version }));
+    let (api, operation) = (subject.api, subject.operation);
+    let policies = Box::pin(policies::validate(&prepared.validating_policies, subject, objects));
+    run(api, Plugin::ValidatingAdmissionPolicy, Step::Validate, operation, policies).await?;
+    let hooks = Box::pin(async {
+        let mut asked = Vec::new();
+        for (index, hook) in prepared.validating.iter().enumerate() {
+            if let Some(version) = hook.wants(subject, objects).await? {
+                asked.push(hook.validate(subject, objects, Turn { round: 0, index, version }));
+            }
         }
-    }
-    future::join_all(asked).await.into_iter().collect()
+        subject.request.wait_for(future::join_all(asked)).await.into_iter().collect()
+    });
+    run(api, Plugin::ValidatingAdmissionWebhook, Step::Validate, operation, hooks).await
 }

@@ -1,6 +1,7 @@
 //! Putting policies to use on a write.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use api::ApiError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
@@ -27,13 +28,15 @@ pub struct Finding {
     pub reason: Option<String>,
     /// It refuses also where the binding only warns.
     pub is_fatal: bool,
+    /// The rule has no answer.
+    pub is_error: bool,
     /// The place of the rule.
     pub index: usize,
 }
 
 impl Finding {
     fn of(message: impl Into<String>) -> Self {
-        Self { message: message.into(), reason: None, is_fatal: false, index: 0 }
+        Self { message: message.into(), reason: None, is_fatal: false, is_error: true, index: 0 }
     }
 }
 
@@ -174,8 +177,11 @@ pub async fn validate(
                     continue;
                 }
             };
-            let binding = of.binding;
+            let (binding, begun) = (of.binding, Instant::now());
             for finding in judge(&of, policy, subject, objects, &mut notes).await {
+                for action in &binding.actions {
+                    subject.api.metrics.admission.finding(&policy.name, &binding.name, finding.is_error, action, begun);
+                }
                 notes.fail(&policy.name, binding, &finding);
                 if binding.warns && !finding.is_fatal {
                     let (policy, binding, why) = (&policy.name, &binding.name, &finding.message);
@@ -231,7 +237,8 @@ fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) 
             let made = rule.message_expression.as_ref().and_then(|expression| expression.message(variables));
             let given = || rule.message.as_deref().map(|message| message.trim().to_owned());
             let usual = || format!("failed expression: {}", rule.expression.text().trim());
-            Some(Finding { reason: rule.reason.clone(), ..Finding::of(made.or_else(given).unwrap_or_else(usual)) })
+            let message = made.or_else(given).unwrap_or_else(usual);
+            Some(Finding { reason: rule.reason.clone(), is_error: false, ..Finding::of(message) })
         }
         Err(_) if ignores_failure => None,
         Err(error) => Some(Finding::of(error.to_string())),

@@ -58,7 +58,13 @@ impl Mode {
         wanted
     }
 
-    fn name(self) -> Option<&'static str> {
+    /// In metrics.
+    pub fn label(self) -> &'static str {
+        self.name().unwrap_or("legacy")
+    }
+
+    /// Of those that are constrained.
+    pub fn name(self) -> Option<&'static str> {
         match self {
             Self::AssociatedNode => Some("associated-node"),
             Self::ArbitraryNode => Some("arbitrary-node"),

@@ -1,0 +1,112 @@
+//! Admission: its two steps, each plugin, each webhook and each policy.
+
+use std::time::Instant;
+
+use api::table::Text;
+use prometheus_client::registry::Registry;
+
+use super::{Counters, Gauges, Histograms, histograms, plain, truth};
+use crate::admission::Operation;
+
+const PLUGINS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
+const WEBHOOKS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
+const POLICIES: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Admit,
+    Validate,
+}
+
+/// What came of asking a webhook.
+#[derive(Clone, Copy, Debug)]
+pub enum Answered {
+    Allowed,
+    /// With this code.
+    Refused(u16),
+    /// It could not be asked, and the write goes on without it or not.
+    Failed {
+        is_ignored: bool,
+    },
+}
+
+pub struct Admission {
+    steps: Histograms<3>,
+    plugins: Histograms<4>,
+    webhooks: Histograms<4>,
+    // Upstream's names of these two do not end as a counter's must here.
+    rejections: Gauges<5>,
+    passed_over: Gauges<2>,
+    checks: Counters<4>,
+    check_duration: Histograms<4>,
+}
+
+impl Admission {
+    pub(super) fn register(r: &mut Registry) -> Self {
+        let name = |what: &str| format!("apiserver_admission_{what}_admission_duration_seconds");
+        let named = ["name", "type", "operation", "rejected"];
+        let refusal = ["name", "type", "operation", "error_type", "rejection_code"];
+        let failure = ["name", "type"];
+        let check = "apiserver_validating_admission_policy_check";
+        let finding = ["policy", "policy_binding", "error_type", "enforcement_action"];
+        let (help, took) = ("Rules of policies that writes broke", format!("{check}_duration_seconds"));
+        Self {
+            steps: histograms(r, &name("step"), "How long a step took", ["type", "operation", "rejected"], PLUGINS),
+            plugins: histograms(r, &name("controller"), "How long a plugin took", named, PLUGINS),
+            webhooks: histograms(r, &name("webhook"), "How long a webhook took to answer", named, WEBHOOKS),
+            rejections: plain(r, "apiserver_admission_webhook_rejection_count", "Refusals by a webhook", refusal),
+            passed_over: plain(r, "apiserver_admission_webhook_fail_open_count", "Failures that were ignored", failure),
+            checks: plain(r, check, help, finding),
+            check_duration: histograms(r, &took, "How long such policies took", finding, POLICIES),
+        }
+    }
+
+    /// Does a whole step, or what one plugin has of it.
+    pub async fn timed<T, E>(
+        &self,
+        plugin: Option<&'static str>,
+        step: Step,
+        operation: Operation,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let begun = Instant::now();
+        let result = work.await;
+        let step = Text::from(if step == Step::Admit { "admit" } else { "validate" });
+        let (operation, rejected) = (operation.name().into(), truth(result.is_err()));
+        let series = match plugin {
+            Some(plugin) => self.plugins.of([plugin.into(), step, operation, rejected]),
+            None => self.steps.of([step, operation, rejected]),
+        };
+        series.observe(begun.elapsed().as_secs_f64());
+        result
+    }
+
+    pub fn webhook(&self, name: &str, step: Step, operation: Operation, answered: Answered, begun: Instant) {
+        let name = || Text::from(name.to_owned());
+        let step = || Text::from(if step == Step::Admit { "admit" } else { "validating" });
+        let refusal = match answered {
+            Answered::Allowed => None,
+            Answered::Refused(code) => Some(("no_error", code.min(600))),
+            Answered::Failed { is_ignored: false } => Some(("calling_webhook_error", 500)),
+            Answered::Failed { is_ignored: true } => {
+                self.passed_over.of([name(), step()]).inc();
+                None
+            }
+        };
+        let operation = || Text::from(operation.name());
+        if let Some((error, code)) = refusal {
+            self.rejections.of([name(), step(), operation(), error.into(), code.to_string().into()]).inc();
+        }
+        let series = self.webhooks.of([name(), step(), operation(), truth(refusal.is_some())]);
+        series.observe(begun.elapsed().as_secs_f64());
+    }
+
+    /// A rule of a policy is broken or has no answer; `action` is `Deny`, `Warn` or `Audit`.
+    pub fn finding(&self, policy: &str, binding: &str, is_error: bool, action: &str, begun: Instant) {
+        let error = if is_error { "invalid_error" } else { "no_error" };
+        let values =
+            || [policy.to_owned().into(), binding.to_owned().into(), error.into(), action.to_lowercase().into()];
+        self.checks.of(values()).inc();
+        self.check_duration.of(values()).observe(begun.elapsed().as_secs_f64());
+    }
+}

@@ -1,0 +1,74 @@
+//! Priority and fairness: who was seated, who waits, who was turned away.
+
+use std::time::Instant;
+
+use api::table::Text;
+use prometheus_client::registry::Registry;
+
+use super::{Counted, Counters, Gauges, Histograms, histograms, plain, truth};
+
+const FLOW: [&str; 2] = ["priority_level", "flow_schema"];
+const WAITS: &[f64] = &[0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0];
+
+/// A flow's place in the configuration.
+pub struct FlowLabels {
+    pub priority_level: String,
+    pub flow_schema: String,
+}
+
+impl FlowLabels {
+    fn values(&self) -> [Text; 2] {
+        [self.priority_level.clone().into(), self.flow_schema.clone().into()]
+    }
+
+    fn and(&self, third: Text) -> [Text; 3] {
+        let [level, schema] = self.values();
+        [level, schema, third]
+    }
+}
+
+pub struct Flows {
+    dispatched: Counters<2>,
+    rejected: Counters<3>,
+    queued: Gauges<2>,
+    executing: Gauges<2>,
+    seated: Gauges<2>,
+    waited: Histograms<3>,
+}
+
+impl Flows {
+    pub(super) fn register(r: &mut Registry) -> Self {
+        let name = |what: &str| format!("apiserver_flowcontrol_{what}");
+        let and = |third| [FLOW[0], FLOW[1], third];
+        let help = "How long requests waited for a seat";
+        Self {
+            dispatched: plain(r, &name("dispatched_requests"), "Requests that were given a seat", FLOW),
+            rejected: plain(r, &name("rejected_requests"), "Requests that were refused a seat", and("reason")),
+            queued: plain(r, &name("current_inqueue_requests"), "Requests that wait for a seat", FLOW),
+            executing: plain(r, &name("current_executing_requests"), "Requests that have a seat", FLOW),
+            seated: plain(r, &name("current_executing_seats"), "Seats that requests have", FLOW),
+            waited: histograms(r, &name("request_wait_duration_seconds"), help, and("execute"), WAITS),
+        }
+    }
+
+    pub fn dispatched(&self, labels: &FlowLabels) {
+        self.dispatched.of(labels.values()).inc();
+    }
+
+    pub fn rejected(&self, labels: &FlowLabels, reason: &str) {
+        self.rejected.of(labels.and(reason.to_owned().into())).inc();
+    }
+
+    pub fn queued(&self, labels: &FlowLabels) -> Counted {
+        Counted::new(self.queued.of(labels.values()))
+    }
+
+    pub fn executing(&self, labels: &FlowLabels, seats: usize) -> [Counted; 2] {
+        let seats = Counted::by(self.seated.of(labels.values()), i64::try_from(seats).unwrap_or(i64::MAX));
+        [Counted::new(self.executing.of(labels.values())), seats]
+    }
+
+    pub fn waited(&self, labels: &FlowLabels, execute: bool, since: Instant) {
+        self.waited.of(labels.and(truth(execute))).observe(since.elapsed().as_secs_f64());
+    }
+}
