@@ -57,6 +57,9 @@ fn typed(value: &Value, kind: &str) -> Option<Cell> {
         ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => Some(value.clone().into()),
         ("string", Value::Null) => None,
         ("string", _) => Some(text(value).into()),
+        ("date", Value::String(time)) if !time.is_empty() && time.parse::<jiff::Timestamp>().is_err() => {
+            Some("<invalid>".into())
+        }
         ("date", Value::String(time)) => Some(since(time)),
         _ => None,
     }

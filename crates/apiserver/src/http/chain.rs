@@ -16,11 +16,11 @@ use super::accept::{Accept, Encoding, Offer};
 use super::body;
 use super::callers::Caller;
 use super::info::RequestInfo;
-use super::loan::Loan;
 use super::query::Query;
 use super::reply::{Reply, Sent, respond};
 use super::request::Request;
 use super::rope::Rope;
+use super::stall::{self, Due};
 use super::websocket;
 use crate::authn::request_header::FrontProxies;
 use crate::authn::{self, Certified, impersonation};
@@ -30,11 +30,11 @@ use crate::metrics::Series;
 use crate::state::Api;
 use crate::{aggregation, documents, rest};
 
-/// A list of no more bytes goes into the buffers of its connection at once.
-const SHORT_LIST: u64 = 256 << 10;
-
 /// How long a request waits for a server that has only just started.
 const STARTING: Duration = Duration::from_secs(5);
+
+/// An answer that was made when its time was nearly up still has this much to be read in.
+const LAST_WORDS: Duration = Duration::from_secs(1);
 
 pub struct Chain {
     pub porch: super::porch::Porch,
@@ -55,16 +55,10 @@ fn without_body(response: Response<Sent>) -> Response<Sent> {
     Response::from_parts(head, empty.boxed_unsync())
 }
 
-/// A long list keeps its seat while it is sent, and is broken off when its time is up.
-fn on_loan(list: Sent, seat: Option<Seat>, deadline: Instant) -> Sent {
-    if list.size_hint().upper().is_some_and(|length| length <= SHORT_LIST) {
-        return list;
-    }
-    let due = async move {
-        tokio::time::sleep_until(deadline.into()).await;
-        drop(seat);
-    };
-    Loan::until(due, list).boxed_unsync()
+/// A long answer keeps its seat while it is sent, and is broken off when its time is up.
+fn in_time(body: Sent, seat: Option<Seat>, left: Duration) -> Sent {
+    let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::SHORT as u64);
+    if is_short { body } else { Due::within(left, body, seat).boxed_unsync() }
 }
 
 /// Keeps something alive for as long as a body is sent.
@@ -91,7 +85,8 @@ impl Chain {
         let mut request = Request::new(incoming, caller, info, query, audit_id);
         let mut result = self.admitted(&mut request, certificate).await;
         request.audit(|trail| trail.answered(&mut result));
-        let seat = request.seat.get_mut().take().filter(|_| result.is_ok() && request.info.is_listing());
+        // Anybody can have a long refusal, and must not keep others out by not reading it.
+        let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
         if let Err(error) = &result {
             tracing::debug!(path = request.info.path, verb = request.info.verb, user = request.user.name, %error, "refused");
         }
@@ -106,8 +101,9 @@ impl Chain {
         }
         if request.method == http::Method::HEAD {
             response = without_body(response);
-        } else if request.info.is_listing() {
-            response = response.map(|list| on_loan(list, seat, started + self.timeout(&request)));
+        } else if !request.info.is_long_running() || is_refused {
+            let left = self.timeout(&request).saturating_sub(started.elapsed()).max(LAST_WORDS);
+            response = response.map(|body| in_time(body, seat, left));
         }
         if let Some(mut trail) = request.take_trail().filter(|_| request.info.is_long_running() && !is_refused) {
             // The last event of a watch is written when it ends.

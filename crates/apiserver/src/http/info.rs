@@ -95,11 +95,6 @@ impl RequestInfo {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// It is answered with a list.
-    pub fn is_listing(&self) -> bool {
-        matches!(self.verb.as_str(), "list" | "deletecollection")
-    }
-
     /// Watches and streams have no deadline and no place in the inflight count.
     pub fn is_long_running(&self) -> bool {
         self.verb == "watch" || matches!(self.subresource.as_str(), "log" | "exec" | "attach" | "portforward" | "proxy")

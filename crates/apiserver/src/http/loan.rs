@@ -2,15 +2,10 @@
 //!
 //! A task has to take them away: nobody polls the body of a response whose client has stopped reading.
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
-
-use super::reply::BoxError;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too old resource version: the objects were read too slowly")]
@@ -35,19 +30,5 @@ impl<T: Send + 'static> Loan<T> {
 
     pub fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> Result<R, Recalled> {
         self.lent.lock().as_mut().map(work).ok_or(Recalled)
-    }
-}
-
-/// An error breaks the response off, so that nobody takes the beginning of a list for all of it.
-impl<B: Body<Error = BoxError> + Unpin + Send + 'static> Body for Loan<B> {
-    type Data = B::Data;
-    type Error = BoxError;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<B::Data>, BoxError>>> {
-        self.with(|body| Pin::new(body).poll_frame(cx))?
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.with(|body| body.size_hint()).unwrap_or_default()
     }
 }

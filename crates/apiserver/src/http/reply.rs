@@ -127,8 +127,10 @@ pub fn respond(
     let mut response = Response::new(body);
     *response.status_mut() = reply.code;
     let headers = response.headers_mut();
-    if reply.code != StatusCode::SWITCHING_PROTOCOLS {
+    if !reply.content_type.is_empty() {
         headers.insert(header::CONTENT_TYPE, reply.content_type);
+    }
+    if reply.code != StatusCode::SWITCHING_PROTOCOLS {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
     }
     headers.insert("audit-id", audit_id.clone());

@@ -25,7 +25,8 @@ use crate::rest::conversions::Conversions;
 
 /// More warnings than this are not sent: header space is bounded at the other end.
 const MAX_WARNINGS: usize = 64;
-/// Once all of them together are longer than the first, each is cut to the second; in characters, as upstream has it.
+/// Once all of them together are longer than the first, each is cut to the second and the rest left out; in characters,
+/// as upstream has it.
 const LONG_WARNINGS: usize = 4096;
 const CUT_WARNING: usize = 256;
 /// A larger object may take seconds to validate or to merge.
@@ -160,7 +161,7 @@ impl Request {
 
     pub fn warn(&self, text: impl Into<String>) {
         let (mut warnings, text) = (self.warnings.lock(), text.into());
-        if warnings.len() < MAX_WARNINGS && !warnings.contains(&text) {
+        if !text.is_empty() && warnings.len() < MAX_WARNINGS && !warnings.contains(&text) {
             warnings.push(text);
         }
     }
@@ -169,7 +170,18 @@ impl Request {
         let warnings = self.warnings.lock();
         let long = warnings.iter().flat_map(|text| text.chars()).nth(LONG_WARNINGS).is_some();
         let length = if long { CUT_WARNING } else { LONG_WARNINGS };
-        warnings.iter().map(|text| text.chars().take(length).collect()).collect()
+        let mut written = 0;
+        let fits = |text: &String| {
+            let before = written;
+            written += text.chars().count();
+            before < LONG_WARNINGS
+        };
+        warnings.iter().map(|text| text.chars().take(length).collect()).take_while(fits).collect()
+    }
+
+    /// By which the client knows this server.
+    pub fn host(&self) -> &str {
+        self.uri.authority().map_or_else(|| self.header("host"), |authority| authority.as_str())
     }
 
     pub fn header(&self, name: &str) -> &str {

@@ -31,6 +31,21 @@ impl Rope {
         }
         (!parts.is_empty()).then_some(Self::Many { parts, left })
     }
+
+    /// Takes off the last byte, as a copy.
+    pub fn pop(&mut self) -> Option<Self> {
+        let last = match self {
+            Self::One(bytes) => bytes,
+            Self::Many { parts, left } => {
+                *left = left.checked_sub(1)?;
+                if parts.back()?.len() == 1 {
+                    return parts.pop_back().map(|byte| Bytes::copy_from_slice(&byte).into());
+                }
+                parts.back_mut()?
+            }
+        };
+        Some(Bytes::copy_from_slice(&last.split_off(last.len().checked_sub(1)?)).into())
+    }
 }
 
 impl From<Bytes> for Rope {
@@ -97,5 +112,13 @@ mod tests {
         assert_eq!((rope.remaining(), rope.chunk()), (3, &b"de"[..]));
         assert_eq!(rope.copy_to_bytes(3), "def");
         assert!(!rope.has_remaining() && Rope::gather(&mut pieces).is_none());
+    }
+
+    #[test]
+    fn the_last_byte_comes_off() {
+        let mut rope = Rope::gather(&mut ["abc", "d"].into_iter().map(Bytes::from)).expect("there is something");
+        let popped = [(); 2].map(|()| rope.pop().expect("a byte").get_u8());
+        assert_eq!((&popped, rope.copy_to_bytes(rope.remaining())), (b"dc", Bytes::from("ab")));
+        assert!(Rope::from(Bytes::new()).pop().is_none());
     }
 }

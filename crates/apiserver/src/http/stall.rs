@@ -1,18 +1,25 @@
-//! Ends the answer to a watcher who has stopped reading, and so frees the event that it was being sent.
+//! Ends the answer to a client who has stopped reading, and so frees what it was being sent.
 //!
 //! Nobody polls the body of such an answer, so the body cannot end itself. It tells the task that sends it, and the task ends:
 //! in HTTP/2 that resets one stream, in HTTP/1.1 it closes the connection.
 
 use std::cell::Cell;
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
+use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
+
+use super::reply::{BoxError, Sent};
+use super::rope::Rope;
 
 /// HTTP/2 takes whatever it is handed, and then asks for more. In pieces, a large event is taken as fast as it is read.
 const PIECE: usize = 64 << 10;
+
+/// So much of an answer may wait in the buffers of its connection for as long as that lives.
+pub const SHORT: usize = 32 << 10;
 
 tokio::task_local! {
     static STATE: Cell<State>;
@@ -47,6 +54,42 @@ impl Drop for Handed {
 pub fn cut(frame: &mut Bytes) -> Option<Bytes> {
     let rest = (frame.len() > PIECE).then(|| frame.split_off(PIECE))?;
     Some(if rest.len() > PIECE { rest } else { Bytes::copy_from_slice(&rest) })
+}
+
+/// An answer that has to be sent in time, and holds something until it is.
+///
+/// What HTTP/2 has been handed last it keeps, with no task left to end it. So the last byte of a long frame comes apart: it
+/// is asked for at once, but taken only when the others have left.
+pub struct Due<T> {
+    body: Sent,
+    last_byte: Option<Rope>,
+    _held: (Handed, T),
+}
+
+impl<T> Due<T> {
+    pub fn within(patience: Duration, body: Sent, held: T) -> Self {
+        Self { body, last_byte: None, _held: (Handed::within(patience), held) }
+    }
+}
+
+impl<T: Unpin> Body for Due<T> {
+    type Data = Rope;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Rope>, BoxError>>> {
+        if let Some(byte) = self.last_byte.take() {
+            return Poll::Ready(Some(Ok(Frame::data(byte))));
+        }
+        let mut frame = ready!(Pin::new(&mut self.body).poll_frame(cx)?);
+        let long = frame.as_mut().and_then(Frame::data_mut).filter(|data| data.remaining() > SHORT);
+        self.last_byte = long.and_then(Rope::pop);
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let more = u64::from(self.last_byte.is_some());
+        self.body.size_hint().exact().map_or_else(SizeHint::default, |left| SizeHint::with_exact(left + more))
+    }
 }
 
 fn tell(state: State) {

@@ -84,14 +84,14 @@ fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
     let from = request.caller.address.to_string();
     let earlier = request.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
     let hops = earlier.chain([&*from]).collect::<Vec<_>>().join(", ");
-    let host = request.uri.authority().map_or_else(|| request.header("host"), |authority| authority.as_str());
+    let host = request.host();
     let origin = [
         ("x-forwarded-for", &*hops),
         ("x-forwarded-host", host),
         ("x-forwarded-proto", "https"),
         ("x-forwarded-uri", request.uri.path()),
     ];
-    for (name, text) in origin {
+    for (name, text) in origin.into_iter().chain((!host.is_empty()).then_some(("host", host))) {
         to.insert(name, HeaderValue::from_str(text).expect("addresses, headers and URIs have no control characters"));
     }
 }

@@ -32,14 +32,15 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
 pub struct Place {
     /// `/api/v1/namespaces/a/pods/b/proxy`
     pub prefix: String,
-    /// `10.0.0.1:80`: what the page calls itself.
-    pub host: String,
+    /// What the page may call itself: `10.0.0.1:80`, or what the client has asked for.
+    pub hosts: [String; 2],
 }
 
 impl Place {
     /// A URL as it is from outside; `None`: it stays.
     pub fn moved(&self, url: &str) -> Option<String> {
-        let own = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme)?.strip_prefix(&self.host));
+        let bare = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
+        let own = self.hosts.iter().find_map(|host| bare?.strip_prefix(host));
         let path = match own {
             Some("") => "/",
             Some(path) => path,
@@ -117,7 +118,10 @@ mod tests {
     use super::*;
 
     fn place() -> Place {
-        Place { prefix: "/api/v1/namespaces/a/pods/b/proxy".to_owned(), host: "10.0.0.1:80".to_owned() }
+        Place {
+            prefix: "/api/v1/namespaces/a/pods/b/proxy".to_owned(),
+            hosts: ["10.0.0.1:80", "api:6443"].map(str::to_owned),
+        }
     }
 
     #[test]

@@ -17,8 +17,6 @@ use crate::http::request::Request;
 use crate::object::{self, EventType};
 use crate::wire;
 
-const CONTENT_TYPE: &str = "application/json;stream=watch";
-const CONTENT_TYPE_PLAIN: &str = "application/json";
 const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
@@ -39,11 +37,7 @@ impl Encoder {
     }
 
     pub fn content_type(&self) -> &'static str {
-        match self.shape {
-            _ if self.protobuf => CONTENT_TYPE_PROTOBUF,
-            Shape::Object => CONTENT_TYPE_PLAIN,
-            _ => CONTENT_TYPE,
-        }
+        if self.protobuf { CONTENT_TYPE_PROTOBUF } else { crate::http::reply::JSON }
     }
 
     /// The model of the message, for whole objects as protobuf.

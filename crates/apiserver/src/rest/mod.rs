@@ -73,7 +73,7 @@ pub async fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError
         };
     }
     if kind.row.namespaced() && info.namespace.is_empty() && !matches!(info.verb.as_str(), "list" | "watch") {
-        return Err(ApiError::method_not_allowed());
+        return if info.name.is_empty() { Err(ApiError::method_not_allowed()) } else { nowhere(api, request) };
     }
     if !kind.row.verb_names().contains(&info.verb.as_str()) {
         return Err(ApiError::method_not_allowed());

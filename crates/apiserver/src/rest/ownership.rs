@@ -14,6 +14,7 @@ use super::write::Writer;
 use crate::catalog::Kind;
 use crate::http::request::Request;
 use crate::state::Api;
+use crate::subresource::scale;
 
 /// For who does not say who it is.
 const UNKNOWN: &str = "unknown";
@@ -173,7 +174,21 @@ fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new
         return;
     }
     let Some(writing) = Writing::new(kind, writer, subresource) else { return };
-    apply::update(old, new, managed, writing.request()).write(new);
+    let scaled = (subresource == Sub::Scale.name()).then(|| scale::without_zero(&kind.row, old, new)).flatten();
+    apply::update(old, scaled.as_ref().unwrap_or(new), managed, writing.request()).write(new);
+}
+
+/// Webhooks may change the owners of fields, but not into nonsense.
+pub fn keep_readable(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
+    let owners = &before["metadata"]["managedFields"];
+    if *owners == mutated["metadata"]["managedFields"] {
+        return;
+    }
+    if let Err(error) = Managed::of(mutated) {
+        let why = "this could be caused by an outdated mutating admission controller; please fix your requests";
+        writer.warn(format!(".metadata.managedFields was in an invalid state after admission; {why}: {error}"));
+        Managed::of(before).unwrap_or_default().write(mutated);
+    }
 }
 
 /// The owners as the client sent them, which may change them, or as they are.

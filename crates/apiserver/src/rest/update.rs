@@ -251,6 +251,11 @@ async fn attempt(
     }
     prepare(target, &mut new, &old.value, &ctx)?;
     write::drop_gated(api, kind, &mut new, Some(&old.value));
+    if target.owns == Owns::Settled
+        && let Some(same) = Box::pin(write::if_in_vain(api, kind, &new, &old.value)).await?
+    {
+        new = same;
+    }
     // A binding completes the spec that was asked for; it is not another one.
     let binding = target.subresource == "binding";
     if kind.strategy.has_generation() && !status && !binding && write::spec_changed(kind, &new, &old.value) {

@@ -192,6 +192,16 @@ pub async fn leave(api: &Api, kind: &Kind, old: &Current) -> Result<Swapped, Api
     Ok(Swapped::Done(object::served(&old.value)))
 }
 
+/// The same as it would be read again, if nothing but its metadata is new then: a default that the stored version has no
+/// place for is no change.
+pub async fn if_in_vain(api: &Api, kind: &Kind, new: &Value, old: &Value) -> Result<Option<Value>, ApiError> {
+    if kind.custom.is_none() || kind.kept.is_none() || !spec_changed(kind, new, old) {
+        return Ok(None);
+    }
+    let Some(stored) = in_stored_version(api, kind, new).await? else { return Ok(None) };
+    Ok(Some(versions::served(api, kind, stored).await?).filter(|again| !spec_changed(kind, again, old)))
+}
+
 /// A custom resource that is written in another one.
 async fn in_stored_version(api: &Api, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
     if kind.custom.is_none() || kind.kept.is_none() {

@@ -265,7 +265,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     let body = request.take_body();
     let prefix = own[..own.len() - proxied(own, info.rest.len()).len()].trim_end_matches('/').to_owned();
-    let place = Place { prefix, host: to.authority() };
+    let place = Place { prefix, hosts: [to.authority(), request.host().to_owned()] };
     let response = proxy::stream(&api.backend, &to, request.method.clone(), &path, request, body).await?;
     Ok(proxy::page(response, place))
 }

@@ -133,11 +133,24 @@ fn of_parent(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, Ap
     Ok(config)
 }
 
-fn set_replicas(row: &Resource, object: &mut Value, replicas: i64) {
+/// The object as ownership sees it, if it has been scaled to zero. A Scale leaves that number out, so nobody owns it then, and
+/// whoever applies the next one has no conflict.
+pub fn without_zero(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
+    let mut seen = (read(row, old).0 != 0 && read(row, new).0 == 0).then(|| new.clone())?;
+    let fields = replicas_path(row);
+    let (last, above) = fields.split_last()?;
+    above.iter().try_fold(&mut seen, |at, field| at.get_mut(field))?.as_object_mut()?.remove(*last);
+    Some(seen)
+}
+
+fn replicas_path(row: &Resource) -> Vec<&str> {
     let own = row.custom.as_ref().and_then(|custom| custom.scale.as_ref()).and_then(|paths| paths.spec.fields());
-    let fields = own.unwrap_or_else(|| vec!["spec", "replicas"]);
+    own.unwrap_or_else(|| vec!["spec", "replicas"])
+}
+
+fn set_replicas(row: &Resource, object: &mut Value, replicas: i64) {
     let mut at = object;
-    for field in fields {
+    for field in replicas_path(row) {
         if !at.is_object() {
             *at = json!({});
         }

@@ -3,6 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
+use crate::customs::{DEFINITIONS, until};
 use crate::harness::{Client, Harness, config_map, deployment};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -157,4 +158,76 @@ async fn the_last_applied_configuration_goes_when_it_does_not_fit() {
     map["metadata"]["annotations"] = json!({"a": "x".repeat(140_000)});
     let (_, applied) = apply(&c, &format!("{MAPS}/a"), "fieldManager=kubectl", &map).await;
     assert!(applied["metadata"]["annotations"] == map["metadata"]["annotations"], "{}", applied["message"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_scaled_to_zero_can_be_applied_again() {
+    let h = Harness::start().await;
+    let (c, path, mut config) = (h.admin(), format!("{DEPLOYMENTS}/d"), deployment("d"));
+    config["spec"]["replicas"] = 2.into();
+    assert_eq!(apply(&c, &path, "fieldManager=helm", &config).await.0, 201);
+    for (replicas, code) in [(0, 200), (3, 409)] {
+        assert_eq!(c.patch(&format!("{path}/scale"), "merge", &json!({"spec": {"replicas": replicas}})).await.0, 200);
+        assert_eq!(apply(&c, &path, "fieldManager=helm", &config).await.0, code, "after {replicas}");
+    }
+}
+
+/// Two versions, of which the one that is not stored has a field more, with a default.
+fn gadgets(map_type: &str) -> Value {
+    let version = |name: &str, mut fields: Value| {
+        fields["map"] =
+            json!({"type": "object", "additionalProperties": {"type": "string"}, "x-kubernetes-map-type": map_type});
+        fields["any"] = json!({"x-kubernetes-preserve-unknown-fields": true});
+        let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": fields}}});
+        json!({"name": name, "served": true, "storage": name == "v2", "schema": {"openAPIV3Schema": schema}})
+    };
+    let versions = [version("v1", json!({"extra": {"type": "string", "default": "d"}})), version("v2", json!({}))];
+    json!({"metadata": {"name": "gadgets.a.io"},
+        "spec": {"group": "a.io", "scope": "Cluster", "names": {"plural": "gadgets", "kind": "Gadget"}, "versions": versions}})
+}
+
+async fn apply_gadget(c: &Client, version: &str, query: &str, spec: Value) -> (u16, Value) {
+    let config =
+        json!({"apiVersion": format!("a.io/{version}"), "kind": "Gadget", "metadata": {"name": "g"}, "spec": spec});
+    apply(c, &format!("/apis/a.io/{version}/gadgets/g"), query, &config).await
+}
+
+async fn with_gadgets() -> Harness {
+    let h = Harness::start().await;
+    assert_eq!(h.admin().post(DEFINITIONS, &gadgets("granular")).await.0, 201);
+    until(&h.admin(), "/apis/a.io/v1/gadgets", 200).await;
+    h
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_default_that_is_not_stored_is_no_change() {
+    let h = with_gadgets().await;
+    let (c, spec) = (h.admin(), json!({"map": {"a": "1"}}));
+    let (_, first) = apply_gadget(&c, "v1", "fieldManager=a", spec.clone()).await;
+    assert_eq!(apply_gadget(&c, "v1", "fieldManager=a", spec).await, (200, first));
+    let (_, changed) = apply_gadget(&c, "v1", "fieldManager=a", json!({"map": {"a": "2"}})).await;
+    assert_eq!(changed["metadata"]["generation"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owners_of_parts_follow_when_these_become_one_thing() {
+    let h = with_gadgets().await;
+    let c = h.admin();
+    apply_gadget(&c, "v2", "fieldManager=a", json!({"map": {"a": "1"}, "any": {"x": 1}})).await;
+    let (_, scalar) = apply_gadget(&c, "v2", "fieldManager=b&force=true", json!({"any": 5})).await;
+    assert_eq!(owned(&scalar, "a", ""), json!({"f:spec": {"f:map": {"f:a": {}}}}));
+    assert_eq!(c.patch(&format!("{DEFINITIONS}/gadgets.a.io"), "merge", &gadgets("atomic")).await.0, 200);
+    let other = async || apply_gadget(&c, "v2", "fieldManager=c&dryRun=All", json!({"map": {"c": "1"}})).await;
+    crate::harness::until("the map is a's", async || other().await.0 == 409).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_map_where_anything_goes_has_members_with_owners() {
+    let h = with_gadgets().await;
+    let c = h.admin();
+    apply_gadget(&c, "v2", "fieldManager=a", json!({"any": "text"})).await;
+    c.patch("/apis/a.io/v2/gadgets/g", "merge", &json!({"spec": {"any": {"x": 1}}})).await;
+    assert_eq!(apply_gadget(&c, "v2", "fieldManager=b", json!({"any": {"x": 2}})).await.0, 409);
+    let (code, kept) = apply_gadget(&c, "v2", "fieldManager=b", json!({"any": null})).await;
+    assert_eq!((code, &kept["spec"]), (200, &json!({"any": {"x": 1}})));
 }

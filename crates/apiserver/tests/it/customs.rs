@@ -202,7 +202,7 @@ async fn defaults_come_to_objects_that_were_there_before() {
     .await;
     let (_, document) = c.get("/openapi/v2").await;
     let published = &document["definitions"]["com.example.stable.v1.CronTab"]["properties"]["spec"]["properties"];
-    assert_eq!(published["zone"], zone);
+    assert_eq!(published["zone"], json!({"type": "string"}), "v2 has no defaults");
     let (_, document) = c.get("/openapi/v3/apis/stable.example.com/v1").await;
     assert!(document["components"]["schemas"]["com.example.stable.v1.CronTab"]["properties"]["metadata"].is_object());
 }

@@ -2,6 +2,9 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
 
 use crate::customs::{until, until_that};
 use crate::harness::{Harness, config_map};
@@ -117,4 +120,66 @@ async fn stall(query: &str) -> kube::Result<bytes::Bytes> {
     assert_eq!(c.get("/debug/api_priority_and_fairness/dump_queues").await.0, 200);
     until(&h.user("ann", None), &format!("{maps}/none"), 404).await;
     stalled.remove(0).collect_bytes().await
+}
+
+/// A frame of HTTP/2 (RFC 9113, section 4.1).
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).expect("short").to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+const HEADERS: u8 = 1;
+const RESET: u8 = 3;
+const SETTINGS: u8 = 4;
+
+/// Asks over a connection whose streams have a window of one byte.
+async fn ask_without_room(h: &Harness, path: &str, user: &str) -> TlsStream<TcpStream> {
+    // A length as HPACK has it (RFC 7541, section 5.1), then the text.
+    let text = |text: &str| {
+        let (mut bytes, mut rest) = (vec![text.len().min(127) as u8], text.len().checked_sub(127));
+        while let Some(number) = rest {
+            rest = Some(number >> 7).filter(|more| *more > 0);
+            bytes.push((number & 127) as u8 | if rest.is_some() { 128 } else { 0 });
+        }
+        [&bytes, text.as_bytes()].concat()
+    };
+    // GET and https are in the static table, and so are the names of path and authority.
+    let head = [vec![0x82, 0x87, 4], text(path), vec![1], text("a"), vec![0], text("impersonate-user"), text(user)];
+    let window_of_one = frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 1]);
+    let said = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), window_of_one, frame(HEADERS, 5, 1, &head.concat())];
+    let mut connection = crate::streams::connect_as(h, &["h2"]).await;
+    connection.write_all(&said.concat()).await.expect("written");
+    connection
+}
+
+async fn until_frame(connection: &mut TlsStream<TcpStream>, kind: u8) {
+    let read = async {
+        let mut head = [0; 9];
+        while head[3] != kind {
+            connection.read_exact(&mut head).await.expect("a frame");
+            let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+            connection.read_exact(&mut payload).await.expect("all of it");
+        }
+    };
+    tokio::time::timeout(crate::customs::PATIENCE, read).await.expect("such a frame");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_not_read_is_taken_back_and_a_refusal_keeps_no_seat() {
+    let h = Harness::start().await;
+    let (c, maps) = (h.admin(), "/api/v1/namespaces/default/configmaps");
+    c.post(maps, &config_map("m", json!({"k": "v".repeat(100_000)}))).await;
+    let binding = crate::access::binding("ClusterRoleBinding", "ann", "cluster-admin", "ann");
+    c.post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
+    until(&h.user("ann", None), &format!("{maps}/m"), 200).await;
+    until_that(&c, &format!("{SCHEMAS}/global-default"), |_, s| s["status"]["conditions"][0]["status"] == "False")
+        .await;
+    let seats = async || crate::metrics::sum(&c, "apiserver_flowcontrol_current_executing_seats", "").await;
+    // The refusal repeats the name, with each byte as six.
+    for (user, name, held) in [("ann", "m".to_owned(), 1.0), ("eve", "%01".repeat(4000), 0.0)] {
+        let mut connection = ask_without_room(&h, &format!("{maps}/{name}?timeout=6s"), user).await;
+        until_frame(&mut connection, HEADERS).await;
+        assert_eq!(seats().await, held, "{user}");
+        until_frame(&mut connection, RESET).await;
+    }
 }

@@ -70,6 +70,7 @@ async fn answer(path: &str, request: &Value) -> Value {
             let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u", "controller": true});
             patch(&json!([{"op": "add", "path": "/metadata/ownerReferences", "value": [owner, owner]}]))
         }
+        "/owners" => patch(&json!([{"op": "replace", "path": "/metadata/managedFields", "value": [{"manager": "z"}]}])),
         "/nothing" => patch(&Value::Null),
         "/convert" => conversions::converted(request),
         "/replicas" => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
@@ -444,4 +445,14 @@ async fn an_owner_that_a_webhook_repeats_is_kept_once() {
     register(&c, MUTATING, "owner", &[hooks.hook("owner", "/owner", json!(["configmaps"]))]).await;
     let (code, changed) = c.patch(&format!("{MAPS}/a"), "merge", &json!({"data": {"a": "b"}})).await;
     assert_eq!((code, changed["metadata"]["ownerReferences"].as_array().map(Vec::len)), (200, Some(1)), "{changed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_webhook_cannot_make_nonsense_of_the_owners_of_fields() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    let (_, made) = c.post(MAPS, &config_map("a", json!({"a": "b"}))).await;
+    register(&c, MUTATING, "owners", &[hooks.hook("owners", "/owners", json!(["configmaps"]))]).await;
+    let (_, changed) = c.patch(&format!("{MAPS}/a"), "merge", &json!({})).await;
+    assert_eq!((hooks.take().len(), &changed["metadata"]["managedFields"]), (1, &made["metadata"]["managedFields"]));
 }

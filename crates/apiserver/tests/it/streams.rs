@@ -88,12 +88,18 @@ async fn running_pod(h: &Harness, name: &str, port: u16) {
 
 /// A connection of the administrator's.
 async fn connect(h: &Harness) -> TlsStream<TcpStream> {
+    connect_as(h, &[]).await
+}
+
+/// The same for one of these protocols.
+pub async fn connect_as(h: &Harness, protocols: &[&str]) -> TlsStream<TcpStream> {
     let dir = h.dir.path();
     let pair = h.identity("admin", Some("system:masters"));
     std::fs::write(dir.join("me.crt"), &pair.cert_pem).expect("a file");
     std::fs::write(dir.join("me.key"), &pair.key_pem).expect("a file");
     let identity = ReloadingCert::load(&dir.join("me.crt"), &dir.join("me.key")).expect("a certificate");
-    let config = tls::client_config(&dir.join("ca.crt"), Some(identity)).expect("TLS");
+    let mut config = tls::client_config(&dir.join("ca.crt"), Some(identity)).expect("TLS");
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     let stream = TcpStream::connect(h.url.trim_start_matches("https://")).await.expect("connects");
     let name = ServerName::try_from("127.0.0.1").expect("a name");
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("TLS")

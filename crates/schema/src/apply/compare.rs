@@ -47,7 +47,10 @@ fn visit(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_
     let form = of.form([old, new]);
     // Both empty, but not the same: the difference between none and empty is one, too.
     if matches!(form, Form::Leaf) || is_empty(old) && is_empty(new) {
-        return whole(old, new, Found::default());
+        // Where anything goes, a map may take the place of something else, or make way: its members come and go with it.
+        let alone = [old, new].into_iter().filter(|value| value.is_some_and(Value::is_object));
+        let map = alone.map(|value| of.form([value, None])).find(|form| matches!(form, Form::Map(_)));
+        return whole(old, new, map.map(|form| members(old, new, there, &form)).unwrap_or_default());
     }
     let below = match form {
         Form::Keyed(..) | Form::Set => items(old, new, &form),

@@ -13,7 +13,7 @@ use super::compare::Comparison;
 use super::managed::{Entry, Managed, Operation};
 use super::path::{Element, show};
 use super::set::FieldSet;
-use super::typed::{Misfit, Walk};
+use super::typed::{Misfit, Type, Walk};
 use super::{merge, prune};
 use crate::node::Node;
 
@@ -109,6 +109,7 @@ impl Request<'_> {
 
 /// Who owns what after `old` has become `new` by another write than an apply.
 pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'_>) -> Managed {
+    managed.follow_definition(request);
     let compared = request.compare(old, new);
     let changes = request.changes(&managed, old, new, &compared);
     managed.give_up(&changes);
@@ -157,6 +158,7 @@ pub fn apply(
     if !walk.misfits.is_empty() {
         return Err(ApplyError::Misfits(walk.misfits));
     }
+    managed.follow_definition(request);
     let mut fields = walk.set;
     fields.remove_below(request.reset);
     let mut own = request.entry(Operation::Apply, fields);
@@ -194,6 +196,19 @@ impl Managed {
         for (entry, changes) in self.0.iter_mut().zip(changes) {
             entry.fields.remove(&changes.changed);
             entry.fields.remove(&changes.removed);
+        }
+    }
+
+    /// Who owned a part of what a definition has made atomic since, owns the whole.
+    fn follow_definition(&mut self, request: Request<'_>) {
+        if request.node.definition().is_some() {
+            return;
+        }
+        for entry in self.0.iter_mut().filter(|entry| entry.api_version == request.api_version) {
+            let mut whole = FieldSet::default();
+            Type::of(request.node).find_atomic(entry.fields.root(), &mut Vec::new(), &mut whole);
+            entry.fields.remove_below(&whole);
+            entry.fields.add(&whole);
         }
     }
 }

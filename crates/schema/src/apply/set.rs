@@ -93,6 +93,9 @@ impl FieldSet {
     pub fn decode(fields: &Value) -> Option<Self> {
         let mut set = Self::default();
         for (name, below) in fields.as_object()? {
+            if name != SELF && name.as_bytes().get(1) != Some(&b':') {
+                return None;
+            }
             // A step of a later version is skipped with all that lies below it.
             let Some(step) = Element::decode(name) else { continue };
             set.put(step, Branch { member: Paths(below.as_object()?).is_member(), below: Self::decode(below)? });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::path::{Element, show};
-use super::set::FieldSet;
+use super::set::{FieldSet, Paths};
 use crate::node::{ListType, Merge, Node, Object, Shape};
 
 /// Each repeats its path, whose keys may be most of a request.
@@ -52,7 +52,8 @@ impl<'a> Type<'a> {
 
     /// What nobody described is deduced from a value: maps are made of their members, lists are one thing.
     pub fn form(self, values: [Option<&Value>; 2]) -> Form<'a> {
-        let is_map = || values.iter().flatten().all(|v| v.is_object()) && values.iter().any(Option::is_some);
+        let said = || values.iter().flatten().filter(|v| !v.is_null());
+        let is_map = || said().all(|v| v.is_object()) && said().next().is_some();
         let whole = self.merge.and_then(|m| m.map_atomic);
         let is_raw = || self.node.and_then(Node::definition).is_some_and(|of| of.short_name() == "RawExtension");
         match self.node.map(|node| &node.resolve().shape) {
@@ -65,6 +66,25 @@ impl<'a> Type<'a> {
             Some(Shape::Object(object)) => Form::Fields(object),
             Some(Shape::Any | Shape::Ref(_)) | None if is_map() => Form::Map(Type::ANY),
             Some(Shape::Any | Shape::Ref(_)) | None => Form::Leaf,
+        }
+    }
+
+    /// Paths into what is declared to be one thing: it was not, when they were written.
+    pub fn find_atomic(self, owned: Paths<'_>, path: &mut Vec<Element>, found: &mut FieldSet) {
+        let is_declared = self.node.is_some_and(|node| !matches!(node.resolve().shape, Shape::Any | Shape::Scalar(_)));
+        if owned.ends() || !is_declared {
+            return;
+        }
+        let form = self.form([None, None]);
+        if matches!(form, Form::Leaf) {
+            return found.insert(path);
+        }
+        for (step, below) in owned.steps().filter(|(_, below)| !below.ends()) {
+            let step = Element::canonical(step);
+            let of = step.field_name().map_or_else(|| form.items(), |name| form.member_or_any(name));
+            path.push(step);
+            of.find_atomic(below, path, found);
+            path.pop();
         }
     }
 

@@ -45,6 +45,7 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
         ("split", [Value::String(text), Value::String(at), rest @ ..]) => split(text, at, at_most(rest)?, budget),
         ("format", [Value::String(text), Value::List(with)]) => printing::format(text, with, budget).map(Value::from),
         ("format" | "join" | "matches" | "find" | "findAll" | "replace" | "split", _) => Err(NoSuchOverload),
+        ("contains", [Value::List(_) | Value::Map(_), _]) => Err(NoSuchOverload),
         _ => library(name, is_method, operands, budget),
     }
 }

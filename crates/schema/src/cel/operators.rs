@@ -112,7 +112,8 @@ impl Operators<'_> {
     fn look_up_or_compute(&self, name: &str, a: &Value, b: &Value) -> ResolveResult {
         match (name, b) {
             (op::IN, Value::Map(_) | Value::Opaque(_)) if as_optional(b).is_none() => {
-                Ok(Value::Bool(self.find(b, key(a)?)?.is_some()))
+                // What cannot be a key is not one.
+                Ok(Value::Bool(key(a).map_or(Ok(None), |key| self.find(b, key))?.is_some()))
             }
             (op::INDEX, _) if as_optional(a).is_none() => self.find(a, key(b)?)?.ok_or_else(|| missing(a, b)),
             (op::INDEX | op::OPT_INDEX | op::OPT_SELECT, _) => self.find(a, key(b)?).map(optional),
@@ -176,6 +177,8 @@ pub(super) fn bytes(value: &Value) -> usize {
 }
 
 fn binary(name: &str, a: &Value, b: &Value) -> ResolveResult {
+    let zeros = (zero_like(a, b), zero_like(b, a));
+    let (a, b) = (zeros.0.as_ref().unwrap_or(a), zeros.1.as_ref().unwrap_or(b));
     match (name, a, b) {
         (op::LESS, ..) => ordered(a, b, Ordering::is_lt),
         (op::LESS_EQUALS, ..) => ordered(a, b, Ordering::is_le),
@@ -191,6 +194,15 @@ fn binary(name: &str, a: &Value, b: &Value) -> ResolveResult {
     }
 }
 
+/// The sum of nothing is 0, whatever was to be added up: types are not known any more when an expression runs.
+fn zero_like(zero: &Value, other: &Value) -> Option<Value> {
+    match (zero, other) {
+        (Value::Int(0), Value::Float(_)) => Some(Value::Float(0.0)),
+        (Value::Int(0), Value::UInt(_) | Value::Duration(_)) => (other.clone() - other.clone()).ok(),
+        _ => None,
+    }
+}
+
 fn ordered(a: &Value, b: &Value, is: fn(Ordering) -> bool) -> ResolveResult {
     let order = match (a, b) {
         (Value::Bytes(a), Value::Bytes(b)) => Some(a.cmp(b)),
@@ -201,7 +213,10 @@ fn ordered(a: &Value, b: &Value, is: fn(Ordering) -> bool) -> ResolveResult {
 }
 
 fn key(value: &Value) -> Result<KeyRef<'_>, ExecutionError> {
-    KeyRef::try_from(value).map_err(|_| NoSuchOverload)
+    match value {
+        Value::Float(number) if number.fract() == 0.0 => Ok(KeyRef::Int(*number as i64)),
+        _ => KeyRef::try_from(value).map_err(|_| NoSuchOverload),
+    }
 }
 
 fn missing(of: &Value, key: &Value) -> ExecutionError {

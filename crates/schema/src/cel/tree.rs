@@ -149,6 +149,8 @@ impl Walk {
             let EntryExpr::StructField(mut field) = entry.expr else { continue };
             if of != PATCH {
                 fits(&field.value, &format!("{of}.{}", field.field))?;
+            } else if !["op", "path", "from", "value"].contains(&field.field.as_str()) {
+                return Err(format!("undefined field '{}'", field.field));
             }
             self.node(&mut field.value)?;
             let (key, value, optional) = (text(&field.field), field.value, field.optional);

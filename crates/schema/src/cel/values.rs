@@ -29,6 +29,8 @@ pub fn to_json(value: &Value) -> Result<Json, String> {
         Value::Bool(value) => (*value).into(),
         Value::Int(number) => (*number).into(),
         Value::UInt(number) => (*number).into(),
+        // As Go writes it, and so it fits where a whole number belongs.
+        Value::Float(number) if number.fract() == 0.0 && number.abs() < 9e15 => (*number as i64).into(),
         Value::Float(number) => (*number).into(),
         Value::String(text) => text.as_str().into(),
         Value::List(items) => items.iter().map(to_json).collect::<Result<_, _>>()?,

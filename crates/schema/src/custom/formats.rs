@@ -31,8 +31,8 @@ fn verdict(format: &str, text: &str) -> Option<bool> {
         "datetime" => is_date_time(text),
         "date" => text.len() == 10 && text.parse::<jiff::civil::Date>().is_ok(),
         "duration" => duration::lenient(text).is_some(),
-        "uri" => Url::parse(text).is_some(),
-        "ipv4" => is_ipv4(text),
+        "uri" => text == "*" || Url::parse(text).is_some(),
+        "ipv4" => is_ipv4(text) || (text.contains('.') && text.parse::<Ipv6Addr>().is_ok()),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
         "cidr" => is_cidr(text),
         "byte" => !text.is_empty() && bytes(text).is_some(),
@@ -92,8 +92,11 @@ fn pattern(text: &str) -> Regex {
 }
 
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
+    let words = r#"[^\s@<>."]+(\.[^\s@<>."]+)*"#;
+    let address = format!(r#"({words}|"[^"]+")@{words}"#);
+    let email = format!("^{address}$|^[^<>]*<{address}>$");
     let written = [
-        ("email", r"^[^\s@<>]+@[^\s@<>]+$|^[^<>]*<[^\s@<>]+@[^\s@<>]+>$"),
+        ("email", email.as_str()),
         ("uuid", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
         ("uuid3", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?3[0-9a-f]{3}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
         ("uuid4", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?4[0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}$"),
@@ -123,11 +126,11 @@ mod tests {
         check("date-time", &["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.5+02:00"], &["2026-01-01", "x"]);
         check("date", &["2026-01-01"], &["2026-13-01", "2026-01-01T00:00:00Z"]);
         check("duration", &["1h30m", "5 minutes", "0", "1.5s"], &["x", "5", "5 parsecs"]);
-        check("ipv4", &["10.0.0.1", "010.0.0.1"], &["10.0.0", "::1"]);
+        check("ipv4", &["10.0.0.1", "010.0.0.1", "::ffff:1.2.3.4"], &["10.0.0", "::1"]);
         check("cidr", &["10.0.0.0/8", "fd00::/8"], &["10.0.0.0", "10.0.0.0/33"]);
         check("byte", &["aGk=", "aGl="], &["a", ""]);
         check("uuid", &["123e4567-e89b-12d3-a456-426614174000"], &["123"]);
-        check("email", &["a@b.c", "A <a@b.c>"], &["a"]);
+        check("email", &["a@b.c", "A <a@b.c>", r#""a b"@c"#], &["a", "a..b@c"]);
         check("date-time", &["9999-12-31T23:59:59Z"], &["2024-01-01 00:00:00Z", "2024-01-01T00:00Z"]);
         check("duration", &["1d", "100millis", "PT1H"], &[""]);
         check("uri", &["http://a/b c", "/a"], &["a b:c", "a.b"]);

@@ -81,15 +81,7 @@ fn add_meta(dialect: Dialect, schema: &mut Map<String, Value>) {
 fn place(dialect: Dialect, schema: &Map<String, Value>) -> Map<String, Value> {
     let mut body = schema.clone();
     if dialect == Dialect::V2 {
-        JUNCTIONS.iter().for_each(|name| drop(body.remove(*name)));
-        let nullable = body.remove("nullable") == Some(Value::Bool(true));
-        if nullable {
-            body.remove("type");
-        }
-        if nullable || is(schema, PRESERVES) {
-            body.remove("items");
-            body.remove("properties");
-        }
+        loosen(&mut body);
     } else if is(schema, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
         // For generators that know nothing of the extension.
         body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
@@ -115,4 +107,39 @@ fn place(dialect: Dialect, schema: &Map<String, Value>) -> Map<String, Value> {
         }
     }
     body
+}
+
+/// Takes away what v2 cannot say, and what its readers would hold against valid objects.
+fn loosen(body: &mut Map<String, Value>) {
+    JUNCTIONS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
+    // One list without items makes kubectl refuse the whole document.
+    if body.remove("nullable") == Some(Value::Bool(true)) || is(body, PRESERVES) {
+        ["type", "items", "properties"].iter().for_each(|name| drop(body.remove(*name)));
+    }
+    let is_nullable = |name: &&Value| {
+        name.as_str().and_then(|name| body.get("properties")?.get(name)).is_some_and(|of| of["nullable"] == true)
+    };
+    if let Some(Value::Array(required)) = body.get("required") {
+        let (_, kept): (Vec<_>, Vec<_>) = required.iter().partition(is_nullable);
+        let kept: Value = kept.into_iter().cloned().collect();
+        body.insert("required".to_owned(), kept);
+    }
+    body.retain(|name, value| name != "required" || *value != json!([]));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn v2_says_nothing_that_its_readers_would_stumble_over() {
+        let schema = json!({"type": "object", "required": ["a", "b"], "properties": {
+            "a": {"type": "string", "nullable": true},
+            "b": {"type": "array", "items": {"type": "object"}, PRESERVES: true},
+            "c": {"type": "string", "default": "d"},
+        }});
+        let expected = json!({"type": "object", "required": ["b"],
+            "properties": {"a": {}, "b": {PRESERVES: true}, "c": {"type": "string"}}});
+        assert_eq!(Value::from(place(Dialect::V2, schema.as_object().expect("an object"))), expected);
+    }
 }

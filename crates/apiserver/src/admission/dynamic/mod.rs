@@ -25,7 +25,7 @@ use serde_json::Value;
 use super::{Attributes, Operation, Plugin, run};
 use crate::metrics::Step;
 use crate::rest::options::Deletion;
-use crate::rest::{Call, decode, versions, write};
+use crate::rest::{Call, decode, ownership, versions, write};
 use crate::state::Api;
 use crate::subresource::scale;
 use hook::Turn;
@@ -98,6 +98,7 @@ impl<'a> Asking<'a> {
         kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
         // Nobody moves an object on its way.
         write::settle_namespace(kind, &mut new, meta::namespace(kept))?;
+        ownership::keep_readable(self.attributes.writer, kept, &mut new);
         *kept = new;
         Ok(true)
     }

@@ -43,3 +43,14 @@ fn conversions_to_numbers_versions_and_ranges() {
         Ok(false),
     );
 }
+
+#[test]
+fn sums_of_nothing_odd_keys_and_whole_doubles() {
+    check("[].map(x, double(x)).sum() + 0.5 == 0.5 && [].map(x, duration(x)).sum() < duration('1h')", Ok(true));
+    check("dyn(1) + 0.5 == 1.5", Err("no such overload"));
+    check("!(null in object.metadata.labels) && dyn(1.0) in {1: 'a'} && !(dyn(1.5) in {1: 'a'})", Ok(true));
+    check("object.spec.list.contains(1) || object.metadata.contains('name')", Err("no such overload"));
+    let made = Expression::compile("[2.0 * 3.0, 0.5]", ALL).expect("known").json(&variables());
+    assert_eq!(made.map(|list| list.to_string()), Ok("[6,0.5]".to_owned()));
+    assert!(Expression::compile("[JSONPatch{op: 'add', vlaue: 1}]", ALL).is_err());
+}
