@@ -65,7 +65,7 @@ def bombs():
     aliases = "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 9}]\n" for n in range(12))
     yield "YAML aliases of aliases", "Nodes", ("POST", PODS, aliases, YAML)
     yield "YAML aliases of a long text", "ScalarBytes", ("POST", PODS, f"a: &a {LONG}\nb: [{'*a,' * 2000}]", YAML)
-    deep = '{"free":' * 300_000 + "1" + "}" * 300_000
+    deep = '{"apiVersion":"bombs.io/v1","kind":"Target","free":' + '{"free":' * 300_000 + "1" + "}" * 300_001
     yield "deep JSON", "recursion limit", ("POST", TARGETS, deep, JSON)
     yield "deep YAML", "Depth", ("POST", TARGETS, "free:\n" + "- " * 1_000_000, YAML)
     yield "deep protobuf", "too deeply", ("POST", DEFINITIONS, nested_schema(20_000), wire.MEDIA_TYPE)

@@ -65,7 +65,7 @@ impl std::str::FromStr for JsonPath {
 
     fn from_str(text: &str) -> Result<Self, BadPath> {
         let (path, rest) = parse(text.strip_prefix('$').unwrap_or(text), true)?;
-        if rest.is_empty() { Ok(path) } else { Err(BadPath(rest.to_owned())) }
+        if rest.trim_end().is_empty() { Ok(path) } else { Err(BadPath(rest.to_owned())) }
     }
 }
 
@@ -211,7 +211,9 @@ fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
 }
 
 fn condition(text: &str) -> Result<(Condition, &str), BadPath> {
-    let path = text.trim_start().strip_prefix('@').ok_or_else(|| BadPath(text.to_owned()))?;
+    let text = text.trim_start();
+    let path = text.strip_prefix('@').or(text.starts_with('.').then_some(text));
+    let path = path.ok_or_else(|| BadPath(text.to_owned()))?;
     let (path, rest) = parse(path, false)?;
     let rest = rest.trim_start();
     let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
@@ -233,7 +235,12 @@ fn quoted(text: &str) -> Result<(String, &str), BadPath> {
     let mut value = String::new();
     while let Some((at, letter)) = letters.next() {
         match letter {
-            '\\' => value.extend(letters.next().map(|(_, escaped)| escaped)),
+            '\\' => value.extend(letters.next().map(|(_, escaped)| match escaped {
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                other => other,
+            })),
             end if Some(end) == quote => return Ok((value, &text[at + 1..])),
             plain => value.push(plain),
         }
@@ -260,6 +267,7 @@ mod tests {
         };
         check(".spec.replicas", json!([3]));
         check("$.spec.replicas", json!([3]));
+        check(".spec.ports[?(.port==80)].port ", json!([80]));
         check(".spec.none", json!([]));
         check(r".metadata.labels.app\.io/name", json!(["web"]));
         check(".metadata.labels['app.io/name']", json!(["web"]));

@@ -9,6 +9,9 @@ use serde_json::{Map, Value};
 
 use crate::table::Resource;
 
+/// Of Unix: the beginning of the year 0. What is earlier has no form in RFC 3339, and no client could read it.
+pub const FIRST_SECOND: i64 = -62_167_219_200;
+
 /// A string field of `metadata`, empty when absent.
 pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object.get("metadata").and_then(|m| m.get(field)).and_then(Value::as_str).unwrap_or_default()

@@ -20,8 +20,6 @@ pub mod rbac;
 pub mod storage;
 pub mod workload;
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -127,8 +125,9 @@ fn either(object: &Value, pointer: &str, instead: &str) -> String {
 /// `a=b,c=d`
 fn labels(object: &Value, pointer: &str) -> String {
     let Some(labels) = map(object, pointer).filter(|map| !map.is_empty()) else { return NONE.to_owned() };
-    let sorted: BTreeMap<&String, &str> = labels.iter().map(|(k, v)| (k, v.as_str().unwrap_or_default())).collect();
-    sorted.into_iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(",")
+    let mut pairs: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();
+    pairs.sort_unstable();
+    pairs.join(",")
 }
 
 /// A label selector object as text; empty is `<none>`.

@@ -188,6 +188,9 @@ fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
             _ => {}
         }
     }
+    if seconds < api::meta::FIRST_SECOND + i64::from(nanos < 0) {
+        return Err(Error::Overflow);
+    }
     let nanos = i32::try_from(nanos).map_err(|_| Error::Overflow)?;
     let time = Timestamp::new(seconds, if micro { nanos } else { 0 }).map_err(|_| Error::Overflow)?;
     let format = if micro { "%Y-%m-%dT%H:%M:%S.%6fZ" } else { "%Y-%m-%dT%H:%M:%SZ" };

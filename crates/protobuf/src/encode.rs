@@ -142,7 +142,7 @@ fn alternative(union: &Union, json: &str, out: &mut Writer) -> Result<(), serde_
 }
 
 /// As Go writes JSON. Upstream's controllers find their ControllerRevisions again by comparing these bytes.
-fn escaped(json: &str) -> Cow<'_, str> {
+pub fn escaped(json: &str) -> Cow<'_, str> {
     let mut json = Cow::from(json);
     for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
         if json.contains(special) {

@@ -13,7 +13,7 @@ mod union;
 mod wire;
 
 pub use decode::{Unknown, decode, envelope};
-pub use encode::{encode, has_form};
+pub use encode::{encode, escaped, has_form};
 pub use frame::{envelope_head, field, field_head, watch_frame, wrap};
 pub use wire::Error;
 

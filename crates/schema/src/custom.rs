@@ -66,7 +66,7 @@ impl Custom {
 
     /// Reads an object that a client sent, as `decode_json` does for built-in kinds.
     pub fn decode_json(&self, bytes: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), DecodeError> {
-        let (object, found) = decode::decode_json(bytes, &self.gvk, &self.envelope, FieldValidation::Warn)?;
+        let (object, found) = decode::decode_custom(bytes, &self.gvk, &self.envelope)?;
         // What repeats is found in all of the text, what is unknown here only where it is typed.
         let unknown = found.into_iter().filter(|warning| warning.starts_with("unknown"));
         let strict = decode::repeats(bytes).into_iter().chain(unknown).collect();

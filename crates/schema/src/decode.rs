@@ -84,6 +84,21 @@ pub fn decode_json(
     finish(&mut deserializer, expected, node, validation)
 }
 
+/// The same for a kind without a type of its own, whose objects have to say what they are.
+pub(crate) fn decode_custom(bytes: &[u8], expected: &Gvk, node: &Node) -> Result<(Value, Vec<String>), DecodeError> {
+    let header = read_header(bytes, expected)?;
+    if header.kind.is_empty() {
+        let body = String::from_utf8_lossy(bytes);
+        let cause = format!("Object 'Kind' is missing in '{}'", api::field::shortened(&body));
+        return Err(unrecognized(bytes, expected, cause));
+    }
+    if header.api_version != expected.api_version() {
+        return Err(DecodeError::Version { found: header.api_version, expected: expected.api_version() });
+    }
+    check_kind(&header, expected)?;
+    finish(&mut serde_json::Deserializer::from_slice(bytes), expected, node, FieldValidation::Warn)
+}
+
 /// Whether a body that claims this `apiVersion` and `kind` (empty where it leaves them out) is of the expected one.
 pub fn check_claim(api_version: &str, kind: &str, expected: &Gvk) -> Result<(), DecodeError> {
     check_kind(&go::Header { api_version: api_version.to_owned(), kind: kind.to_owned() }, expected)

@@ -170,20 +170,17 @@ fn plain(value: Value) -> Option<Value> {
     match value {
         Value::Null => None,
         Value::Object(map) => {
-            if map.get(PATCH).and_then(Value::as_str) == Some("delete") {
+            if map.contains_key(PATCH) {
                 return None;
             }
-            let is_directive = |key: &str| {
-                key == PATCH || key == RETAIN_KEYS || key.starts_with(SET_ORDER) || key.starts_with(DELETE_FROM)
-            };
+            let is_directive =
+                |key: &str| key == RETAIN_KEYS || key.starts_with(SET_ORDER) || key.starts_with(DELETE_FROM);
             let kept = map.into_iter().filter(|(key, _)| !is_directive(key));
             Some(Value::Object(kept.filter_map(|(key, value)| Some((key, plain(value)?))).collect()))
         }
-        Value::Array(items) => {
-            let is_marker = |item: &Value| item.as_object().is_some_and(|map| map.contains_key(PATCH));
-            let kept = items.into_iter().filter(|item| !is_marker(item));
-            Some(Value::Array(kept.filter_map(|item| if item.is_null() { Some(item) } else { plain(item) }).collect()))
-        }
+        Value::Array(items) => Some(Value::Array(
+            items.into_iter().filter_map(|item| if item.is_null() { Some(item) } else { plain(item) }).collect(),
+        )),
         scalar => Some(scalar),
     }
 }

@@ -123,11 +123,22 @@ fn translated(mut rest: &str) -> Result<String, Error> {
             }
             '\\' => out.push_str(&escape(&mut rest)?),
             '[' => out.push_str(&class(&mut rest)?),
+            '(' => {
+                out.push(sign);
+                rest = after_name(rest).unwrap_or(rest);
+            }
             '{' if !is_count(rest) => out.push_str(r"\{"),
             _ => out.push(sign),
         }
     }
     Ok(out)
+}
+
+/// Behind a parenthesis. Nobody asks for a group by its name, and Go lets several have the same.
+fn after_name(text: &str) -> Option<&str> {
+    let named = text.strip_prefix("?P<").or_else(|| text.strip_prefix("?<"))?;
+    let rest = named.trim_start_matches(|sign: char| sign.is_ascii_alphanumeric() || sign == '_');
+    rest.strip_prefix('>').filter(|after| rest.len() < named.len() && !after.starts_with('?'))
 }
 
 fn take(rest: &mut &str) -> Option<char> {
@@ -229,6 +240,7 @@ mod tests {
         };
         check(r"^\w+$", "é", false);
         check(r"^\d+$", "٣", false);
+        check("^(?P<n>a)|(?<n>b)$", "b", true);
         check(r"^.$", "é", true);
         check(r"^[\w.-]+$", "a.b-c_1", true);
         check(r"^[^\d]$", "1", false);

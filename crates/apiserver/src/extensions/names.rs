@@ -8,6 +8,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use jiff::Timestamp;
+use registry::kinds::custom_resource_definition::unusable_bundle;
 
 pub const ESTABLISHED: &str = "Established";
 pub const ACCEPTED: &str = "NamesAccepted";
@@ -41,6 +42,9 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
     // Who is established once stays so.
     if !is_true(Some(&before), ESTABLISHED) {
         let established = match conflict {
+            None if unusable_bundle(definition).is_some() => {
+                ("False", "InvalidCABundle", "The conversion webhook CABundle is invalid")
+            }
             None => ("True", "InitialNamesAccepted", "the initial names have been accepted"),
             Some(_) => ("False", "NotAccepted", "not all names are accepted"),
         };

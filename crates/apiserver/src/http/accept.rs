@@ -110,6 +110,7 @@ fn clause(text: &str) -> Option<(f32, Shape, Encoding)> {
         Some("Table") => Shape::Table(version?),
         Some("PartialObjectMetadata") => Shape::Metadata(version?),
         Some("PartialObjectMetadataList") => Shape::MetadataList(version?),
+        None if parameter("g").or(parameter("v")).is_some() => return None,
         // Discovery has its own shapes and looks at the header itself.
         Some("APIGroupDiscoveryList") | None => Shape::Object,
         Some(_) => return None,

@@ -49,7 +49,11 @@ impl Patch {
         let mut repeats = schema::repeats(bytes);
         let mut content = match media_type {
             JSON_PATCH => Content::Json(operations(bytes)?),
-            MERGE_PATCH => Content::Merge(map(bytes)?),
+            MERGE_PATCH => {
+                let mut patch = map(bytes)?;
+                drop_nulls(&mut patch, false);
+                Content::Merge(patch)
+            }
             STRATEGIC if bytes.trim_ascii() == b"null" => Content::Strategic(Value::Null),
             STRATEGIC => Content::Strategic(map(bytes)?),
             APPLY => Content::Apply(configuration(bytes, &mut repeats)?),
@@ -209,6 +213,18 @@ fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
     }
     // An operation that there is not cannot be carried out.
     super::operations::read(list).map_err(|_| patch_errors::rejected())
+}
+
+/// By RFC 7386 a list is taken as it stands. Upstream takes a null in its items for "no such member", too, and charts count on it.
+fn drop_nulls(patch: &mut Value, in_list: bool) {
+    match patch {
+        Value::Array(items) => items.iter_mut().for_each(|item| drop_nulls(item, true)),
+        Value::Object(members) => {
+            members.retain(|_, member| !(in_list && member.is_null()));
+            members.values_mut().for_each(|member| drop_nulls(member, in_list));
+        }
+        _ => {}
+    }
 }
 
 fn strategic(form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {

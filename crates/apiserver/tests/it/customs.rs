@@ -328,3 +328,32 @@ async fn what_scale_reads_fits_a_scale() {
         assert!(refused["message"].as_str().is_some_and(|said| said.contains(expected)), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn a_placeholder_is_no_authority() {
+    let h = Harness::start().await;
+    let (c, path) = (h.admin(), format!("{DEFINITIONS}/crontabs.stable.example.com"));
+    let with = |bundle: &str| {
+        let webhook =
+            json!({"conversionReviewVersions": ["v1"], "clientConfig": {"url": "https://a", "caBundle": bundle}});
+        let mut definition = definition();
+        definition["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": webhook});
+        definition
+    };
+    assert_eq!(c.post(DEFINITIONS, &with("Cg==")).await.0, 201);
+    until_that(&c, &path, |_, found| conditions(found).contains(&("Established", "False"))).await;
+    assert_eq!(c.get("/apis/stable.example.com").await.0, 404);
+    assert_eq!(c.patch(&path, "merge", &with(&h.ca_bundle())).await.0, 200);
+    until_that(&c, &path, |_, found| conditions(found).contains(&("Established", "True"))).await;
+    assert_eq!(c.get("/apis/stable.example.com").await.0, 200);
+    assert_eq!(c.patch(&path, "merge", &with("Cg==")).await.0, 422);
+}
+
+#[tokio::test]
+async fn a_null_in_an_item_of_a_merge_patch_is_no_member() {
+    let (_h, c) = defined().await;
+    assert_eq!(c.post(TABS, &json!({"metadata": {"name": "a"}})).await.0, 400, "it has to say what it is");
+    c.post(TABS, &tab("a", json!({"cron": "x"}))).await;
+    let patch = json!({"spec": {"ports": [{"name": "a", "gone": null}]}});
+    assert_eq!(c.patch(&format!("{TABS}/a?fieldValidation=Strict"), "merge", &patch).await.0, 200);
+}

@@ -2,16 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::ByteString;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionStatus,
 };
 use schema::custom::structural;
+use x509_parser::pem::Pem;
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{ErrorList, crd, immutable, spec, status, text};
+use crate::validation::{Error, ErrorList, crd, immutable, spec, status, text};
 
 const ESTABLISHED: &str = "Established";
+
+/// The `caBundle` of a conversion webhook, if it has no certificate: manifests have a placeholder there, for somebody to replace.
+pub fn unusable_bundle(definition: &CustomResourceDefinition) -> Option<&ByteString> {
+    let webhook = definition.spec.conversion.as_ref()?.webhook.as_ref()?;
+    let bundle = webhook.client_config.as_ref()?.ca_bundle.as_ref().filter(|bundle| !bundle.0.is_empty())?;
+    let is_usable = Pem::iter_from_buffer(&bundle.0).map_while(Result::ok).any(|block| block.parse_x509().is_ok());
+    (!is_usable).then_some(bundle)
+}
 
 pub struct Rules;
 
@@ -76,6 +86,11 @@ impl Strategy for Rules {
         crd::approval(new, &mut errs);
         crd::stored_versions(new, &mut errs);
         if is_established(old) {
+            if let Some(bundle) = unusable_bundle(new).filter(|_| unusable_bundle(old).is_none()) {
+                let path = spec().child("conversion").child("webhookClientConfig").child("caBundle");
+                let why = "unable to load root certificates: unable to parse bytes as PEM block";
+                errs.push(Error::invalid(&path, serde_json::json!(bundle), why));
+            }
             immutable(&new.spec.scope, &old.spec.scope, &spec().child("scope"), &mut errs);
             immutable(&new.spec.names.kind, &old.spec.names.kind, &spec().child("names").child("kind"), &mut errs);
         }

@@ -96,8 +96,10 @@ fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs:
 fn user_fault(name: &str) -> Option<String> {
     let (domain, user) = name.split_once('\\').unwrap_or(("", name));
     let is_dns = || names::dns_subdomain(&domain.to_lowercase()).is_empty();
-    let is_net_bios =
-        domain.len() <= 15 && !domain.starts_with('.') && !domain.contains(['/', ':', '*', '?', '"', '<', '>', '|']);
+    let is_net_bios = domain.len() <= 15
+        && !name.starts_with('\\')
+        && !domain.starts_with('.')
+        && !domain.contains(['/', ':', '*', '?', '"', '<', '>', '|']);
     let why = if name.contains(|c: char| c.is_ascii_control()) {
         "runAsUserName cannot contain control characters".to_owned()
     } else if user.contains('\\') {

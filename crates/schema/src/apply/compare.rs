@@ -41,7 +41,8 @@ type Found = [Branch; 3];
 /// `there`: whether each of them is, though it may have no value.
 fn visit(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_>) -> Found {
     let zero = |value: Option<&Value>| is_empty(value) || value.is_some_and(|v| *v == "" || *v == 0 || *v == false);
-    if there == [true; 2] && zero(old) && zero(new) {
+    let is_implied = old.is_none() && zero(new) || new.is_none() && zero(old);
+    if there == [true; 2] && (is_implied || is_empty(old) && is_empty(new)) {
         return Found::default();
     }
     let form = of.form([old, new]);

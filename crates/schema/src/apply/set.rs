@@ -77,11 +77,11 @@ impl<'a> Paths<'a> {
     }
 
     fn collect(self, path: &mut Vec<Element>, found: &mut Vec<Vec<Element>>) {
+        for (step, _) in self.steps().filter(|(_, below)| below.is_member()) {
+            found.push(path.iter().cloned().chain([Element::canonical(step)]).collect());
+        }
         for (step, below) in self.steps() {
             path.push(Element::canonical(step));
-            if below.is_member() {
-                found.push(path.clone());
-            }
             below.collect(path, found);
             path.pop();
         }
@@ -201,7 +201,7 @@ impl FieldSet {
         self.root().intersection(other.root())
     }
 
-    /// Every member, in order.
+    /// Every member, as upstream names them: at each place its own before those further down.
     pub fn paths(&self) -> Vec<Vec<Element>> {
         let mut found = Vec::new();
         self.root().collect(&mut Vec::new(), &mut found);

@@ -118,7 +118,7 @@ fn sets_are_added_and_taken_away() {
     assert!(below.is_empty());
     let path = [Element::field("a"), Element::field("b")];
     assert!(a.has(&path) && !a.has(&path[..0]) && !b.has(&path[..1]));
-    assert_eq!(a.paths().iter().map(|p| show(p)).collect::<Vec<_>>(), [".a", ".a.b", ".c"]);
+    assert_eq!(a.paths().iter().map(|p| show(p)).collect::<Vec<_>>(), [".a", ".c", ".a.b"]);
 }
 
 #[test]
@@ -457,4 +457,11 @@ fn what_is_owned_of_a_custom_resource() {
     let mut open = holding(holding(text()));
     open["x-kubernetes-preserve-unknown-fields"] = true.into();
     check(open, json!({"a": {"unknown": 1}}), json!({"f:a": {"f:unknown": {}}}));
+}
+
+#[test]
+fn one_zero_is_not_another() {
+    let [old, new] = [json!(0), json!("")].map(|zero| json!({"free": {"a": {"b": zero}, "z": zero}}));
+    let modified = Comparison::of(&old, &new, deployments().node()).modified.paths();
+    assert_eq!(modified.iter().map(|path| show(path)).collect::<Vec<_>>(), [".free.z", ".free.a.b"]);
 }

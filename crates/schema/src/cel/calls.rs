@@ -65,7 +65,7 @@ fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget)
     operands.iter().try_for_each(|operand| budget.weigh(operand))?;
     surcharge(name, operands, budget.spent() - before, budget)?;
     let own = quantity::call(name, operands).or_else(|| sum(name, operands));
-    let own = own.or_else(|| conversions::call(name, operands));
+    let own = own.or_else(|| conversions::call(name, operands)).or_else(|| out_of_range(name, operands));
     let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
     budget.weigh(&result).map(|()| result)
 }
@@ -75,6 +75,19 @@ fn sum(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     let ("sum", [Value::List(items)]) = (name, operands) else { return None };
     let [first @ (Value::Duration(_) | Value::Int(_) | Value::UInt(_)), rest @ ..] = &items[..] else { return None };
     Some(rest.iter().try_fold(first.clone(), |sum, item| sum + item.clone()))
+}
+
+/// A search that begins outside of its text.
+fn out_of_range(name: &str, operands: &[Value]) -> Option<ResolveResult> {
+    let ("indexOf" | "lastIndexOf", [Value::String(text), Value::String(part), Value::Int(from)]) = (name, operands)
+    else {
+        return None;
+    };
+    match usize::try_from(*from) {
+        _ if part.is_empty() => None,
+        Ok(from) => (from >= text.chars().count()).then_some(Ok(Value::Int(-1))),
+        Err(_) => Some(Err(fault(format!("index out of range: {from}")))),
+    }
 }
 
 /// For the functions whose work is not in proportion to the `weight` of their operands.

@@ -69,7 +69,7 @@ impl Operators<'_> {
             }),
             _ => match [a, b].map(|side| as_optional(side)?.value()) {
                 [Some(a), Some(b)] => self.equal(a, b),
-                _ => Ok(a == b),
+                _ => Ok(a == b || zero_like(a, b).as_ref() == Some(b) || zero_like(b, a).as_ref() == Some(a)),
             },
         }
     }

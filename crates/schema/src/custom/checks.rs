@@ -6,7 +6,7 @@ use api::ErrorList;
 use api::field::{Error, Path};
 use serde_json::{Map, Value};
 
-use super::place::{Checks, Limit, Place, Range};
+use super::place::{Checks, Limit, Others, Place, Range};
 use super::{embedded, formats, past};
 
 /// What is as it was in `old` is not looked at.
@@ -77,6 +77,9 @@ fn object(members: &Map<String, Value>, old: Option<&Value>, place: &Place, path
     for (name, member) in members {
         if let Some(of) = place.member(name) {
             errors.extend(check(member, old.and_then(|old| old.get(name)), of, &join(path, name)));
+        } else if matches!(place.others, Others::Forbidden) {
+            let why = format!("{} in body is a forbidden property", join(path, name));
+            errors.push(Error::invalid(&field(path), name.as_str(), &why));
         }
     }
 }

@@ -39,6 +39,8 @@ pub(super) enum Others {
     #[default]
     Unspecified,
     Any,
+    /// Not pruned, but refused.
+    Forbidden,
     Of(Box<Place>),
 }
 
@@ -93,7 +95,8 @@ impl Place {
         let others = match &schema.additional_properties {
             Some(JSONSchemaPropsOrBool::Schema(schema)) => Others::Of(Box::new(Self::new(schema, &below("*"))?)),
             Some(JSONSchemaPropsOrBool::Bool(true)) => Others::Any,
-            Some(JSONSchemaPropsOrBool::Bool(false)) | None => Others::Unspecified,
+            Some(JSONSchemaPropsOrBool::Bool(false)) => Others::Forbidden,
+            None => Others::Unspecified,
         };
         let items = match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(schema)) => Some(Box::new(Self::new(schema, &format!("{path}[*]"))?)),
@@ -123,7 +126,7 @@ impl Place {
     pub fn member(&self, name: &str) -> Option<&Self> {
         self.properties.get(name).or(match &self.others {
             Others::Of(others) => Some(others),
-            Others::Unspecified | Others::Any => None,
+            Others::Unspecified | Others::Any | Others::Forbidden => None,
         })
     }
 

@@ -65,7 +65,7 @@ fn keep(name: &str, member: &mut Value, place: Option<&Place>, preserves: bool, 
         walk(member, Some(of), false, path, taken);
         return true;
     }
-    if matches!(place.others, Others::Any) && !preserves {
+    if matches!(place.others, Others::Any | Others::Forbidden) && !preserves {
         walk(member, None, false, path, taken);
         return true;
     }

@@ -3,6 +3,7 @@
 
 mod bounds;
 mod costs;
+mod defaults;
 mod expression;
 mod lists;
 mod nested;
@@ -15,10 +16,9 @@ use api::field::{Error, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
-use serde_json::Value;
 
+use super::formats;
 use super::place::Place;
-use super::{checks, embedded, formats, prune};
 use crate::re2::Pattern;
 use costs::Costs;
 pub(crate) use expression::cost;
@@ -38,7 +38,7 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     walk.costs.check_total(path, walk.found);
     if found.is_empty() {
         match Place::root(root) {
-            Ok(place) => check_defaults(&place, root, path, &mut found),
+            Ok(place) => defaults::check(&place, root, path, &[], &mut found),
             Err(error) => found.push(Error::invalid(path, "", &error.to_string())),
         }
     }
@@ -149,6 +149,10 @@ impl Walk<'_> {
         if kind != "object" {
             self.found.push(Error::invalid(&path.child("type"), kind, "must be object"));
         }
+        if schema.x_kubernetes_embedded_resource == Some(true) {
+            let at = path.child("x-kubernetes-embedded-resource");
+            self.found.push(Error::forbidden(&at, "must not be used inside of resource meta"));
+        }
         let names = |name: &String| matches!(name.as_str(), "name" | "generateName");
         let narrow = schema.properties.iter().flatten().all(|(name, _)| names(name));
         let bare =
@@ -254,41 +258,4 @@ impl Walk<'_> {
             self.found.push(Error::required(&path.child("properties"), why));
         }
     }
-}
-
-/// A default is a value like any other, and complete. As upstream, those within a map's values are not looked at.
-fn check_defaults(place: &Place, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
-    if let Some(default) = place.default.as_ref().map(|default| &default.value) {
-        found.extend(check_default(default, place, &path.child("default")));
-    }
-    for (name, member) in schema.properties.iter().flatten() {
-        if let Some(place) = place.properties.get(name) {
-            check_defaults(place, member, &path.child("properties").key(name), found);
-        }
-    }
-    if let (Some(JSONSchemaPropsOrArray::Schema(items)), Some(place)) = (&schema.items, &place.items) {
-        check_defaults(place, items, &path.child("items"), found);
-    }
-}
-
-fn check_default(default: &Value, place: &Place, path: &Path) -> ErrorList {
-    // Metadata of any object is pruned when the default is used.
-    if prune::prune(&mut default.clone(), place).unknown.iter().any(|warning| !warning.contains("metadata.")) {
-        return ErrorList::from_iter([Error::invalid(path, default.clone(), "must not have unknown fields")]);
-    }
-    let mut errors = checks::check(default, None, place, "");
-    if place.embedded {
-        errors.extend(embedded::check(default, &Path::default()));
-    }
-    // An object is created with it, and may be updated without a change to it.
-    for old in [None, Some(default)] {
-        if errors.is_empty() {
-            errors = super::rules::check(default, old, place).errors;
-        }
-    }
-    let placed = |mut error: Error| {
-        error.path = if error.path.as_str().is_empty() { path.clone() } else { path.child(error.path.as_str()) };
-        error
-    };
-    errors.iter().cloned().map(placed).collect()
 }

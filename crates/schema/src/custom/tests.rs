@@ -50,7 +50,8 @@ fn unknown_fields_are_pruned_and_told() {
 
 #[test]
 fn strict_decoding_refuses() {
-    let text = r#"{"metadata": {"name": "a", "x": 1}, "spec": {"cron": "1", "cron": "2", "y": 1}}"#;
+    let text = r#"{"apiVersion": "stable.example.com/v1", "kind": "CronTab",
+        "metadata": {"name": "a", "x": 1}, "spec": {"cron": "1", "cron": "2", "y": 1}}"#;
     let error = cron_tab().decode_json(text.as_bytes(), FieldValidation::Strict).expect_err("refused").to_string();
     let cause =
         r#"strict decoding error: duplicate field "spec.cron", unknown field "metadata.x", unknown field "spec.y""#;
@@ -99,9 +100,9 @@ fn values_are_checked_in_upstreams_words() {
 
 #[test]
 fn whole_numbers_are_kept_as_such() {
-    let (read, _) = cron_tab()
-        .decode_json(br#"{"spec": {"replicas": 2.0, "any": [1.5, -3e2]}}"#, FieldValidation::Ignore)
-        .expect("fits");
+    let text = br#"{"apiVersion": "stable.example.com/v1", "kind": "CronTab",
+        "spec": {"replicas": 2.0, "any": [1.5, -3e2]}}"#;
+    let (read, _) = cron_tab().decode_json(text, FieldValidation::Ignore).expect("fits");
     assert_eq!(read["spec"].to_string(), r#"{"any":[1.5,-300],"replicas":2}"#);
 }
 

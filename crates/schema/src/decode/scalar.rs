@@ -122,6 +122,9 @@ fn time(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> {
         return Err(Refusal::Text(format!("json: cannot unmarshal {found} into Go value of type string")));
     };
     match go::parse_time(text, wanted == Scalar::MicroTime) {
+        Ok(time) if time.as_second() < meta::FIRST_SECOND => {
+            Err(Refusal::Text("a time is before the year 0".to_owned()))
+        }
         Ok(time) if wanted == Scalar::MicroTime => Ok(meta::format_micro_time(time).into()),
         Ok(time) => Ok(meta::format_time(time).into()),
         Err(text) => Err(Refusal::Text(text)),

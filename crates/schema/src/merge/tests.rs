@@ -29,6 +29,7 @@ fn maps_merge_by_field_and_null_deletes() {
         json!({"metadata": {"labels": {"b": null, "c": "3", "d": null}}}),
         json!({"metadata": {"labels": {"a": "1", "c": "3"}, "name": "x"}}),
     );
+    check(POD, json!({}), json!({"metadata": {"labels": {"$patch": "replace", "a": "1"}}}), json!({"metadata": {}}));
     check(POD, json!({"spec": {"a": 1}}), json!({"spec": null}), json!({}));
     check(POD, json!({}), json!({"spec": {"nodeName": "n", "tolerations": null}}), json!({"spec": {"nodeName": "n"}}));
 }

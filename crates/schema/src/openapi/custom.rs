@@ -113,7 +113,8 @@ fn place(dialect: Dialect, schema: &Map<String, Value>) -> Map<String, Value> {
 fn loosen(body: &mut Map<String, Value>) {
     JUNCTIONS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
     // One list without items makes kubectl refuse the whole document.
-    if body.remove("nullable") == Some(Value::Bool(true)) || is(body, PRESERVES) {
+    let is_scalar = body.get("type").is_some_and(|of| of != "object" && of != "array");
+    if body.remove("nullable") == Some(Value::Bool(true)) || is(body, PRESERVES) && !is_scalar {
         ["type", "items", "properties"].iter().for_each(|name| drop(body.remove(*name)));
     }
     let is_nullable = |name: &&Value| {

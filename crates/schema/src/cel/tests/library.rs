@@ -26,6 +26,8 @@ fn quantities_durations_and_formats() {
         "!format.dns1035LabelPrefix().validate('a-').hasValue() && format.byte().validate('aGk').hasValue()",
         Ok(true),
     );
+    check("[duration('1s')].filter(d, false).sum() == duration('0s') && 'oar'.lastIndexOf('a', 9) == -1", Ok(true));
+    check("'oar'.indexOf('a', -1) == 1", Err("index out of range: -1"));
     check("1 % 0 == 0", Err("modulus by zero"));
 }
 

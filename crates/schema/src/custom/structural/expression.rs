@@ -147,7 +147,7 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
     if resource && matches!(name, "apiVersion" | "kind") {
         return Some(Type::Unknown);
     }
-    if resource && name == "metadata" {
+    if resource && name == "metadata" && !declares_meta(schema) {
         return Some(Type::Metadata);
     }
     let plain = unescaped(name);
@@ -160,6 +160,15 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
         // Where fields are kept that nobody described, they can be asked for only by the object as a whole.
         _ => schema.type_.is_none().then_some(Type::Unknown),
     }
+}
+
+/// Rules see the metadata of a resource as it is declared, if all is declared that they would see anyway.
+fn declares_meta(resource: &JSONSchemaProps) -> bool {
+    let has = |of: &JSONSchemaProps, names: [&str; 2]| {
+        of.properties.as_ref().is_some_and(|fields| names.iter().all(|name| fields.contains_key(*name)))
+    };
+    let metadata = resource.properties.as_ref().and_then(|fields| fields.get("metadata"));
+    has(resource, ["apiVersion", "kind"]) && metadata.is_some_and(|of| has(of, ["name", "generateName"]))
 }
 
 /// Of a call, without its operands.

@@ -100,7 +100,9 @@ fn refusal(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, found: 
     if let Some(reason) = rule.reason.as_deref().filter(|reason| !REASONS.contains(reason)) {
         found.push(Error::not_supported(&path.child("reason"), reason, REASONS));
     }
-    if let Some(field) = rule.field_path.as_deref().filter(|field| below(schema, field).is_none()) {
+    if let Some(field) =
+        rule.field_path.as_deref().filter(|field| field.ends_with(['.', ' ']) || below(schema, field).is_none())
+    {
         found.push(Error::invalid(&path.child("fieldPath"), field, "must be a valid path"));
     }
 }

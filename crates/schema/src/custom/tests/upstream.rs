@@ -45,7 +45,23 @@ fn says(found: &str, expected: &str) {
 #[test]
 fn definitions() {
     let required = with(fields(json!({"a": with(of("integer"), "default", 1)})), "required", ["a"]);
+    let (text, inner) = (of("string"), |properties| with(resource(), "properties", properties));
+    let names = fields(json!({"name": text, "generateName": text, "namespace": text}));
+    let labelled = |key: &str| inner(json!({"metadata": with(of("object"), "default", json!({"labels": {key: ""}}))}));
     for (spec, expected) in [
+        (labelled("a"), ""),
+        (labelled("?"), "must result in valid metadata: metadata.labels"),
+        (inner(json!({"metadata": resource()})), "must not be used inside of resource meta"),
+        (
+            inner(json!({"metadata": fields(json!({"labels": map(with(of("string"), "default", "a"))}))})),
+            "object metadata",
+        ),
+        (
+            ruled(inner(json!({"kind": text, "apiVersion": text, "metadata": names})), "has(self.metadata.namespace)"),
+            "",
+        ),
+        (ruled(inner(json!({"metadata": names})), "has(self.metadata.namespace)"), "undefined field"),
+        (with(map(false.into()), "default", json!({"a": 1})), "a in body is a forbidden property"),
         (ruled(map(of("string")), "self.all(x, !self[x].startsWith('-'))"), ""),
         (ruled(map(of("string")), "self.all(x, x in ['a', 'b', 'c', 'd', 'e', 'f'])"), ""),
         (ruled(list(of("integer")), "self.all(x, x > 0)"), ""),
