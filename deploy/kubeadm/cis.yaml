@@ -5,6 +5,7 @@ apiServer:
   extraArgs:
   - {name: enable-admission-plugins, value: "AlwaysPullImages,DenyServiceExternalIPs,EventRateLimit"}
   - {name: admission-control-config-file, value: /usr/share/coxswain/admission.yaml}
+  - {name: service-account-extend-token-expiration, value: "false"}
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration

@@ -84,7 +84,7 @@ def main():
     socket, file = options.dir.resolve() / "kms.sock", options.dir.resolve() / "encryption.json"
     file.write_text(json.dumps(configuration(socket)))
     kms, shared = plugin(socket), ["--etcd-prefix=/both", f"--encryption-provider-config={file}"]
-    with servers.running(options, [*shared, "--storage-media-type=application/json"], shared) as both:
+    with servers.running(options, shared, shared) as both:
         results = dict(encryption(options, both))
     kms.stop(None)
     for what, is_read in results.items():

@@ -32,6 +32,7 @@ use crate::state::Api;
 pub use discovery::{Form, merge, merge_index};
 use local::{Step, Wanted};
 pub use proxy::forward;
+pub use remote::Known;
 use remote::Remote;
 pub use versions::{Aggregated, Versions};
 

@@ -13,13 +13,37 @@ use daemon::gates::Gates;
 use ipnet::IpNet;
 
 use crate::admission::Switches;
-use crate::authn::request_header;
+use crate::authn::{request_header, service_account};
+use crate::http::tls;
 use crate::{audit, authn, authz, store};
 
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
+const MAX_STREAMS: u32 = 250;
+const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
+/// docs/operations/migration.md says what is so instead.
+const SETTLED: &[(&str, &[&str])] = &[
+    ("apiserver-count", &[]),
+    ("audit-log-format", &["json"]),
+    ("audit-log-mode", &["blocking"]),
+    ("audit-log-version", &["audit.k8s.io/v1"]),
+    ("audit-webhook-mode", &["batch"]),
+    ("audit-webhook-version", &["audit.k8s.io/v1"]),
+    ("contention-profiling", &["false"]),
+    ("enable-aggregator-routing", &["true"]),
+    ("enable-garbage-collector", &["true"]),
+    ("enable-logs-handler", &["false"]),
+    ("enable-priority-and-fairness", &["true"]),
+    ("endpoint-reconciler-type", &["lease"]),
+    ("profiling", &["false"]),
+    ("service-account-lookup", &["true"]),
+    ("storage-backend", &["etcd3"]),
+    ("storage-media-type", &["application/json"]),
+    ("watch-cache", &["true"]),
+];
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kube-apiserver", version = daemon::VERSION, args_override_self = true, about = "The Kubernetes API server")]
+#[command(args = daemon::flags::settled(SETTLED))]
 pub struct Flags {
     #[command(flatten)]
     pub log: daemon::LogArgs,
@@ -43,22 +67,32 @@ pub struct Flags {
     /// CA of client certificates: common name is the user, organizations are its groups
     #[arg(long)]
     pub client_ca_file: PathBuf,
-    #[arg(long)]
-    pub tls_cert_file: PathBuf,
-    #[arg(long)]
-    pub tls_private_key_file: PathBuf,
+    #[command(flatten)]
+    pub tls: tls::Flags,
     #[arg(long, default_value_t = 6443)]
     pub secure_port: u16,
     #[arg(long, default_value = "0.0.0.0")]
     pub bind_address: IpAddr,
-    /// Where the cluster reaches this server; the bind address when that is a real one
+    /// Where the cluster reaches this server; the bind address when that is a real one, else that of the default route
     #[arg(long)]
     pub advertise_address: Option<IpAddr>,
+    /// Its name in the URL of the service accounts' keys, with or without a port; the advertised address when not given
+    #[arg(long)]
+    pub external_hostname: Option<http::uri::Authority>,
+    /// Requests at once on one connection; 0 is the default
+    #[arg(long, default_value_t = MAX_STREAMS)]
+    pub http2_max_streams_per_connection: u32,
+    /// Of each request over HTTP/2 to be the last on its connection, so that clients spread over the servers; at most 0.02
+    #[arg(long, default_value_t = 0.0)]
+    pub goaway_chance: f64,
     /// Client certificate for kubelets
-    #[arg(long)]
-    pub kubelet_client_certificate: PathBuf,
-    #[arg(long)]
-    pub kubelet_client_key: PathBuf,
+    #[arg(long, requires = "kubelet_client_key")]
+    pub kubelet_client_certificate: Option<PathBuf>,
+    #[arg(long, requires = "kubelet_client_certificate")]
+    pub kubelet_client_key: Option<PathBuf>,
+    /// Which of a node's addresses its kubelet is asked at: the first that it has
+    #[arg(long, value_delimiter = ',', default_values = ADDRESS_TYPES, value_parser = ADDRESS_TYPES)]
+    pub kubelet_preferred_address_types: Vec<String>,
     /// CA that signed the kubelets' serving certificates; the client CA when not given
     #[arg(long)]
     pub kubelet_certificate_authority: Option<PathBuf>,
@@ -69,18 +103,8 @@ pub struct Flags {
     pub proxy_client_key_file: Option<PathBuf>,
     #[command(flatten)]
     pub front_proxies: request_header::Flags,
-    /// Issuer of service account tokens; may be repeated, the first one signs
-    #[arg(long, required = true)]
-    pub service_account_issuer: Vec<String>,
-    /// Public keys that verify service account tokens
-    #[arg(long, required = true)]
-    pub service_account_key_file: Vec<PathBuf>,
-    /// Private key that signs service account tokens
-    #[arg(long)]
-    pub service_account_signing_key_file: PathBuf,
-    /// Audiences of the API; the issuer when not given
-    #[arg(long, value_delimiter = ',')]
-    pub api_audiences: Vec<String>,
+    #[command(flatten)]
+    pub accounts: service_account::Flags,
     /// Where the addresses of services come from: one range, or one of each IP family, the cluster's first family first
     #[arg(long, default_value = "10.96.0.0/12", value_delimiter = ',')]
     pub service_cluster_ip_range: Vec<IpNet>,
@@ -126,6 +150,12 @@ pub struct Flags {
     /// How long a request may take, watches and streams excepted
     #[arg(long, default_value = "1m", value_parser = duration)]
     pub request_timeout: Duration,
+    /// A watch that names no time of its own ends after this, or up to twice as late
+    #[arg(long, value_name = "SECONDS", default_value = "1800")]
+    pub min_request_timeout: std::num::NonZeroU32,
+    /// How long it serves on after SIGTERM while /readyz fails, for balancers to notice
+    #[arg(long, default_value = "0", value_parser = duration)]
+    pub shutdown_delay_duration: Duration,
     /// How long the server waits for requests in progress when it stops
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub shutdown_grace_period: Duration,
@@ -138,21 +168,21 @@ pub struct Config {
     pub store: store::Config,
     pub compaction_interval: Duration,
     pub client_ca: PathBuf,
-    pub cert: PathBuf,
-    pub key: PathBuf,
+    pub tls: tls::Flags,
     pub bind: SocketAddr,
     pub advertise: IpAddr,
-    pub kubelet_cert: PathBuf,
-    pub kubelet_key: PathBuf,
+    /// Host and port, as in a URL.
+    pub external: String,
+    pub max_streams: u32,
+    pub goaway_chance: f64,
+    /// Certificate and key.
+    pub kubelet_identity: Option<(PathBuf, PathBuf)>,
+    pub kubelet_address_types: Vec<String>,
     pub kubelet_ca: PathBuf,
     /// Certificate and key that API servers behind this one are shown.
     pub proxy_identity: Option<(PathBuf, PathBuf)>,
     pub front_proxies: Option<request_header::Rules>,
-    pub issuer: String,
-    pub audiences: Vec<String>,
-    /// (file name, PEM)
-    pub public_keys: Vec<(String, Vec<u8>)>,
-    pub signing_key: (String, Vec<u8>),
+    pub accounts: service_account::Flags,
     /// One or two.
     pub service_ranges: Vec<IpNet>,
     pub node_ports: (u16, u16),
@@ -169,6 +199,8 @@ pub struct Config {
     pub max_writes: usize,
     pub memory_ceiling_mib: Option<u64>,
     pub request_timeout: Duration,
+    pub min_watch_timeout: Duration,
+    pub shutdown_delay: Duration,
     pub grace_period: Duration,
     /// Every flag as it was given, or its default. Secrets are in files, never in flags.
     pub flags: BTreeMap<String, String>,
@@ -188,41 +220,32 @@ impl Flags {
         let store = self.store()?;
         let generic_workload = self.feature_gates.is_on(GENERIC_WORKLOAD);
         let serves_workloads = serves_workloads(&self.runtime_config, generic_workload)?;
-        let advertise = match self.advertise_address {
-            Some(address) if !address.is_unspecified() => address,
-            _ if !self.bind_address.is_unspecified() => self.bind_address,
-            _ => bail!("--advertise-address must be given when --bind-address is {}", self.bind_address),
-        };
+        let advertise = self.advertise()?;
         let service_ranges = service_ranges(&self.service_cluster_ip_range, advertise)?;
         ensure!(self.max_requests_inflight > 0, "--max-requests-inflight must be positive");
         ensure!(self.max_mutating_requests_inflight > 0, "--max-mutating-requests-inflight must be positive");
         ensure!(self.request_timeout > Duration::ZERO, "--request-timeout must be positive");
-        for file in
-            [&self.client_ca_file, &self.tls_cert_file, &self.tls_private_key_file, &self.kubelet_client_certificate]
-        {
-            read(file)?;
-        }
-        let issuer = self.service_account_issuer[0].clone();
-        let audiences =
-            if self.api_audiences.is_empty() { self.service_account_issuer.clone() } else { self.api_audiences };
-        let named = |file: &PathBuf| Ok((file.display().to_string(), read(file)?));
+        ensure!((0.0..=0.02).contains(&self.goaway_chance), "--goaway-chance must be between 0 and 0.02");
+        let external = match self.external_hostname {
+            Some(name) => format!("{}:{}", name.host(), name.port_u16().unwrap_or(self.secure_port)),
+            None => SocketAddr::new(advertise, self.secure_port).to_string(),
+        };
         Ok(Config {
             store,
             compaction_interval: self.etcd_compaction_interval,
             kubelet_ca: self.kubelet_certificate_authority.unwrap_or_else(|| self.client_ca_file.clone()),
             client_ca: self.client_ca_file,
-            cert: self.tls_cert_file,
-            key: self.tls_private_key_file,
+            tls: self.tls,
             bind: SocketAddr::new(self.bind_address, self.secure_port),
             advertise,
-            kubelet_cert: self.kubelet_client_certificate,
-            kubelet_key: self.kubelet_client_key,
+            external,
+            max_streams: Some(self.http2_max_streams_per_connection).filter(|most| *most > 0).unwrap_or(MAX_STREAMS),
+            goaway_chance: self.goaway_chance,
+            kubelet_identity: self.kubelet_client_certificate.zip(self.kubelet_client_key),
+            kubelet_address_types: self.kubelet_preferred_address_types,
             proxy_identity: self.proxy_client_cert_file.zip(self.proxy_client_key_file),
             front_proxies: self.front_proxies.validate()?,
-            issuer,
-            audiences,
-            public_keys: self.service_account_key_file.iter().map(named).collect::<anyhow::Result<_>>()?,
-            signing_key: named(&self.service_account_signing_key_file)?,
+            accounts: self.accounts,
             service_ranges,
             node_ports: self.service_node_port_range,
             authentication: self.authentication,
@@ -237,9 +260,23 @@ impl Flags {
             max_writes: self.max_mutating_requests_inflight,
             memory_ceiling_mib: self.memory_ceiling_mib,
             request_timeout: self.request_timeout,
+            min_watch_timeout: Duration::from_secs(self.min_request_timeout.get().into()),
+            shutdown_delay: self.shutdown_delay_duration,
             grace_period: self.shutdown_grace_period,
             flags: self.texts,
         })
+    }
+
+    /// No endpoint of a Service may be on the loopback, so that is taken only when there is nothing else.
+    fn advertise(&self) -> anyhow::Result<IpAddr> {
+        let bound = self.bind_address;
+        let routed = || daemon::flags::own_address(self.service_cluster_ip_range[0].addr().is_ipv6(), None);
+        match self.advertise_address {
+            Some(address) if !address.is_unspecified() => Ok(address),
+            _ if bound.is_unspecified() => routed().context("--advertise-address must be given"),
+            _ if bound.is_loopback() => Ok(routed().unwrap_or(bound)),
+            _ => Ok(bound),
+        }
     }
 
     fn store(&self) -> anyhow::Result<store::Config> {
@@ -271,19 +308,29 @@ fn text(arg: &Arg, matches: &ArgMatches) -> String {
     if matches!(arg.get_action(), ArgAction::Append) { format!("[{text}]") } else { text }
 }
 
+/// Nothing else can be switched, but `--runtime-config` may say how things are.
 fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<bool> {
-    let mut served = false;
-    for entry in runtime_config {
-        served = match entry.split_once('=').unwrap_or((entry, "true")) {
-            ("scheduling.k8s.io/v1alpha2", value @ ("true" | "false")) => value == "true",
-            _ => bail!("--runtime-config={entry}: only scheduling.k8s.io/v1alpha2 can be switched, by =true or =false"),
-        };
+    const VERSION: &str = "scheduling.k8s.io/v1alpha2";
+    let always: Vec<String> = api::resources::all().iter().map(api::table::Resource::api_version).collect();
+    let (mut by_name, mut as_alpha, mut with_all) = (None, None, false);
+    for entry in runtime_config.iter().filter(|entry| !entry.is_empty()) {
+        let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
+        let is_on: bool = value.parse().with_context(|| format!("--runtime-config={entry}"))?;
+        let is_served = always.iter().any(|version| name == version || name.starts_with(&format!("{version}/")));
+        match (name, is_on) {
+            (VERSION, _) => by_name = Some(is_on),
+            ("api/alpha", _) => as_alpha = Some(is_on),
+            ("api/all", true) => with_all = true,
+            ("api/beta", _) | ("api/ga" | "api/v1", true) => {}
+            _ if is_on == is_served && !name.starts_with("api/") => {}
+            _ => bail!("--runtime-config={entry}: only {VERSION} can be switched"),
+        }
     }
-    ensure!(gate || !served, "scheduling.k8s.io/v1alpha2 needs --feature-gates={GENERIC_WORKLOAD}=true");
-    Ok(served)
+    ensure!(gate || by_name != Some(true), "{VERSION} needs --feature-gates={GENERIC_WORKLOAD}=true");
+    Ok(gate && by_name.or(as_alpha).unwrap_or(with_all))
 }
 
-fn read(file: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn read(file: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
     let file = file.as_ref();
     std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
@@ -378,7 +425,9 @@ mod tests {
             assert!(got.contains(expected), "{extra:?}: {got}");
         };
         check(&["--authorization-mode=AlwaysAllow", "--advertise-address=10.0.0.1"], "AlwaysAllow is not supported");
-        check(&[], "--advertise-address must be given");
+        check(&["--profiling"], "[possible values: false]");
+        check(&["--advertise-address=10.0.0.1", "--goaway-chance=0.5"], "between 0 and 0.02");
+        check(&["--service-account-max-token-expiration=1m"], "between 1 hour");
         for (ranges, expected) in [
             ("10.0.0.0/31", "at least 4 addresses"),
             ("10.0.0.0/16,10.1.0.0/16", "one of each IP family"),
@@ -390,5 +439,20 @@ mod tests {
         check(&["--token-auth-file=x"], "unexpected argument");
         check(&["--advertise-address=10.0.0.1", "--requestheader-client-ca-file=/dev/null"], "username-headers");
         check(&["--advertise-address=10.0.0.1", "--etcd-prefix=/"], "--etcd-prefix");
+    }
+
+    #[test]
+    fn versions_may_be_asked_to_be_as_they_are() {
+        let check = |given: &str, expected: Option<bool>| {
+            let entries: Vec<String> = given.split(',').map(str::to_owned).collect();
+            assert_eq!(serves_workloads(&entries, true).ok(), expected, "{given}");
+        };
+        check("", Some(false));
+        check("apps/v1=true,batch/v1beta1=false", Some(false));
+        check("api/all=true", Some(true));
+        check("api/alpha=false,api/all=true", Some(false));
+        for refused in ["apps/v1=false", "apps/v1/deployments=false", "api/all=false", "batch/v1beta1", "v1=perhaps"] {
+            check(refused, None);
+        }
     }
 }

@@ -13,7 +13,7 @@ use schema::discovery::{self, Aggregated};
 use schema::{Schemas, openapi};
 use serde_json::{Value, json};
 
-use crate::aggregation::{self, Form};
+use crate::aggregation::{self, Form, Known, Versions};
 use crate::busy::apart;
 use crate::catalog::Catalog;
 use crate::http::reply::{JSON, Payload, Reply};
@@ -46,10 +46,21 @@ impl Document {
 /// Made on first use: a server at rest that nobody has asked holds none.
 #[derive(Default)]
 pub struct Documents {
+    discovery: Mutex<Arc<Discovery>>,
     openapi_v2: Mutex<Arc<V2>>,
     /// By path below `/openapi/v3/`.
     openapi_v3: OnceLock<(Document, HashMap<String, Document>)>,
     made: Arc<Mutex<Made>>,
+}
+
+/// Holds for as long as the APIServices, and what is known of their servers, are these.
+#[derive(Default)]
+struct Discovery {
+    versions: Arc<Versions>,
+    others: Vec<Arc<Known>>,
+    groups: OnceLock<Value>,
+    /// In each of its versions: of `/apis`, and of `/api`.
+    aggregated: [[OnceLock<Document>; 2]; 2],
 }
 
 #[derive(Default)]
@@ -84,10 +95,10 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
         ["version"] => Reply::ok(&version()),
         ["statusz"] => z_pages::statusz(api, request)?,
         ["flagz"] => z_pages::flagz(api, request)?,
-        ["api"] => discover(api, table, request, true),
-        ["apis"] => discover(api, table, request, false),
+        ["api"] => discover(api, &catalog, request, true),
+        ["apis"] => discover(api, &catalog, request, false),
         ["api", "v1"] => found(discovery::resources(table, "", "v1")),
-        ["apis", group] => found(discovery::group(&groups(api, table), group)),
+        ["apis", group] => found(discovery::group(catalog.documents.discovery(api).groups(table), group)),
         ["apis", group, version] => found(discovery::resources(table, group, version)),
         ["openapi", "v2"] => openapi_v2(api, &catalog, request),
         ["openapi", "v3"] => openapi_v3(api, &catalog, request),
@@ -139,7 +150,7 @@ fn index(api: &Api, catalog: &Catalog) -> Value {
         "/api/v1".to_owned(),
         "/apis".to_owned(),
     ];
-    for group in groups(api, &catalog.table)["groups"].as_array().into_iter().flatten() {
+    for group in catalog.documents.discovery(api).groups(&catalog.table)["groups"].as_array().into_iter().flatten() {
         let text = |value: &Value| format!("/apis/{}", value.as_str().unwrap_or_default());
         paths.push(text(&group["name"]));
         paths.extend(group["versions"].as_array().into_iter().flatten().map(|version| text(&version["groupVersion"])));
@@ -170,7 +181,8 @@ fn version() -> Value {
 }
 
 /// `/api` and `/apis`, aggregated when the client takes that.
-fn discover(api: &Api, table: &Table, request: &Request, legacy: bool) -> Reply {
+fn discover(api: &Api, catalog: &Catalog, request: &Request, legacy: bool) -> Reply {
+    let known = catalog.documents.discovery(api);
     let accept: String = request.header("accept").split_whitespace().collect();
     let shapes = [("v=v2", Aggregated::V2, AGGREGATED_V2), ("v=v2beta1", Aggregated::V2Beta1, AGGREGATED_V2_BETA1)];
     for clause in accept.split(',') {
@@ -180,35 +192,43 @@ fn discover(api: &Api, table: &Table, request: &Request, legacy: bool) -> Reply 
         {
             continue;
         }
-        if let Some((_, shape, content_type)) = shapes.iter().find(|(version, ..)| parts.contains(version)) {
-            let mut groups = discovery::aggregated(table, legacy, *shape);
-            if !legacy {
-                merge(api, &mut groups["items"], Form::Aggregated);
-            }
-            let document = Document::json(&groups);
-            let mut reply = self::document(request, &document, None);
+        if let Some(nth) = shapes.iter().position(|(version, ..)| parts.contains(version)) {
+            let (_, shape, content_type) = &shapes[nth];
+            let document = known.aggregated[nth][usize::from(legacy)].get_or_init(|| {
+                let mut groups = discovery::aggregated(&catalog.table, legacy, *shape);
+                if !legacy {
+                    known.merge(&mut groups["items"], Form::Aggregated);
+                }
+                Document::json(&groups)
+            });
+            let mut reply = self::document(request, document, None);
             reply.content_type = HeaderValue::from_static(content_type);
             return reply.with(header::VARY, HeaderValue::from_static("Accept"));
         }
     }
-    let value = if legacy {
-        discovery::core_versions(&std::net::SocketAddr::new(api.config.advertise, api.config.bind.port()).to_string())
+    let reply = if legacy {
+        let own = std::net::SocketAddr::new(api.config.advertise, api.config.bind.port());
+        Reply::ok(&discovery::core_versions(&own.to_string()))
     } else {
-        groups(api, table)
+        Reply::ok(known.groups(&catalog.table))
     };
-    Reply::ok(&value).with(header::VARY, HeaderValue::from_static("Accept"))
+    reply.with(header::VARY, HeaderValue::from_static("Accept"))
 }
 
-fn merge(api: &Api, groups: &mut Value, form: Form) {
-    if let Some(groups) = groups.as_array_mut() {
-        aggregation::merge(groups, form, &api.aggregated.versions());
+impl Discovery {
+    fn merge(&self, groups: &mut Value, form: Form) {
+        if let Some(groups) = groups.as_array_mut() {
+            aggregation::merge(groups, form, &self.versions);
+        }
     }
-}
 
-fn groups(api: &Api, table: &Table) -> Value {
-    let mut list = discovery::groups(table);
-    merge(api, &mut list["groups"], Form::Plain);
-    list
+    fn groups(&self, table: &Table) -> &Value {
+        self.groups.get_or_init(|| {
+            let mut list = discovery::groups(table);
+            self.merge(&mut list["groups"], Form::Plain);
+            list
+        })
+    }
 }
 
 /// The index of the documents; most of the time this server's own is all there is.
@@ -264,9 +284,9 @@ pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> R
 }
 
 fn openid(api: &Api) -> Value {
-    let issuer = api.tokens.issuer();
-    let jwks =
-        format!("https://{}/openid/v1/jwks", std::net::SocketAddr::new(api.config.advertise, api.config.bind.port()));
+    let issuer = &api.tokens.issuers()[0];
+    let here = || format!("https://{}/openid/v1/jwks", api.config.external);
+    let jwks = api.config.accounts.jwks_uri.clone().unwrap_or_else(here);
     json!({
         "issuer": issuer,
         "jwks_uri": jwks,
@@ -282,9 +302,19 @@ impl Documents {
         Self { made: self.made.clone(), ..Self::default() }
     }
 
+    fn discovery(&self, api: &Api) -> Arc<Discovery> {
+        let versions = api.aggregated.versions();
+        let others: Vec<_> = versions.remotes().map(|remote| remote.known()).collect();
+        let mut known = self.discovery.lock();
+        if !Arc::ptr_eq(&known.versions, &versions) || !are_the_same(&known.others, &others) {
+            *known = Arc::new(Discovery { versions, others, ..Discovery::default() });
+        }
+        known.clone()
+    }
+
     fn openapi_v2(&self, others: Vec<Arc<openapi::Foreign>>) -> Arc<V2> {
         let mut known = self.openapi_v2.lock();
-        if !known.others.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr)) {
+        if !are_the_same(&known.others, &others) {
             *known = Arc::new(V2 { others, ..V2::default() });
         }
         known.clone()
@@ -307,8 +337,7 @@ impl Documents {
         let rows: Vec<Arc<Resource>> = catalog.table.of(group, version).cloned().collect();
         let path = openapi::document_path(group, version);
         if let Some((before, document)) = self.made.lock().get(&path)
-            && before.len() == rows.len()
-            && before.iter().zip(&rows).all(|(before, row)| Arc::ptr_eq(before, row))
+            && are_the_same(before, &rows)
         {
             return document.clone();
         }
@@ -316,6 +345,10 @@ impl Documents {
         self.made.lock().insert(path, (rows, document.clone()));
         document
     }
+}
+
+fn are_the_same<T>(some: &[Arc<T>], others: &[Arc<T>]) -> bool {
+    some.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr))
 }
 
 /// Making one takes long, and so does waiting for whoever makes it: other requests go on meanwhile.

@@ -66,8 +66,12 @@ impl Metrics {
         self.store.of([operation.into(), row.group.clone(), row.plural.clone()]).observe(begun.elapsed().as_secs_f64());
     }
 
-    pub fn store_size(&self, bytes: i64) {
-        self.store_size.of(["etcd-0".into()]).set(bytes);
+    /// A store that does not say has no series.
+    pub fn store_size(&self, bytes: Option<i64>) {
+        match bytes {
+            Some(bytes) => _ = self.store_size.of(["etcd-0".into()]).set(bytes),
+            None => self.store_size.family.clear(),
+        }
     }
 
     pub fn unavailable(&self, service: &str, reason: &'static str) {

@@ -28,6 +28,10 @@ pub fn encode(object: &Value) -> Vec<u8> {
     out.push(b'}');
     members(&mut out, object.iter().filter(|(k, _)| !matches!(k.as_str(), "kind" | "apiVersion" | "metadata")), false);
     out.push(b'}');
+    // Upstream's server hands the data on as it is stored, and its controllers compare bytes.
+    if out.starts_with(b"{\"kind\":\"ControllerRevision\"") {
+        return protobuf::escaped(&String::from_utf8_lossy(&out)).into_owned().into();
+    }
     out
 }
 
@@ -247,5 +251,10 @@ mod tests {
         let (frame, body) = frame(EventType::Added, &stored, 5);
         assert_eq!(frame, reframe(EventType::Added, &body));
         assert_eq!(at_revision(&body, 12), with_revision(&stored, 12));
+    }
+
+    #[test]
+    fn a_controllers_revision_is_written_as_in_go() {
+        assert!(encode(&json!({"kind": "ControllerRevision", "data": "a&b"})).ends_with(br#""a\u0026b"}"#));
     }
 }

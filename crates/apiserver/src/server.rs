@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use daemon::CancellationToken;
 use daemon::health::Health;
-use daemon::tls::{self, ClientAuth, ReloadingCert};
+use daemon::tls::{self, ReloadingCert};
 use daemon::trust::ClientTrust;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -19,7 +19,7 @@ use crate::admission::dynamic::Registered;
 use crate::admission::ledger::Ledger;
 use crate::aggregation::{self, Aggregated};
 use crate::authn::request_header::FrontProxies;
-use crate::authn::service_account::Keys;
+use crate::authn::service_account::Tokens;
 use crate::authz::{Authorizer, reconcile};
 use crate::cache::Caches;
 use crate::catalog::Catalog;
@@ -30,7 +30,7 @@ use crate::http::chain::Chain;
 use crate::http::porch::Porch;
 use crate::http::serve;
 use crate::metrics::{Metrics, Standing};
-use crate::network::{Services, kubernetes};
+use crate::network::{Services, addresses, kubernetes};
 use crate::proxy::{AnyCertificate, Backend};
 use crate::rest::turns::Turns;
 use crate::state::Api;
@@ -62,11 +62,12 @@ struct Checks {
 
 impl Server {
     /// Needs a runtime; binds nothing.
-    pub async fn build(config: Config, stop: CancellationToken) -> anyhow::Result<Self> {
-        let cert = ReloadingCert::load(&config.cert, &config.key).context("loading the serving certificate")?;
+    pub async fn build(config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
+        let stop = after(config.shutdown_delay, &leaving);
         let clients = ClientTrust::load(&config.client_ca).context("loading the authorities of clients")?;
-        let tls =
-            tls::server_config(cert, ClientAuth::Requested(&clients), &["h2", "http/1.1"]).context("setting up TLS")?;
+        let service = addresses::bounds(config.service_ranges[0]).map(|(first, _)| first);
+        let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
+        let tls = config.tls.build(&clients, &addresses).context("setting up TLS")?;
         let backend = backend(&config).context("setting up the kubelet client")?;
         let identity = config.proxy_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose();
         let identity = identity.context("loading the certificate for other API servers")?;
@@ -76,17 +77,12 @@ impl Server {
         let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
         let store = Store::connect(&config.store, &catalog).await.context("setting up the store")?;
         let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone());
-        let keys = Keys {
-            issuer: config.issuer.clone(),
-            audiences: config.audiences.clone(),
-            public: config.public_keys.clone(),
-            signing: config.signing_key.clone(),
-        };
-        let tokens = Arc::new(keys.load(caches.clone()).context("loading the service account keys")?);
+        let health = Health::new();
+        let tokens = Tokens::load(&config.accounts, caches.clone(), health.metrics());
+        let tokens = Arc::new(tokens.context("loading the service account keys")?);
         let authorizer = Authorizer::new(&caches, &config.authorization).context("setting up authorization")?;
         let registered = Registered::new(&caches).context("the resource table has no kinds of admission")?;
         let services = Services::new(&config.service_ranges, config.node_ports);
-        let health = Health::new();
         let metrics = Metrics::register(health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
@@ -117,6 +113,7 @@ impl Server {
             ledger: Ledger::default(),
             aggregated: Aggregated::new(identity),
             metrics,
+            leaving,
             stop,
         });
         let started = Arc::new(Checks { store: Mutex::new(Some("not reached yet".to_owned())), ..Checks::default() });
@@ -140,7 +137,7 @@ impl Server {
         let (stop, grace) = (api.stop.clone(), api.config.grace_period);
         let serving = async {
             let served = serve::run(listener, self.tls, chain, stop, grace).await;
-            served.inspect_err(|_| api.stop.cancel()).context("cannot accept connections")
+            served.inspect_err(|_| api.leaving.cancel()).context("cannot accept connections")
         };
         let (served, ()) = tokio::join!(serving, kubernetes::leave(&api));
         daemon::notify::stopping();
@@ -156,9 +153,21 @@ impl Server {
     }
 }
 
+/// Cancelled so long after another.
+fn after(delay: Duration, first: &CancellationToken) -> CancellationToken {
+    let (first, later) = (first.clone(), CancellationToken::new());
+    let due = later.clone();
+    tokio::spawn(async move {
+        first.cancelled().await;
+        tokio::time::sleep(delay).await;
+        due.cancel();
+    });
+    later
+}
+
 fn backend(config: &Config) -> Result<Backend, tls::Error> {
-    let identity = ReloadingCert::load(&config.kubelet_cert, &config.kubelet_key)?;
-    let kubelet = tls::client_config(&config.kubelet_ca, Some(identity))?;
+    let identity = config.kubelet_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose()?;
+    let kubelet = tls::client_config(&config.kubelet_ca, identity)?;
     let verifier = Arc::new(AnyCertificate(tls::provider()));
     let unverified = rustls::ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()?
@@ -176,16 +185,18 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
         if *known.bootstrapped.lock() { Ok(()) } else { Err("not finished".to_owned()) }
     });
     let caches = api.caches.clone();
-    api.health.ready("informer-sync", move || if caches.is_loaded() { Ok(()) } else { Err("not loaded".to_owned()) });
+    api.health.ready("informer-sync", move || {
+        caches.check_following()?;
+        if caches.is_loaded() { Ok(()) } else { Err("not loaded".to_owned()) }
+    });
     if api.config.store.encryption.is_some() {
         let encryption = api.store.encryption.clone();
         api.health.ready("kms-providers", move || encryption.health());
     }
-    let stop = api.stop.clone();
-    api.health.ready(
-        "shutdown",
-        move || if stop.is_cancelled() { Err("process is shutting down".to_owned()) } else { Ok(()) },
-    );
+    let leaving = api.leaving.clone();
+    api.health.ready("shutdown", move || {
+        if leaving.is_cancelled() { Err("process is shutting down".to_owned()) } else { Ok(()) }
+    });
 }
 
 async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
@@ -239,7 +250,7 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
         ready,
         aggregation::keep(api.clone(), stop.clone()),
         aggregation::authentication::keep(&api, stop.clone()),
-        kubernetes::keep(&api, stop.clone()),
+        kubernetes::keep(&api, api.leaving.clone()),
         crate::presence::keep(&api, stop.clone()),
         kubernetes::keep_addresses(&api, stop.clone()),
         reconcile::keep_aggregated(api.clone(), stop)

@@ -49,6 +49,8 @@ pub struct Api {
     pub webhooks: Clients,
     pub ledger: Ledger,
     pub aggregated: Aggregated,
+    /// Cancelled when the server is told to stop, which may be a while before it does.
+    pub leaving: CancellationToken,
     /// Cancelled when the server drains: watches end then.
     pub stop: CancellationToken,
 }
@@ -69,7 +71,8 @@ impl Api {
         if self.knows_customs() {
             return Ok(());
         }
-        Err(ApiError::service_unavailable("the server is starting: custom resources are not served yet"))
+        Err(ApiError::service_unavailable("the server is starting: custom resources are not served yet")
+            .with_retry_after(1))
     }
 
     pub fn cache(&self, kind: &Kind) -> Option<Arc<Cache>> {

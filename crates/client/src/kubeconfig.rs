@@ -92,6 +92,12 @@ struct User {
     token_file: Option<PathBuf>,
 }
 
+/// What a user shows a server.
+pub struct Credentials {
+    pub identity: Option<CertifiedKey>,
+    pub token: Option<String>,
+}
+
 /// What the current context says.
 #[derive(Clone, Debug)]
 pub struct Kubeconfig {
@@ -134,8 +140,7 @@ pub fn read(path: &Path) -> Result<Kubeconfig, Error> {
 
 /// The same for a server that need not have an authority of its own.
 pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
-    let text = std::fs::read_to_string(path).map_err(|e| Error::Read(path.to_owned(), e))?;
-    let file: File = daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), e.to_string()))?;
+    let file = parse(path)?;
     let invalid = |why: String| Error::Invalid(path.to_owned(), why);
     let context = file.contexts.iter().find(|c| c.name == file.current_context);
     let context =
@@ -153,26 +158,33 @@ pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
 
     let mut sources = Sources { base: path.parent().unwrap_or(Path::new(".")), files: vec![path.to_owned()] };
     let ca = sources.pem(cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
-    let cert = sources.pem(user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
-    let key = sources.pem(user.client_key_data.as_deref(), user.client_key.as_deref());
     let ca = ca.map_err(|e| invalid(format!("certificate-authority: {e}")))?;
     let ca = ca.as_deref().map(certificates).transpose().map_err(|e| invalid(format!("certificate-authority: {e}")))?;
-    let cert = cert.map_err(|e| invalid(format!("client-certificate: {e}")))?;
-    let key = key.map_err(|e| invalid(format!("client-key: {e}")))?;
-    let token = sources.pem(None, user.token_file.as_deref()).map_err(|e| invalid(format!("tokenFile: {e}")))?;
+    let Credentials { identity, token } = sources.credentials(user).map_err(invalid)?;
     Ok(Kubeconfig {
         server,
         namespace: context.namespace.clone().unwrap_or_else(|| "default".to_owned()),
         ca: ca.unwrap_or_default(),
         others: others(cluster).map_err(|e| invalid(format!("the extension {SERVERS}: {e}")))?,
-        identity: match (cert, key) {
-            (Some(cert), Some(key)) => Some(identity(&cert, &key).map_err(invalid)?),
-            (None, None) => None,
-            _ => return Err(invalid("client-certificate and client-key belong together".into())),
-        },
-        token: user.token.clone().or(token.map(|token| String::from_utf8_lossy(&token).trim().to_owned())),
+        identity,
+        token,
         files: sources.files,
     })
+}
+
+/// All users of a file by their names, whatever its contexts say.
+pub fn read_users(path: &Path) -> Result<Vec<(String, Credentials)>, Error> {
+    let mut sources = Sources { base: path.parent().unwrap_or(Path::new(".")), files: Vec::new() };
+    let read = |NamedUser { name, user }| match sources.credentials(&user) {
+        Ok(credentials) => Ok((name, credentials)),
+        Err(why) => Err(Error::Invalid(path.to_owned(), format!("user {name:?}: {why}"))),
+    };
+    parse(path)?.users.into_iter().map(read).collect()
+}
+
+fn parse(path: &Path) -> Result<File, Error> {
+    let text = std::fs::read_to_string(path).map_err(|e| Error::Read(path.to_owned(), e))?;
+    daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), e.to_string()))
 }
 
 fn others(cluster: &Cluster) -> serde_json::Result<Vec<SocketAddr>> {
@@ -186,6 +198,22 @@ struct Sources<'a> {
 }
 
 impl Sources<'_> {
+    fn credentials(&mut self, user: &User) -> Result<Credentials, String> {
+        let cert = self.pem(user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
+        let key = self.pem(user.client_key_data.as_deref(), user.client_key.as_deref());
+        let cert = cert.map_err(|e| format!("client-certificate: {e}"))?;
+        let key = key.map_err(|e| format!("client-key: {e}"))?;
+        let token = self.pem(None, user.token_file.as_deref()).map_err(|e| format!("tokenFile: {e}"))?;
+        Ok(Credentials {
+            identity: match (cert, key) {
+                (Some(cert), Some(key)) => Some(identity(&cert, &key)?),
+                (None, None) => None,
+                _ => return Err("client-certificate and client-key belong together".into()),
+            },
+            token: user.token.clone().or(token.map(|token| String::from_utf8_lossy(&token).trim().to_owned())),
+        })
+    }
+
     /// Inline data wins over a file, as in kubectl.
     fn pem(&mut self, data: Option<&str>, file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
         if let Some(data) = data.filter(|d| !d.is_empty()) {

@@ -16,9 +16,20 @@ use crate::controllers::ONLY_BY_NAME;
 use crate::controllers::certificate::Authority;
 use crate::signer::Signer;
 
+/// No cloud is told the cluster's name, and no front proxy is believed on the port of health and metrics.
+const SETTLED: &[(&str, &[&str])] = &[
+    ("cloud-provider", &["", "external"]),
+    ("cluster-name", &[]),
+    ("configure-cloud-routes", &["false"]),
+    ("leader-elect-resource-lock", &["leases"]),
+    ("profiling", &["false"]),
+    ("requestheader-client-ca-file", &[]),
+];
+
 /// Kubernetes' controllers: they watch the state of the cluster and move it towards what was asked for
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::VERSION, args_override_self = true)]
+#[command(args = daemon::flags::settled(SETTLED))]
 pub struct Args {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]

@@ -27,9 +27,9 @@ impl Signer {
     /// Fails on a key that cannot sign, so that no Secret waits in vain.
     pub fn load(pem: &[u8]) -> Result<Self, Error> {
         let rsa = EncodingKey::from_rsa_pem(pem).map(|key| Self { algorithm: Algorithm::RS256, key });
+        let ecdsa = || EncodingKey::from_ec_pem(pki::key::pkcs8(pem).ok()?.as_bytes()).ok();
         let signer =
-            rsa.or_else(|_| EncodingKey::from_ec_pem(pem).map(|key| Self { algorithm: Algorithm::ES256, key }));
-        let signer = signer.map_err(|_| Error::Key)?;
+            rsa.ok().or_else(|| Some(Self { algorithm: Algorithm::ES256, key: ecdsa()? })).ok_or(Error::Key)?;
         signer.sign(&json!({})).map(|_| signer)
     }
 

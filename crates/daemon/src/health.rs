@@ -82,7 +82,7 @@ impl Health {
         self.inner.live.write().insert(name.to_owned(), Arc::new(check));
     }
 
-    /// Counts for `/readyz` only.
+    /// Counts for `/readyz`. One named `poststarthook/...` also counts for `/healthz`, by which older tools await a start.
     pub fn ready(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.ready.write().insert(name.to_owned(), Arc::new(check));
     }
@@ -157,9 +157,8 @@ impl Health {
         let excluded: Vec<String> = excluded.map(|name| name.replace("%2F", "/")).collect();
         let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
         checks.extend(self.inner.live.read().clone());
-        if endpoint == "readyz" {
-            checks.extend(self.inner.ready.read().clone());
-        }
+        let counts = |name: &str| endpoint == "readyz" || endpoint == "healthz" && name.starts_with("poststarthook/");
+        checks.extend(self.inner.ready.read().clone().into_iter().filter(|(name, _)| counts(name)));
         let (mut report, mut failed) = (String::new(), false);
         for (name, check) in checks {
             if excluded.contains(&name) {

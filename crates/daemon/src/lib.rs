@@ -5,6 +5,7 @@
 
 pub mod config;
 mod direct;
+pub mod flags;
 pub mod gates;
 pub mod health;
 pub mod join;

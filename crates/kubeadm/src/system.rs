@@ -1,7 +1,6 @@
 //! What is asked of the host itself: programs, its name and address, time, mounts, and the runtime's pods.
 
 use std::ffi::{OsStr, OsString};
-use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -50,19 +49,6 @@ pub(crate) fn until<T>(patience: Duration, mut attempt: impl FnMut() -> anyhow::
 
 pub(crate) fn hostname() -> anyhow::Result<String> {
     Ok(nix::unistd::gethostname().context("cannot read the host's name")?.to_string_lossy().to_lowercase())
-}
-
-/// The address of that family that packets for `host:port` would come from, or else those for far away; none is sent.
-pub(crate) fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAddr> {
-    // Addresses that are nobody's (RFC 3849, RFC 5737), and so behind the default route.
-    let (any, far_away) = if is_ipv6 { ("[::]:0", "[2001:db8::1]:9") } else { ("0.0.0.0:0", "203.0.113.1:9") };
-    let socket = UdpSocket::bind(any)?;
-    let others = towards.into_iter().chain([far_away]).flat_map(|other| other.to_socket_addrs().into_iter().flatten());
-    let connected = others.filter(|other| other.is_ipv6() == is_ipv6).any(|other| socket.connect(other).is_ok());
-    let own = socket.local_addr()?.ip();
-    let is_local = matches!(own, IpAddr::V6(own) if own.is_unicast_link_local());
-    ensure!(connected && !is_local, "this host has no default route of {}", if is_ipv6 { "IPv6" } else { "IPv4" });
-    Ok(own)
 }
 
 pub(crate) fn runtime_version(socket: &str) -> anyhow::Result<String> {

@@ -8,7 +8,7 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 
-use crate::{Error, inspect};
+use crate::{Error, inspect, key};
 
 /// Authorities live ten years, leaves one, as kubeadm's do.
 pub const AUTHORITY_LIFETIME: SignedDuration = SignedDuration::from_hours(10 * 365 * 24);
@@ -28,7 +28,7 @@ impl Pair {
     pub fn is_matched(&self) -> bool {
         let is_of =
             |key: KeyPair| inspect::facts(&self.cert_pem).is_ok_and(|facts| facts.public_key == key.public_key_raw());
-        KeyPair::from_pem(&self.key_pem).map_or(true, is_of)
+        key::private(self.key_pem.as_bytes()).map_or(true, is_of)
     }
 }
 
@@ -97,7 +97,7 @@ impl Authority {
 
     /// While one authority takes over from another there are several certificates; the key's own counts.
     pub fn load(pair: &Pair) -> Result<Self, Error> {
-        let key = KeyPair::from_pem(&pair.key_pem)?;
+        let key = key::private(pair.key_pem.as_bytes())?;
         let is_own = |pem: &&str| inspect::facts(pem).is_ok_and(|facts| facts.public_key == key.public_key_raw());
         let cert_pem = inspect::each(&pair.cert_pem).find(is_own).ok_or(Error::Unpaired)?.to_owned();
         let issuer = Issuer::from_ca_cert_pem(&cert_pem, key)?;

@@ -6,6 +6,7 @@
 
 pub mod authority;
 pub mod inspect;
+pub mod key;
 pub mod kubeconfig;
 pub mod layout;
 pub mod request;
@@ -24,6 +25,8 @@ pub enum Error {
     Parse(String),
     #[error("not a certificate request: {0}")]
     Request(String),
+    #[error("not a key in PEM: RSA of 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519")]
+    Key,
     #[error("the key belongs to none of the certificates")]
     Unpaired,
     #[error("the time is out of the range of X.509")]

@@ -17,6 +17,7 @@ const GANG_SCHEDULING: &str = "GangScheduling";
 /// The Kubernetes scheduler: finds a node for every pod that has none
 #[derive(Debug, Parser)]
 #[command(name = "kube-scheduler", version = daemon::VERSION, args_override_self = true)]
+#[command(args = daemon::flags::settled(&[("leader-elect-resource-lock", &["leases"]), ("profiling", &["false"])]))]
 pub struct Flags {
     /// The path to the configuration file (KubeSchedulerConfiguration v1)
     #[arg(long)]

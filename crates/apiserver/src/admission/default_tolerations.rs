@@ -1,21 +1,21 @@
-//! DefaultTolerationSeconds: a pod stays five minutes on a node that has become unreachable or not ready, unless it
+//! DefaultTolerationSeconds: a pod stays for a while on a node that has become unreachable or not ready, unless it
 //! says otherwise.
 
 use serde_json::{Value, json};
 
 use super::{Attributes, Operation};
 
-const SECONDS: i64 = 300;
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 pub fn admit(a: &Attributes<'_>, object: &mut Value) {
     // On update too: a manifest that is applied again does not carry what was added here.
     if a.is(Operation::Create, "pods") || a.is(Operation::Update, "pods") {
-        add(object);
+        let flags = &a.api.config.admission;
+        add(object, [flags.default_not_ready_toleration_seconds, flags.default_unreachable_toleration_seconds]);
     }
 }
 
-fn add(pod: &mut Value) {
+fn add(pod: &mut Value, seconds: [i64; 2]) {
     let given: Vec<Value> = pod.pointer("/spec/tolerations").and_then(Value::as_array).cloned().unwrap_or_default();
     let covered = |taint: &str| {
         given.iter().any(|t| {
@@ -25,8 +25,9 @@ fn add(pod: &mut Value) {
     };
     let added: Vec<Value> = TAINTS
         .iter()
-        .filter(|taint| !covered(taint))
-        .map(|taint| json!({"key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": SECONDS}))
+        .zip(seconds)
+.filter(|(taint, _)| !covered(taint))
+        .map(|(taint, seconds)| json!({"key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}))
         .collect();
     if !added.is_empty() && pod.get("spec").is_some_and(Value::is_object) {
         pod["spec"]["tolerations"] = given.into_iter().chain(added).collect();
@@ -39,7 +40,7 @@ mod tests {
 
     fn check(tolerations: Value, expected: usize) {
         let mut pod = json!({"spec": {"tolerations": tolerations}});
-        add(&mut pod);
+        add(&mut pod, [300; 2]);
         assert_eq!(pod["spec"]["tolerations"].as_array().map_or(0, Vec::len), expected);
     }
 

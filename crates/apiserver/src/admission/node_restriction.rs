@@ -213,7 +213,7 @@ fn check_status(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
 fn check_claim(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     let rest = |claim: &Value| {
         let mut claim = claim.clone();
-        meta::metadata_mut(&mut claim).remove("managedFields");
+        meta::metadata_mut(&mut claim).retain(|name, _| name != "managedFields" && name != "resourceVersion");
         RESIZING.iter().for_each(|field| claim["status"][field] = Value::Null);
         claim
     };

@@ -10,11 +10,15 @@ use serde_json::Value;
 
 use super::event_rate_limit::Limit;
 use crate::followed::VERSIONS;
+use crate::webhook::Users;
 
 #[derive(Debug, Default)]
 pub struct Settings {
     pub pod_security: PodSecurity,
     pub event_limits: Vec<Limit>,
+    /// Whom webhooks of either sort are told that this server is.
+    pub for_mutating: Users,
+    pub for_validating: Users,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +68,12 @@ struct LimitsFile {
     limits: Vec<Limit>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct WebhooksFile {
+    kube_config_file: PathBuf,
+}
+
 impl Settings {
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let file: File = daemon::config::load_any(path, VERSIONS, "AdmissionConfiguration")?;
@@ -79,13 +89,21 @@ impl Settings {
         match entry.name.as_str() {
             "PodSecurity" => self.pod_security = PodSecurity::new(entry.read(from, "PodSecurityConfiguration")?)?,
             "EventRateLimit" => self.event_limits = entry.read::<LimitsFile>(from, "Configuration")?.limits,
-            _ => bail!("only PodSecurity and EventRateLimit have settings here"),
+            "MutatingAdmissionWebhook" => self.for_mutating = entry.users(from)?,
+            "ValidatingAdmissionWebhook" => self.for_validating = entry.users(from)?,
+            _ => bail!("only PodSecurity, EventRateLimit and the two of webhooks have settings here"),
         }
         Ok(())
     }
 }
 
 impl Entry {
+    fn users(self, from: &Path) -> anyhow::Result<Users> {
+        let path = self.read::<WebhooksFile>(from, "WebhookAdmissionConfiguration")?.kube_config_file;
+        ensure!(path.is_absolute(), "kubeConfigFile must be an absolute path");
+        Users::read(&path)
+    }
+
     fn read<T: DeserializeOwned>(self, from: &Path, kind: &str) -> anyhow::Result<T> {
         let mut given = match (self.configuration, self.path) {
             (Some(given), _) => given,

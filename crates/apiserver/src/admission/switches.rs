@@ -57,9 +57,15 @@ pub struct Switches {
     /// Admission plugins to turn off
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS", hide_possible_values = true)]
     disable_admission_plugins: Vec<Plugin>,
-    /// An AdmissionConfiguration: defaults and exemptions of PodSecurity, limits of EventRateLimit
+    /// An AdmissionConfiguration: defaults and exemptions of PodSecurity, limits of EventRateLimit, credentials for webhooks
     #[arg(long)]
     admission_control_config_file: Option<PathBuf>,
+    /// How long a pod that says nothing of it stays on a node that is not ready
+    #[arg(long, default_value_t = 300)]
+    pub(super) default_not_ready_toleration_seconds: i64,
+    /// The same on one that cannot be reached
+    #[arg(long, default_value_t = 300)]
+    pub(super) default_unreachable_toleration_seconds: i64,
     #[arg(skip)]
     pub(super) settings: Arc<Settings>,
 }

@@ -78,10 +78,11 @@ fn ours(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
             ("requestheader-client-ca-file", blocks(&std::fs::read_to_string(&rules.ca)?)),
             ("requestheader-allowed-names", rules.allowed.clone()),
             ("requestheader-username-headers", rules.user.clone()),
-            ("requestheader-uid-headers", rules.uid.clone()),
             ("requestheader-group-headers", rules.groups.clone()),
             ("requestheader-extra-headers-prefix", rules.extra.clone()),
         ]);
+        // Upstream's servers would take an empty one away again.
+        lists.extend((!rules.uid.is_empty()).then(|| ("requestheader-uid-headers", rules.uid.clone())));
     }
     Ok(lists)
 }

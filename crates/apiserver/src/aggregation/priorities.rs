@@ -32,8 +32,8 @@ const BUILTIN: &[(&str, &str, i32, i32)] = &[
     ("coordination.k8s.io", "v1", 16_500, 15),
     ("node.k8s.io", "v1", 16_300, 15),
     ("discovery.k8s.io", "v1", 16_200, 15),
+    ("resource.k8s.io", "v1", 16_200, 21),
     ("flowcontrol.apiserver.k8s.io", "v1", 16_100, 21),
-    ("resource.k8s.io", "v1", 15_900, 15),
 ];
 
 /// What a version has without an APIService that says otherwise. The group of the APIServices themselves, which has none,

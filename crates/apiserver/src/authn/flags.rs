@@ -68,7 +68,7 @@ pub struct Flags {
 impl Flags {
     /// Needs a runtime.
     pub fn build(&self, tokens: Arc<Tokens>, caches: &Arc<Caches>) -> anyhow::Result<Authenticator> {
-        let (anonymous, own) = (self.anonymous_auth, tokens.issuer().to_owned());
+        let (anonymous, own) = (self.anonymous_auth, tokens.issuers().to_vec());
         let structured = match &self.authentication_config {
             Some(path) => Followed::file(path, move |path| Structured::read(path, anonymous, &own))?,
             None => Followed::fixed(Structured::of_flags(self.oidc()?, &self.oidc_signing_algs, anonymous, &own)?),

@@ -79,13 +79,13 @@ pub fn named_by(token: &str) -> Option<String> {
 }
 
 impl Issuer {
-    /// Without `algorithms`, all are taken. `own` is the issuer of service account tokens.
-    pub fn new(given: Given, algorithms: &[String], own: &str) -> anyhow::Result<Self> {
+    /// Without `algorithms`, all are taken. `own` are the issuers of service account tokens.
+    pub fn new(given: Given, algorithms: &[String], own: &[String]) -> anyhow::Result<Self> {
         let Place { url, discovery_url, certificate_authority, audiences, audience_match_policy } = given.issuer;
         let discovery =
             discovery_url.unwrap_or_else(|| format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')));
         ensure!(url.starts_with("https://") && discovery.starts_with("https://"), "issuer: URL scheme must be https");
-        ensure!(url != own, "issuer.url: {url} is the issuer of service account tokens");
+        ensure!(!own.contains(&url), "issuer.url: {url} is the issuer of service account tokens");
         ensure!(!audiences.is_empty(), "issuer.audiences: at least one is required");
         let policy = audience_match_policy.unwrap_or_default();
         ensure!(

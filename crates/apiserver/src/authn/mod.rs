@@ -138,7 +138,7 @@ impl Authenticator {
         if let Some(issuer) = structured.issuers.iter().find(|issuer| issuer.url == named) {
             return self.for_the_api(Box::pin(issuer.user(token)).await.map_err(Error::Refused)?, audiences);
         }
-        let is_ours = named == self.tokens.issuer() || named == legacy_token::ISSUER;
+        let is_ours = self.tokens.issuers().contains(&named) || named == legacy_token::ISSUER;
         let Some(webhook) = self.webhook.as_ref().filter(|_| !is_ours) else { return Err(refusal) };
         let wanted = if audiences.is_empty() { self.tokens.audiences() } else { audiences };
         match Box::pin(webhook.review(token, wanted)).await? {

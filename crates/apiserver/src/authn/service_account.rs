@@ -1,25 +1,27 @@
 //! Service account tokens: signed here (the one place that signs), verified here, and checked against the cache every
 //! time, so that a token dies with the account, pod, secret or node it is bound to.
 
+mod flags;
+mod keys;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use daemon::metrics::Metrics;
 use jiff::Timestamp;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Header, Validation};
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use x509_parser::prelude::FromDer;
-use x509_parser::public_key::PublicKey;
-use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::{User, legacy_token};
 use crate::cache::{Cache, Caches, Entry};
+pub use flags::Flags;
+use keys::{SigningKey, VerifyingKey};
 
 pub(super) const PREFIX: &str = "system:serviceaccount:";
 /// Clocks of token issuers and users may differ by this.
@@ -31,12 +33,6 @@ pub(super) const MAX_TOKEN: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{0} holds no public key in PEM")]
-    PublicKey(String),
-    #[error("{0} holds neither an RSA nor an ECDSA P-256 private key in PEM")]
-    PrivateKey(String),
-    #[error("the signing key does not belong to any of the service account keys")]
-    Unpaired,
     #[error("signing the token")]
     Sign(#[source] jsonwebtoken::errors::Error),
     #[error("the token is not valid: {0}")]
@@ -60,27 +56,15 @@ pub enum Error {
     Withdrawn { secret: String },
 }
 
-struct VerifyingKey {
-    kid: String,
-    algorithm: Algorithm,
-    key: DecodingKey,
-    jwk: Value,
-}
-
-struct SigningKey {
-    kid: String,
-    algorithm: Algorithm,
-    key: EncodingKey,
-}
-
 pub struct Tokens {
-    issuer: String,
+    issuers: Vec<String>,
     audiences: Vec<String>,
     verifying: Vec<VerifyingKey>,
     signing: SigningKey,
     caches: Arc<Caches>,
     known: Known<Claims>,
     known_legacy: Known<legacy_token::Claims>,
+    stale: Counter,
 }
 
 /// What tokens say whose signatures have been verified. Verifying costs more than most requests, and a client shows the same
@@ -107,14 +91,6 @@ impl<C: Clone> Known<C> {
     }
 }
 
-/// The keys as they were read: (file name, PEM).
-pub struct Keys {
-    pub issuer: String,
-    pub audiences: Vec<String>,
-    pub public: Vec<(String, Vec<u8>)>,
-    pub signing: (String, Vec<u8>),
-}
-
 /// An object that a token is bound to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ref {
@@ -133,6 +109,9 @@ pub struct Private {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Ref>,
     pub serviceaccount: Ref,
+    /// Of a token that holds longer than was asked for: when it would have ended, in seconds of Unix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnafter: Option<i64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -157,76 +136,21 @@ pub struct Authenticated {
     pub audiences: Vec<String>,
 }
 
-impl Keys {
-    /// Fails on unusable keys; call before anything is served.
-    pub fn load(self, caches: Arc<Caches>) -> Result<Tokens, Error> {
-        let verifying: Vec<VerifyingKey> =
-            self.public.iter().map(|(file, pem)| verifying_key(file, pem)).collect::<Result<_, _>>()?;
-        let (file, pem) = &self.signing;
-        let (algorithm, key) = private_key(pem).ok_or_else(|| Error::PrivateKey(file.clone()))?;
-        let kid = paired(&verifying, algorithm, &key)?;
-        let signing = SigningKey { kid, algorithm, key };
-        let (known, known_legacy) = (Known::new(), Known::new());
-        let Keys { issuer, audiences, .. } = self;
-        Ok(Tokens { issuer, audiences, verifying, signing, caches, known, known_legacy })
-    }
-}
-
-/// The id of the public key that verifies what this private key signs.
-fn paired(verifying: &[VerifyingKey], algorithm: Algorithm, key: &EncodingKey) -> Result<String, Error> {
-    let probe = jsonwebtoken::encode(&Header::new(algorithm), &json!({}), key).map_err(Error::Sign)?;
-    let mut validation = Validation::new(algorithm);
-    validation.required_spec_claims.clear();
-    validation.validate_exp = false;
-    let fits = |k: &&VerifyingKey| {
-        k.algorithm == algorithm && jsonwebtoken::decode::<Value>(&probe, &k.key, &validation).is_ok()
-    };
-    verifying.iter().find(fits).map(|k| k.kid.clone()).ok_or(Error::Unpaired)
-}
-
-fn private_key(pem: &[u8]) -> Option<(Algorithm, EncodingKey)> {
-    let ecdsa = || EncodingKey::from_ec_pem(pem).ok().map(|key| (Algorithm::ES256, key));
-    EncodingKey::from_rsa_pem(pem).ok().map(|key| (Algorithm::RS256, key)).or_else(ecdsa)
-}
-
-fn verifying_key(file: &str, pem: &[u8]) -> Result<VerifyingKey, Error> {
-    let unusable = || Error::PublicKey(file.to_owned());
-    let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(|_| unusable())?;
-    if block.label != "PUBLIC KEY" {
-        return Err(unusable());
-    }
-    let (_, info) = SubjectPublicKeyInfo::from_der(&block.contents).map_err(|_| unusable())?;
-    let kid = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&block.contents));
-    let b64 = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
-    match info.parsed().map_err(|_| unusable())? {
-        PublicKey::RSA(rsa) => {
-            let modulus = rsa.modulus.iter().position(|b| *b != 0).map_or(rsa.modulus, |at| &rsa.modulus[at..]);
-            let jwk = json!({
-                "use": "sig", "kty": "RSA", "kid": kid, "alg": "RS256", "n": b64(modulus), "e": b64(rsa.exponent),
-            });
-            let key = DecodingKey::from_rsa_pem(pem).map_err(|_| unusable())?;
-            Ok(VerifyingKey { kid, algorithm: Algorithm::RS256, key, jwk })
-        }
-        PublicKey::EC(point) => {
-            const COORDINATE: usize = 32;
-            let data = point.data();
-            if data.len() != 1 + 2 * COORDINATE {
-                return Err(unusable());
-            }
-            let (x, y) = data[1..].split_at(COORDINATE);
-            let jwk = json!({
-                "use": "sig", "kty": "EC", "kid": kid, "crv": "P-256", "alg": "ES256", "x": b64(x), "y": b64(y),
-            });
-            let key = DecodingKey::from_ec_pem(pem).map_err(|_| unusable())?;
-            Ok(VerifyingKey { kid, algorithm: Algorithm::ES256, key, jwk })
-        }
-        _ => Err(unusable()),
-    }
-}
-
 impl Tokens {
-    pub fn issuer(&self) -> &str {
-        &self.issuer
+    /// Fails on unusable keys; call before anything is served.
+    pub fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
+        let verifying = keys::verifying(&flags.key_files)?;
+        let signing = keys::signing(&flags.signing_key_file, &verifying)?;
+        let audiences = if flags.audiences.is_empty() { &flags.issuers } else { &flags.audiences }.clone();
+        let (known, known_legacy, stale) = (Known::new(), Known::new(), Counter::default());
+        let help = "Uses of tokens that hold only because they were extended";
+        metrics.register(|all| all.register("serviceaccount_stale_tokens", help, stale.clone()));
+        Ok(Self { issuers: flags.issuers.clone(), audiences, verifying, signing, caches, known, known_legacy, stale })
+    }
+
+    /// The first is named in new tokens.
+    pub fn issuers(&self) -> &[String] {
+        &self.issuers
     }
 
     pub fn audiences(&self) -> &[String] {
@@ -257,7 +181,7 @@ impl Tokens {
             aud: audiences,
             exp: issued + seconds,
             iat: issued,
-            iss: self.issuer.clone(),
+            iss: self.issuers[0].clone(),
             jti: uuid::Uuid::new_v4().to_string(),
             nbf: issued,
             sub: format!("{PREFIX}{}:{}", private.namespace, private.serviceaccount.name),
@@ -275,7 +199,7 @@ impl Tokens {
         if legacy_token::is_claimed(token) {
             return self.authenticate_legacy(token, audiences).await;
         }
-        let verify = || self.verify::<Claims>(token, &self.issuer, &["exp", "iss", "sub"]);
+        let verify = || self.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
         let claims = self.known.get_or(token, verify)?;
         if claims.exp + LEEWAY_SECONDS.cast_signed() < Timestamp::now().as_second() {
             return Err(Error::Token(ErrorKind::ExpiredSignature.into()));
@@ -289,12 +213,15 @@ impl Tokens {
             drop(self.caches.fresh().await);
             self.check_bound(&claims)?;
         }
+        if claims.private.warnafter.is_some_and(|end| end < Timestamp::now().as_second()) {
+            self.stale.inc();
+        }
         Ok(Authenticated { user: user(&claims), audiences })
     }
 
     /// A token kept in a Secret is for the API server, and for nobody else.
     async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
-        let verify = || self.verify::<legacy_token::Claims>(token, legacy_token::ISSUER, &["iss", "sub"]);
+        let verify = || self.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()], &["iss", "sub"]);
         let claims = self.known_legacy.get_or(token, verify)?;
         let audiences = self.common(&self.audiences, audiences)?;
         if self.check_legacy(&claims, token).is_err() {
@@ -325,7 +252,7 @@ impl Tokens {
         Ok(common)
     }
 
-    fn verify<C: DeserializeOwned>(&self, token: &str, issuer: &str, required: &[&str]) -> Result<C, Error> {
+    fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String], required: &[&str]) -> Result<C, Error> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| Error::Foreign)?;
         let mut last = Error::Foreign;
         for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
@@ -334,7 +261,7 @@ impl Tokens {
             }
             // The algorithm is the key's, never the token's.
             let mut validation = Validation::new(key.algorithm);
-            validation.set_issuer(&[issuer]);
+            validation.set_issuer(issuers);
             validation.set_required_spec_claims(required);
             validation.validate_nbf = true;
             validation.validate_aud = false;

@@ -43,8 +43,8 @@ pub struct Structured {
 }
 
 impl Structured {
-    /// `anonymous` is the flag, `own` the issuer of service account tokens.
-    pub fn read(path: &Path, anonymous: Option<bool>, own: &str) -> anyhow::Result<Self> {
+    /// `anonymous` is the flag, `own` the issuers of service account tokens.
+    pub fn read(path: &Path, anonymous: Option<bool>, own: &[String]) -> anyhow::Result<Self> {
         let file: File = daemon::config::load_any(path, VERSIONS, "AuthenticationConfiguration")?;
         let mut all = Self::of_flags(None, &[], anonymous, own)?;
         if let Some(given) = file.anonymous {
@@ -68,7 +68,7 @@ impl Structured {
         oidc: Option<Value>,
         algorithms: &[String],
         anonymous: Option<bool>,
-        own: &str,
+        own: &[String],
     ) -> anyhow::Result<Self> {
         let issuer = oidc.map(|given| Issuer::new(serde_json::from_value(given)?, algorithms, own).context("--oidc-*"));
         let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::ApiError;
@@ -28,6 +28,8 @@ pub struct Caches {
     /// The newest revision that this server itself has written.
     written: AtomicU64,
     pub(super) progress_wanted: Notify,
+    /// By an object that cannot be decrypted or read.
+    held_up: AtomicBool,
     ask: mpsc::Sender<oneshot::Sender<Result<u64, Arc<store::Error>>>>,
 }
 
@@ -42,6 +44,7 @@ impl Caches {
             progress: watch::Sender::new(0),
             written: AtomicU64::new(0),
             progress_wanted: Notify::new(),
+            held_up: AtomicBool::new(false),
             ask,
         };
         (Arc::new(caches), answer_revisions(store, asked))
@@ -90,6 +93,17 @@ impl Caches {
         self.revision() > 0
     }
 
+    /// Until the caches advance again.
+    pub(super) fn hold_up(&self) {
+        self.held_up.store(true, Ordering::Release);
+    }
+
+    /// While the store goes on and the caches cannot, a right that has been taken away would still hold here.
+    pub fn check_following(&self) -> Result<(), &'static str> {
+        let why = "an object in the store cannot be read; the server's log names it";
+        if self.held_up.load(Ordering::Acquire) { Err(why) } else { Ok(()) }
+    }
+
     pub fn note_written(&self, kind: &Kind, revision: u64) {
         self.written.fetch_max(revision, Ordering::AcqRel);
         let custom = || self.custom(&kind.storage_path);
@@ -109,6 +123,7 @@ impl Caches {
     }
 
     pub(super) fn advance(&self, revision: u64) {
+        self.held_up.store(false, Ordering::Release);
         self.progress.send_if_modified(|current| {
             let grows = revision > *current;
             *current = (*current).max(revision);

@@ -37,10 +37,24 @@ impl Caches {
                     use std::error::Error as _;
                     let cause = error.source().map(ToString::to_string);
                     tracing::warn!(%error, cause, "following the store failed");
+                    if let Error::Decode { key, .. } | Error::Open { key, .. } = &error {
+                        self.wait_out(store, key).await;
+                        // What could not be read stays in the history, however it was mended.
+                        reload = true;
+                    }
                 }
             }
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Until an object can be read, or has gone.
+    async fn wait_out(&self, store: &Store, key: &str) {
+        while let Err(error) = store.get(key).await {
+            self.hold_up();
+            tracing::error!(%error, "no object is served until this one can be read");
+            tokio::time::sleep(BACKOFF_MAX).await;
         }
     }
 
@@ -81,7 +95,7 @@ impl Caches {
         tokio::select! {
             next = changes.next() => {
                 let (mut batch, reached) = next?;
-                store.decrypt_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
+                store.open_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
                 if batch.is_empty() {
                     self.advance_by_notification(reached);
                 } else {

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::state::Api;
-use crate::webhook::Endpoint;
+use crate::webhook::{Endpoint, Users};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Objects go together up to here: what comes back has to fit into one answer, and may be larger.
@@ -55,7 +55,7 @@ impl Converter {
         let review = format!(
             r#"{{"kind":"ConversionReview","apiVersion":"{speaks}","request":{{"uid":"{uid}","desiredAPIVersion":"{wanted}","objects":[{objects}]}}}}"#
         );
-        let answer = self.endpoint.post(api, review.into_bytes(), TIMEOUT).await;
+        let answer = self.endpoint.post(api, &Users::default(), review.into_bytes(), TIMEOUT, None).await;
         let answer = answer.map_err(|error| Failure::Failed(error.to_string()))?;
         let converted = read(&answer, speaks, &uid).map_err(Failure::Failed)?;
         if converted.len() != sent.len() {

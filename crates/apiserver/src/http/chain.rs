@@ -144,6 +144,7 @@ impl Chain {
         let _counted = self.api.metrics.requests.inflight(&request.info);
         asked_timeout(request)?;
         let timeout = self.timeout(request);
+        request.deadline = Some(Instant::now() + timeout);
         let handled = self.handle(request, certificate);
         // The answer of a watch or stream begins at once; its length is its own affair.
         match tokio::time::timeout(timeout, handled).await {
@@ -179,10 +180,8 @@ impl Chain {
             if is_discovery && accept?.encoding == Encoding::Yaml {
                 request.accept.encoding = Encoding::Yaml;
             }
-            if request.info.path == "/metrics"
-                && let Some(bytes) = Box::pin(api.store.size()).await
-            {
-                api.metrics.store_size(bytes);
+            if request.info.path == "/metrics" {
+                api.metrics.store_size(Box::pin(api.store.size()).await);
             }
             return documents::handle(api, request);
         }
@@ -214,6 +213,9 @@ impl Chain {
         if request.info.is_resource && !api.caches.is_loaded() {
             let loaded = tokio::time::timeout(STARTING, api.caches.wait_loaded()).await;
             loaded.map_err(|_| ApiError::service_unavailable("the server is starting").with_retry_after(1))?;
+        }
+        if request.info.is_resource {
+            api.caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
         }
         websocket::authorize(&mut request.headers)?;
         let user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;

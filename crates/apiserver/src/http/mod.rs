@@ -17,4 +17,5 @@ pub mod request;
 mod rope;
 pub mod serve;
 pub mod stall;
+pub mod tls;
 pub mod websocket;

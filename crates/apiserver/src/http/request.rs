@@ -42,6 +42,8 @@ pub struct Request {
     pub accept: Accept,
     pub user: User,
     pub now: Timestamp,
+    /// By when its answer has to begin, once that is known.
+    pub deadline: Option<Instant>,
     pub audit_id: HeaderValue,
     /// What flow control takes it for.
     pub classified: Option<Classified>,
@@ -71,6 +73,7 @@ impl Request {
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         Self {
             caller,
+            deadline: None,
             trail: Mutex::default(),
             is_heavy: false.into(),
             method: parts.method,

@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use daemon::CancellationToken;
 use daemon::trust::Shown;
+use futures::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::GracefulShutdown;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Batched};
 use super::callers::{Caller, Callers};
@@ -31,7 +32,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_CONNECTIONS: usize = 16_384;
-const MAX_STREAMS: u32 = 250;
 /// Requests that a client has given up before they were looked at; one that gives up more at once loses its connection,
 /// with all its watches.
 const MAX_GIVEN_UP: usize = 4_096;
@@ -62,7 +62,7 @@ async fn accept(
     grace_period: Duration,
 ) {
     let acceptor = TlsAcceptor::from(tls);
-    let graceful = GracefulShutdown::new();
+    let open = TaskTracker::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
     loop {
         porch::give_way();
@@ -81,13 +81,13 @@ async fn accept(
             tracing::warn!(%peer, "too many connections");
             continue;
         };
-        let (acceptor, chain, watcher) = (acceptor.clone(), chain.clone(), graceful.watcher());
+        let (acceptor, chain, counted, closing) = (acceptor.clone(), chain.clone(), open.token(), stop.child_token());
         let (host, asker) = (chain.clone(), caller.clone());
         let whole = Box::pin(async move {
-            let _place = place;
+            let _held = (place, counted);
             let served = async {
                 if let Some(stream) = handshake(&chain.porch, &acceptor, stream, peer).await {
-                    stall::bounded(connection(stream, caller.clone(), chain.clone(), watcher)).await;
+                    stall::bounded(connection(stream, caller.clone(), chain.clone(), closing)).await;
                 }
             };
             tokio::select! {
@@ -98,7 +98,8 @@ async fn accept(
         tokio::spawn(async move { host.porch.receive(whole, || asker.has_asked()).await });
     }
     drop(listener);
-    if tokio::time::timeout(grace_period, graceful.shutdown()).await.is_err() {
+    open.close();
+    if tokio::time::timeout(grace_period, open.wait()).await.is_err() {
         tracing::warn!("some connections did not end in time");
     }
 }
@@ -146,17 +147,17 @@ impl Peer {
     }
 }
 
-async fn connection(
-    stream: TlsStream<Socket>,
-    caller: Arc<Caller>,
-    chain: Arc<Chain>,
-    watcher: hyper_util::server::graceful::Watcher,
-) {
+/// Once `closing` is cancelled, the client is told to ask elsewhere; what it has asked already is answered.
+async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<Chain>, closing: CancellationToken) {
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
     let mut builder = Builder::new(stall::Executor(chain.porch.inside.clone()));
+    let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (chain, peer, caller) = (chain.clone(), peer.clone(), caller.clone());
         caller.note_request();
+        if request.version() == http::Version::HTTP_2 && rand::random_bool(chain.api.config.goaway_chance) {
+            by_chance.cancel();
+        }
         async move {
             porch::let_in().await;
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
@@ -178,13 +179,21 @@ async fn connection(
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(MAX_STREAMS)
+        .max_concurrent_streams(max_streams)
         .max_header_list_size(MAX_HEADERS)
         .max_pending_accept_reset_streams(MAX_GIVEN_UP)
         .max_local_error_reset_streams(MAX_GIVEN_UP)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(Batched::new(stream)), service);
-    if let Err(error) = batch::flushing(Box::pin(watcher.watch(connection.into_owned()))).await {
+    let mut connection = Box::pin(connection.into_owned());
+    let mut closing = Box::pin(closing.cancelled_owned()).fuse();
+    let served = std::future::poll_fn(move |cx| {
+        if closing.poll_unpin(cx).is_ready() {
+            connection.as_mut().graceful_shutdown();
+        }
+        connection.poll_unpin(cx)
+    });
+    if let Err(error) = batch::flushing(Box::pin(served)).await {
         tracing::debug!(%error, "connection ended");
     }
 }

@@ -1,6 +1,7 @@
 //! What the server itself keeps in the cluster: the system namespaces, the system priority classes, the services' range, and the
 //! `kubernetes` service with the endpoints that lead back here.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use api::ApiError;
@@ -121,7 +122,7 @@ pub async fn keep(api: &Api, stop: CancellationToken) {
 
 /// When the server is told to stop, pods are sent to the others, if there are any.
 pub async fn leave(api: &Api) {
-    api.stop.cancelled().await;
+    api.leaving.cancelled().await;
     let left = async {
         api.store.withdraw(&format!("{}{}", servers(api), api.config.advertise)).await?;
         let told: BoxFuture<'_, _> = Box::pin(endpoints(api));
@@ -151,7 +152,11 @@ pub async fn reconcile(api: &Api) -> Result<(), ApiError> {
     });
     ensure(api, ("", "v1", "services"), service, &|old, wanted| with(old, wanted, &["/spec/ports"])).await?;
     let key = format!("{}{}", servers(api), api.config.advertise);
-    let announced = api.store.announce(&key, SERVER_LIFE);
+    // Upstream's servers go by the value, not by the key.
+    let own =
+        json!({"kind": "Endpoints", "apiVersion": "v1", "subsets": [{"addresses": [{"ip": api.config.advertise}]}]});
+    let own = own.to_string();
+    let announced = api.store.announce(&key, &own, SERVER_LIFE);
     tokio::time::timeout(INTERVAL, announced).await.map_err(|_| crate::store::Error::Timeout)??;
     endpoints(api).await
 }
@@ -163,6 +168,11 @@ async fn endpoints(api: &Api) -> Result<(), ApiError> {
         return Ok(());
     }
     api.services.note_servers(all.len());
+    // No pod could reach such a server.
+    all.retain(|address| !address.parse().is_ok_and(|address: IpAddr| address.is_loopback()));
+    if all.is_empty() {
+        return Ok(());
+    }
     let each = |make: fn(&String) -> Value| Vec::from_iter(all.iter().map(make));
     let endpoints = json!({
         "apiVersion": "v1", "kind": "Endpoints",

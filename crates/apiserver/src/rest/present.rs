@@ -5,6 +5,7 @@ use api::{ApiError, meta};
 use bytes::Bytes;
 use http::StatusCode;
 use jiff::Timestamp;
+use schema::Node;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -17,15 +18,22 @@ use crate::http::request::Request;
 pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, ApiError> {
     let request = call.request;
     if request.accept.shape == Shape::Object {
-        let Some(node) = call.kind.message.as_ref().filter(|_| request.accept.encoding == Encoding::Protobuf) else {
-            return Ok(Reply::bytes(code, bytes));
-        };
-        let (row, message) = (&call.kind.row, protobuf::encode(&bytes, node).map_err(ApiError::internal)?);
-        let wrapped = protobuf::wrap(&row.api_version(), &row.kind, &message);
-        return Ok(Reply::new(code, protobuf::MEDIA_TYPE, Payload::Bytes(wrapped.into())));
+        let Some(node) = wanted_message(call) else { return Ok(Reply::bytes(code, bytes)) };
+        return Ok(message(call, code, &protobuf::encode(&bytes, node).map_err(ApiError::internal)?));
     }
     let value: Value = serde_json::from_slice(&bytes).map_err(ApiError::internal)?;
     Ok(Reply::json(code, &shaped(&call.kind.row, request, value)?))
+}
+
+/// The model of the kind's message, if that is what the client asks for.
+pub fn wanted_message<'a>(call: &Call<'a>) -> Option<&'a Node> {
+    let accept = call.request.accept;
+    call.kind.message.as_ref().filter(|_| (accept.shape, accept.encoding) == (Shape::Object, Encoding::Protobuf))
+}
+
+pub fn message(call: &Call<'_>, code: StatusCode, message: &[u8]) -> Reply {
+    let wrapped = protobuf::wrap(&call.kind.row.api_version(), &call.kind.row.kind, message);
+    Reply::new(code, protobuf::MEDIA_TYPE, Payload::Bytes(wrapped.into()))
 }
 
 /// One object as a Table of one row, or its metadata.

@@ -35,6 +35,9 @@ pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let entry = cache
         .get(&kind.key(&info.namespace, &info.name))
         .ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+    if let Some(node) = present::wanted_message(call) {
+        return Ok(present::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
+    }
     present::object(call, StatusCode::OK, versions::bytes(api, kind, &entry.body).await?)
 }
 
@@ -56,8 +59,16 @@ struct Continue {
 }
 
 impl Continue {
-    fn after(key: &str, revision: u64) -> Self {
+    /// A list in one namespace goes on after a name, one in all after `namespace/name`.
+    fn after(call: &Call<'_>, key: &str, revision: u64) -> Self {
+        let within = key.split_once('/').filter(|_| !call.request.info.namespace.is_empty());
+        let key = within.map_or(key, |(_, name)| name);
         Self { v: "meta.k8s.io/v1".to_owned(), rv: revision, start: format!("{key}\0") }
+    }
+
+    fn key(&self, selection: &Selection) -> String {
+        let start = self.start.trim_end_matches('\0');
+        if start.contains('/') { start.to_owned() } else { selection.key_prefix() + start }
     }
 
     fn encode(&self) -> String {
@@ -125,7 +136,7 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
             let token = Continue::decode(token)?;
-            let after = token.start.trim_end_matches('\0').to_owned();
+            let after = token.key(&selection);
             at_revision(call, &*cache()?, &selection, Some(after), token.rv, limit).await?
         }
         None => match Wanted::parse(query, limit)? {
@@ -222,7 +233,9 @@ async fn from_store(
 async fn expired(call: &Call<'_>, after: Option<String>) -> ApiError {
     let Some(after) = after else { return ApiError::expired(store::TOO_OLD) };
     match call.api.caches.fresh().await {
-        Ok(revision) => ApiError::expired(store::EXPIRED).with_continue(Continue::after(&after, revision).encode()),
+        Ok(revision) => {
+            ApiError::expired(store::EXPIRED).with_continue(Continue::after(call, &after, revision).encode())
+        }
         Err(error) => error,
     }
 }
@@ -246,7 +259,7 @@ pub fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
     let mut metadata = Map::new();
     metadata.insert("resourceVersion".to_owned(), page.revision.to_string().into());
     if let Some(after) = page.next_after {
-        let token = Continue::after(&after, page.revision);
+        let token = Continue::after(call, &after, page.revision);
         metadata.insert("continue".to_owned(), token.encode().into());
     } else if kind.custom.is_some() && matches!(request.accept.shape, Shape::Object) {
         // Clients without types page through custom resources by reading this until it is empty.

@@ -232,7 +232,6 @@ async fn attempt(
     }
     let status = target.rules == Rules::Status;
     let ctx = write::context(&old.value, writer, target.rules, target.subresource);
-    keep_metadata(&mut new, &old.value);
     meta::set_type(&mut new, &kind.row);
     // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
     let operation = Operation::Update;
@@ -243,6 +242,7 @@ async fn attempt(
     if names_version(&new) {
         check_preconditions(kind, &new, old)?;
     }
+    keep_metadata(&mut new, &old.value);
     if let Some(part) = change.part {
         let mutated = std::mem::take(&mut new);
         new = (part.fold)(&old.value, &mutated);

@@ -25,8 +25,6 @@ use crate::state::Api;
 /// Of the initial objects that are converted and encoded at once, but for the last.
 const BATCH_BYTES: usize = 64 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// Without timeoutSeconds a watch ends after a random time between this and its double.
-const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Clocks cannot count to every time that a client can name.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -50,7 +48,8 @@ enum Fresh {
 }
 
 impl Options {
-    fn parse(query: &Query) -> Result<Self, ApiError> {
+    /// Without timeoutSeconds a watch ends after a random time between `least` and its double.
+    fn parse(query: &Query, least: Duration) -> Result<Self, ApiError> {
         let version = query.filled("resourceVersion").unwrap_or_default();
         // Upstream takes it for its own mistake.
         let why = "strconv.ParseUint: parsing";
@@ -73,18 +72,18 @@ impl Options {
             (None, _, 0) => (Start::Now, Fresh::Any),
             (_, _, revision) => (Start::After(revision), Fresh::Any),
         };
-        let seconds = query.integer("timeoutSeconds")?.filter(|s| *s > 0);
-        let timeout = seconds
-            .and_then(|s| u64::try_from(s).ok())
-            .map_or_else(|| MIN_TIMEOUT + MIN_TIMEOUT.mul_f64(rand::random::<f64>()), Duration::from_secs)
-            .min(MAX_TIMEOUT);
+        let timeout = match query.integer("timeoutSeconds")?.unwrap_or(0) {
+            0 => least.mul_f64(1.0 + rand::random::<f64>()),
+            seconds => Duration::from_secs(seconds.try_into().unwrap_or(0)),
+        };
+        let timeout = timeout.min(MAX_TIMEOUT);
         Ok(Self { start, revision, fresh, bookmarks, initial_end: bookmarks && initial == Some(true), timeout })
     }
 }
 
 pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
-    let options = Options::parse(&request.query)?;
+    let options = Options::parse(&request.query, api.config.min_watch_timeout)?;
     // The path of a Namespace names it as its own.
     let namespace = if kind.row.namespaced() { &request.info.namespace } else { "" };
     let mut selection = Selection::parse(&kind.row, namespace, &request.query)?;

@@ -6,6 +6,7 @@
 mod compact;
 mod connection;
 mod encryption;
+mod foreign;
 mod lease;
 mod retry;
 mod watch;
@@ -23,6 +24,7 @@ use etcd_client::{
 use crate::catalog::Catalog;
 pub use compact::run as run_compactor;
 use encryption::Encryption;
+use foreign::Foreign;
 use retry::persist;
 pub use watch::{Change, Changes, WatchEnd};
 
@@ -51,6 +53,8 @@ pub enum Error {
     Seal { key: String, why: String },
     #[error("cannot decrypt {key}: {why}; see --encryption-provider-config")]
     Open { key: String, why: String },
+    #[error("cannot read {key}: {why}")]
+    Decode { key: String, why: String },
     #[error("reading from etcd")]
     Read(#[source] etcd_client::Error),
     #[error("writing to etcd")]
@@ -133,6 +137,7 @@ pub struct Store {
     client: Arc<ArcSwap<Client>>,
     prefix: String,
     leases: lease::Leases,
+    foreign: Arc<Foreign>,
     pub(crate) encryption: Arc<Encryption>,
 }
 
@@ -141,7 +146,8 @@ impl Store {
     pub async fn connect(config: &Config, catalog: &Catalog) -> anyhow::Result<Self> {
         let prefix = format!("/{}", config.prefix.trim_matches('/'));
         let encryption = Arc::new(Encryption::new(config, &prefix, catalog)?);
-        Ok(Self { client: connection::open(config).await?, prefix, leases: lease::Leases::default(), encryption })
+        let (client, foreign) = (connection::open(config).await?, Arc::new(Foreign::new(&prefix, catalog)));
+        Ok(Self { client, prefix, leases: lease::Leases::default(), foreign, encryption })
     }
 
     /// `/registry`, without a trailing slash.
@@ -186,22 +192,26 @@ impl Store {
         let mut answer = persist(Error::Read, |_| self.range(key, None)).await?;
         let revision = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
         let mut found = answer.take_kvs().pop().map(stored);
-        self.decrypt(found.as_mut_slice()).await?;
+        self.open(found.as_mut_slice()).await?;
         Ok((found, revision))
     }
 
-    async fn decrypt(&self, all: &mut [Stored]) -> Result<(), Error> {
-        for stored in all.iter_mut().filter(|stored| self.encryption.may_concern(stored)) {
-            Box::pin(self.encryption.open(stored)).await?;
+    /// From whatever is in the store to plain JSON.
+    async fn open(&self, all: &mut [Stored]) -> Result<(), Error> {
+        for stored in all {
+            if self.encryption.may_concern(stored) {
+                Box::pin(self.encryption.open(stored)).await?;
+            }
+            self.foreign.translate(stored)?;
         }
         Ok(())
     }
 
     /// What a watch has brought. Not a part of it: a watch is interrupted at will, and this may have to wait.
-    pub async fn decrypt_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
+    pub async fn open_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
         for change in changes {
             if let Change::Put(stored) = change {
-                self.decrypt(std::slice::from_mut(stored)).await?;
+                self.open(std::slice::from_mut(stored)).await?;
             }
         }
         Ok(())
@@ -219,7 +229,7 @@ impl Store {
         let seen = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
         let (more, count) = (answer.more(), unsigned(answer.count()));
         let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
-        self.decrypt(&mut items).await?;
+        self.open(&mut items).await?;
         Ok(Page { items, more, revision: if revision == 0 { seen } else { revision }, count })
     }
 
@@ -260,10 +270,10 @@ impl Store {
     }
 
     /// A key that is no object, and goes by itself unless it is said again.
-    pub async fn announce(&self, key: &str, ttl: Duration) -> Result<(), Error> {
+    pub async fn announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
         let (mut leases, seconds) = (self.client.load().lease_client(), signed(ttl.as_secs()));
         let lease = leases.grant(seconds, None).await.map_err(Error::Lease)?.id();
-        self.kv().put(key, "", Some(PutOptions::new().with_lease(lease))).await.map(drop).map_err(Error::Write)
+        self.kv().put(key, value, Some(PutOptions::new().with_lease(lease))).await.map(drop).map_err(Error::Write)
     }
 
     pub async fn withdraw(&self, key: &str) -> Result<(), Error> {
@@ -273,7 +283,7 @@ impl Store {
     async fn swap_plain(&self, swap: Swap<'_>) -> Result<Written, Error> {
         let mut written = self.swap(swap).await?;
         if let Written::Clash(current) = &mut written {
-            self.decrypt(current.as_mut_slice()).await?;
+            self.open(current.as_mut_slice()).await?;
         }
         Ok(written)
     }

@@ -71,8 +71,7 @@ fn kubelet(api: &Api, node: &str) -> Result<Destination, ApiError> {
     let node = entry.value();
     let addresses: Vec<&Value> = node["status"]["addresses"].as_array().into_iter().flatten().collect();
     let of_type = |wanted: &str| addresses.iter().find(|a| a["type"] == wanted).and_then(|a| a["address"].as_str());
-    let preferred = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
-    let host = preferred.iter().find_map(|t| of_type(t));
+    let host = api.config.kubelet_address_types.iter().find_map(|t| of_type(t));
     let host = host.ok_or_else(|| {
         ApiError::internal(format!("no preferred addresses found; known addresses: []; node {}", entry.name()))
     })?;

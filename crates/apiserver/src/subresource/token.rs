@@ -57,7 +57,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     token["spec"]["audiences"] = audiences.clone().into();
     dynamic::ask_for_verdict(call, Operation::Create, &token, options.dry_run).await?;
     let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
-    let signed = api.tokens.sign(private, audiences, request.now, seconds).map_err(ApiError::internal)?;
+    let (signed, seconds) = issue(call, private, audiences, seconds)?;
     let expires = request.now + SignedDuration::from_secs(seconds);
     token["spec"]["expirationSeconds"] = seconds.into();
     token["metadata"] =
@@ -65,6 +65,21 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let shown = if options.dry_run { "" } else { signed.as_str() };
     token["status"] = json!({"token": shown, "expirationTimestamp": meta::format_time(expires)});
     Ok(Reply::json(StatusCode::CREATED, &token))
+}
+
+/// The token, and for how many seconds it is said to hold.
+fn issue(call: &Call<'_>, mut private: Private, audiences: Vec<String>, asked: i64) -> Result<(String, i64), ApiError> {
+    let Call { api, request, .. } = call;
+    let granted = api.config.accounts.granted_seconds(asked);
+    if granted < asked {
+        request.warn(format!("requested expiration of {asked} seconds shortened to {granted} seconds"));
+    }
+    // Others than this server may not look whether the pod is still there.
+    let dies_with_pod = private.pod.is_some() && audiences.iter().all(|one| api.tokens.audiences().contains(one));
+    let extended = api.config.accounts.extended_seconds(granted).filter(|_| dies_with_pod);
+    private.warnafter = extended.map(|_| request.now.as_second() + granted);
+    let signed = api.tokens.sign(private, audiences, request.now, extended.unwrap_or(granted));
+    Ok((signed.map_err(ApiError::internal)?, granted))
 }
 
 /// Who names the account's uid gets no token of another one that has taken its name.

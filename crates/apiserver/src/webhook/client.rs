@@ -1,4 +1,4 @@
-//! HTTPS clients that keep their connections: one for each pair of trusted authorities and expected name.
+//! HTTPS clients that keep their connections: one for each [`Key`].
 
 use std::collections::HashMap;
 use std::error::Error as _;
@@ -17,11 +17,14 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 
-use super::Error;
+use super::{Address, Error, Users};
 
+/// Trusted authorities, expected name, and the certificates that are shown.
+type Key = (String, String, Option<Vec<CertificateDer<'static>>>);
 type Https = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// More clients than this are not kept; those that are in use are made again.
@@ -41,22 +44,20 @@ const SYSTEM_ROOTS: &[&str] = &[
 ];
 
 #[derive(Default)]
-pub struct Clients(Mutex<HashMap<(String, String), Https>>);
+pub struct Clients(Mutex<HashMap<Key, Https>>);
 
 impl Clients {
-    /// `ca` is PEM in base64, `name` whose certificate is expected; `url` is shown, `target` is where it goes.
-    pub(super) async fn post(
-        &self,
-        ca: &str,
-        name: &str,
-        url: &str,
-        target: &str,
-        body: Vec<u8>,
-    ) -> Result<Bytes, Error> {
-        let failed = |cause: String| Error::Call { url: url.to_owned(), cause };
-        let client = self.client(ca, name).map_err(failed)?;
-        let authority = url.trim_start_matches("https://").split(['/', '?']).next().unwrap_or_default();
-        let request = Request::post(target)
+    /// `ca` is PEM in base64.
+    pub(super) async fn post(&self, ca: &str, to: &Address, users: &Users, body: Vec<u8>) -> Result<Bytes, Error> {
+        let failed = |cause: String| Error::Call { url: to.url.clone(), cause };
+        let authority = to.url.trim_start_matches("https://").split(['/', '?']).next().unwrap_or_default();
+        let user = users.of(authority);
+        let client = self.client(ca, &to.name, user.and_then(|user| user.identity.as_ref())).map_err(failed)?;
+        let mut request = Request::post(&to.target);
+        if let Some(token) = user.and_then(|user| user.token.as_ref()) {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request
             .header(header::HOST, authority)
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
             .header(header::ACCEPT, HeaderValue::from_static("application/json, */*"))
@@ -70,12 +71,12 @@ impl Clients {
         if status.is_success() { Ok(body) } else { Err(Error::Answer(refusal(status, &body))) }
     }
 
-    fn client(&self, ca: &str, name: &str) -> Result<Https, String> {
-        let key = (ca.to_owned(), name.to_owned());
+    fn client(&self, ca: &str, name: &str, own: Option<&CertifiedKey>) -> Result<Https, String> {
+        let key = (ca.to_owned(), name.to_owned(), own.map(|own| own.cert.clone()));
         if let Some(known) = self.0.lock().get(&key) {
             return Ok(known.clone());
         }
-        let made = make(ca, name)?;
+        let made = make(ca, name, own)?;
         let mut clients = self.0.lock();
         if clients.len() >= MAX_CLIENTS {
             clients.clear();
@@ -85,13 +86,19 @@ impl Clients {
     }
 }
 
-fn make(ca: &str, name: &str) -> Result<Https, String> {
+pub(super) fn tls(servers: Arc<Servers>, own: Option<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
     let tls = ClientConfig::builder_with_provider(daemon::tls::provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| e.to_string())?
+        .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(verifier(&decoded(ca)?)?)
-        .with_no_client_auth();
+        .with_custom_certificate_verifier(servers);
+    Ok(match own {
+        Some(own) => tls.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        None => tls.with_no_client_auth(),
+    })
+}
+
+fn make(ca: &str, name: &str, own: Option<&CertifiedKey>) -> Result<Https, String> {
+    let tls = tls(verifier(&decoded(ca)?)?, own.cloned()).map_err(|e| e.to_string())?;
     let name = ServerName::try_from(name.to_owned()).map_err(|e| e.to_string())?;
     let mut http = HttpConnector::new();
     http.enforce_http(false);

@@ -5,6 +5,7 @@
 
 mod client;
 mod remote;
+mod users;
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ pub use self::client::{Clients, verifier};
 use crate::proxy::service;
 use crate::state::Api;
 pub use remote::{Answers, Remote};
+pub use users::Users;
 
 /// Where a webhook is, as `clientConfig` says it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -62,9 +64,17 @@ impl Endpoint {
         Self::deserialize(client_config)
     }
 
-    /// Sends a review and returns the answer's body.
-    pub async fn post(&self, api: &Api, body: Vec<u8>, timeout: Duration) -> Result<Bytes, Error> {
-        let seconds = timeout.as_secs();
+    /// Sends a review and returns the answer's body. What is `left` of the client's time is only told to the webhook: by being
+    /// in a hurry, nobody must get past one whose failure is ignored.
+    pub async fn post(
+        &self,
+        api: &Api,
+        users: &Users,
+        body: Vec<u8>,
+        timeout: Duration,
+        left: Option<Duration>,
+    ) -> Result<Bytes, Error> {
+        let seconds = timeout.as_secs().min(left.map_or(u64::MAX, |left| left.as_secs() + 1));
         if self.service.is_some() {
             let fresh = api.caches.own_writes(api.cached("services/specs")).await;
             fresh.map_err(|error| Error::Answer(error.to_string()))?;
@@ -72,7 +82,7 @@ impl Endpoint {
         let resolve = |of: &Service, port| service::resolve(api, &of.namespace, &of.name, port);
         let address = self.address(seconds, resolve)?;
         let ca = self.ca_bundle.as_deref().unwrap_or_default();
-        let asked = api.webhooks.post(ca, &address.name, &address.url, &address.target, body);
+        let asked = api.webhooks.post(ca, &address, users, body);
         match tokio::time::timeout(timeout, asked).await {
             Ok(answer) => answer,
             Err(_) => Err(Error::Call { url: address.url, cause: "context deadline exceeded".to_owned() }),

@@ -15,13 +15,12 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::client::{causes, trusted};
+use super::client::{causes, tls, trusted};
 
 const MAX_ANSWER: usize = 1 << 20;
 /// Answers that are remembered; all are forgotten when there are more.
@@ -48,14 +47,7 @@ impl Remote {
     }
 
     fn new(ca: Vec<CertificateDer<'static>>, own: Option<CertifiedKey>, timeout: Duration) -> anyhow::Result<Self> {
-        let tls = ClientConfig::builder_with_provider(daemon::tls::provider())
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Servers::new(ca).context("the authorities")?));
-        let tls = match own {
-            Some(own) => tls.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-            None => tls.with_no_client_auth(),
-        };
+        let tls = tls(Arc::new(Servers::new(ca).context("the authorities")?), own)?;
         let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let http = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(https);
         Ok(Self { http, url: String::new(), token: None, timeout })

@@ -277,6 +277,9 @@ async fn a_node_reaches_no_further_than_its_pods() {
     ] {
         assert_eq!(n1.patch(path, "merge", &patch).await.0, code, "{patch}");
     }
+    let mut unconditional = c.get(&claim).await.1;
+    unconditional["metadata"]["resourceVersion"].take();
+    assert_eq!(n1.put(&claim, &unconditional).await.0, 200);
     let slices = "/apis/resource.k8s.io/v1/resourceslices";
     for (node, codes) in [("n1", (201, 200)), ("n2", (403, 403))] {
         let spec = json!({"driver": "d.io", "nodeName": node, "pool": {"name": "p", "resourceSliceCount": 1}});

@@ -142,6 +142,11 @@ impl Harness {
         Self::serve(shared, self.ca.clone(), self.flags.clone(), extra).await
     }
 
+    /// Servers beside this one lack the flags that begin so.
+    pub fn forget(&mut self, beginning: &str) {
+        self.flags.retain(|flag| !flag.starts_with(beginning));
+    }
+
     async fn serve(shared: (Arc<TempDir>, Arc<Store>, String), ca: Pair, flags: Vec<String>, extra: &[&str]) -> Self {
         let all = ["kube-apiserver"].into_iter().chain(flags.iter().map(String::as_str)).chain(extra.iter().copied());
         let config = Flags::read(all).validate().expect("a valid configuration");

@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 
 use crate::conversions;
 use crate::harness::{Client, Harness, config_map, deployment, pod};
+use crate::outsider::file;
 
 const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
 const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
@@ -83,11 +84,13 @@ async fn serve(
     asked: Arc<Mutex<Vec<Value>>>,
 ) -> Result<Response<Full<Bytes>>, hyper::Error> {
     let path = request.uri().path().to_owned();
+    let query = Value::from(request.uri().query());
+    let shown = request.headers().get("authorization").and_then(|value| value.to_str().ok()).map(Value::from);
     let body = request.into_body().collect().await?.to_bytes();
     let review: Value = serde_json::from_slice(&body).expect("a review");
     let mut response = answer(&path, &review["request"]).await;
     response["uid"] = review["request"]["uid"].clone();
-    asked.lock().push(review["request"].clone());
+    asked.lock().push(with(with(review["request"].clone(), "authorization", shown.into()), "query", query));
     let review = json!({"kind": review["kind"], "apiVersion": review["apiVersion"], "response": response});
     Ok(Response::new(Full::from(review.to_string())))
 }
@@ -455,4 +458,26 @@ async fn a_webhook_cannot_make_nonsense_of_the_owners_of_fields() {
     register(&c, MUTATING, "owners", &[hooks.hook("owners", "/owners", json!(["configmaps"]))]).await;
     let (_, changed) = c.patch(&format!("{MAPS}/a"), "merge", &json!({})).await;
     assert_eq!((hooks.take().len(), &changed["metadata"]["managedFields"]), (1, &made["metadata"]["managedFields"]));
+}
+
+#[tokio::test]
+async fn a_webhook_is_shown_its_credentials_and_what_was_sent() {
+    let (dir, hooks) = (tempfile::tempdir().expect("a directory"), Hooks::start().await);
+    let users = file(&dir, "users", "users: [{name: '*', user: {token: sesame}}]");
+    let settings = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration", "plugins": [
+        {"name": "MutatingAdmissionWebhook", "configuration": {"kind": "WebhookAdmissionConfiguration", "kubeConfigFile": users}},
+    ]});
+    let settings = file(&dir, "settings", &settings.to_string());
+    let h = Harness::with_flags(&[&format!("--admission-control-config-file={settings}")]).await;
+    let (c, map) = (h.admin(), config_map("a", json!({})));
+    let uid = c.post(MAPS, &map).await.1["metadata"]["uid"].take();
+    for sort in [MUTATING, VALIDATING] {
+        register(&c, sort, "a", &[hooks.hook("a", "/allow", json!(["configmaps"]))]).await;
+    }
+    assert_eq!(c.put(&format!("{MAPS}/a"), &map).await.0, 200);
+    let seen =
+        hooks.take().into_iter().map(|asked| json!([asked["authorization"], asked["object"]["metadata"]["uid"]]));
+    assert_eq!(Value::from_iter(seen), json!([["Bearer sesame", null], [null, uid]]));
+    c.put(&format!("{MAPS}/a?timeout=9s"), &map).await;
+    assert_ne!(hooks.take()[0]["query"], "timeout=10s", "it is told that the client has less time");
 }

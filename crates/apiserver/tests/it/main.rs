@@ -24,6 +24,7 @@ mod lifecycle;
 mod limits;
 mod matrix;
 mod metrics;
+mod migration;
 mod narrow_rights;
 mod optional_plugins;
 mod outsider;
@@ -34,6 +35,7 @@ mod quotas;
 mod refusals;
 #[path = "../../../registry/tests/strategies/samples.rs"]
 mod samples;
+mod serving;
 mod several;
 mod strangers;
 mod streams;

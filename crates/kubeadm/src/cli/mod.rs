@@ -138,7 +138,7 @@ impl Local {
         own.retain(|own| !own.is_unspecified());
         let address = |is_ipv6: bool, towards| match own.iter().find(|own| own.is_ipv6() == is_ipv6) {
             Some(own) => Ok(*own),
-            None => system::own_address(is_ipv6, towards).context("give --node-ip"),
+            None => daemon::flags::own_address(is_ipv6, towards).context("give --node-ip"),
         };
         if endpoint.advertise_address.is_unspecified() {
             endpoint.advertise_address = address(families[0], towards)?;

@@ -200,7 +200,10 @@ impl Hook {
             request.insert(field.to_owned(), shown);
         }
         let body = review::encode(spoken, &Value::Object(request));
-        let answer = endpoint.post(subject.api, body, self.timeout).await;
+        let settings = &subject.api.config.admission.settings;
+        let users = if mutating { &settings.for_mutating } else { &settings.for_validating };
+        let left = subject.request.deadline.map(|end| end.saturating_duration_since(Instant::now()));
+        let answer = endpoint.post(subject.api, users, body, self.timeout, left).await;
         let answer = answer.map_err(|e| Failure::Call(format!("failed to call webhook: {e}")))?;
         let answer = review::decode(&answer, spoken, &uid, mutating)
             .map_err(|e| Failure::Call(format!("received invalid webhook response: {e}")))?;

@@ -94,11 +94,16 @@ impl Cipher {
             Self::Cbc(key) => by_length!(key, Aes => {
                 let cbc = cbc::Decryptor::<Aes>::new_from_slices(key, nonce).ok();
                 // One wrong key in 256 gives good padding.
-                cbc.and_then(|cbc| cbc.decrypt_padded_vec_mut::<Pkcs7>(sealed).ok()).filter(|plain| plain.starts_with(b"{\""))
+                cbc.and_then(|cbc| cbc.decrypt_padded_vec_mut::<Pkcs7>(sealed).ok()).filter(|plain| is_object(plain))
             }),
         };
         plain.ok_or_else(|| WRONG.to_owned())
     }
+}
+
+/// In JSON, or in protobuf as upstream stores it.
+fn is_object(plain: &[u8]) -> bool {
+    plain.starts_with(b"{\"") || protobuf::envelope(plain).is_ok()
 }
 
 fn gcm_nonce(bytes: &[u8]) -> Nonce {
@@ -115,6 +120,8 @@ mod tests {
             let [own, other] = [1, 2].map(|byte| make(&[byte; 32]).expect("a key"));
             let sealed = own.seal("/k", br#"{"a":1}"#).expect("sealed");
             assert_eq!(own.open("/k", &sealed).as_deref(), Ok(&br#"{"a":1}"#[..]));
+            let message = protobuf::wrap("v1", "Secret", &[]);
+            assert_eq!(own.open("/k", &own.seal("/k", &message).expect("sealed")), Ok(message));
             assert_ne!(sealed, own.seal("/k", br#"{"a":1}"#).expect("sealed"));
             assert!(
                 other.open("/k", &sealed).is_err() && own.open("/k", &sealed[..5]).is_err() && make(&[0; 5]).is_err()

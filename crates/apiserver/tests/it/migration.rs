@@ -1,0 +1,98 @@
+//! In the place of upstream's server: on its store, with its keys and its flags.
+
+use std::process::Command;
+
+use jsonwebtoken::dangerous::insecure_decode;
+use serde_json::{Value, json};
+
+use crate::harness::{Client, Harness, pod, until};
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+async fn token(c: &Client, spec: Value) -> (String, Value) {
+    let (code, made) = c.post("/api/v1/namespaces/default/serviceaccounts/default/token", &json!({"spec": spec})).await;
+    assert_eq!(code, 201, "{made}");
+    (made["status"]["token"].as_str().expect("a token").to_owned(), made["spec"]["expirationSeconds"].clone())
+}
+
+#[tokio::test]
+async fn protobuf_in_the_store_is_served_and_nonsense_is_not_taken_for_nothing() {
+    let h = Harness::start().await;
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    let metadata =
+        [(1, "a"), (3, "default"), (5, "u")].map(|(tag, text)| protobuf::field(tag, text.as_bytes())).concat();
+    let stored = protobuf::wrap("v1", "Secret", &protobuf::field(1, &metadata));
+    store.put("/registry/secrets/default/a", stored, None).await.expect("written");
+    let (c, path) = (h.admin(), format!("{SECRETS}/a"));
+    let read = c.get(&path).await.1;
+    assert_eq!(c.put(&path, &read).await, (200, read.clone()));
+    let early = json!({"metadata": {"managedFields": [{"time": "0000-01-01T00:00:00+01:00"}]}});
+    assert_eq!(c.post(SECRETS, &early).await.0, 400, "Go could not read it");
+
+    store.put("/registry/secrets/default/b", "nonsense", None).await.expect("written");
+    let later = h.beside(&[]).await;
+    assert_eq!(later.admin().get(SECRETS).await.0, 503);
+    assert_eq!(later.admin().get("/healthz?exclude=etcd").await.0, 500, "it has not started yet");
+    until("who cannot follow is not ready", async || c.get("/readyz").await.0 == 500).await;
+    assert_eq!(c.get(&format!("{SECRETS}?resourceVersion=0")).await.0, 503, "rights may have changed");
+    store.delete("/registry/secrets/default/b", None).await.expect("deleted");
+    for c in [c, later.admin()] {
+        until("it goes on", async || c.get(&path).await == (200, read.clone())).await;
+    }
+}
+
+#[tokio::test]
+async fn keys_of_any_form_and_tokens_of_the_issuer_before() {
+    let mut old = Harness::start().await;
+    let (before, _) = token(&old.admin(), json!({})).await;
+    old.forget("--service-account-");
+    for make in ["genrsa -traditional 2048", "ecparam -name prime256v1 -genkey"] {
+        let script = format!(
+            "openssl {make} >new.key && openssl req -x509 -key new.key -subj /CN=a >new.crt && cat new.crt sa.key >both"
+        );
+        let made = Command::new("sh").args(["-c", &script]).current_dir(old.dir.path()).output().expect("a shell");
+        assert!(made.status.success(), "{made:?}");
+        let dir = old.dir.path().display();
+        let [cert_pem, key_pem] =
+            ["crt", "key"].map(|end| std::fs::read_to_string(format!("{dir}/new.{end}")).expect("made"));
+        pki::Authority::load(&pki::Pair { cert_pem, key_pem }).expect("such a key signs certificates, too");
+        let new = old
+            .beside(&[
+                "--service-account-issuer=https://new.example",
+                "--service-account-issuer=https://kubernetes.default.svc",
+                &format!("--service-account-key-file={dir}/both"),
+                &format!("--service-account-signing-key-file={dir}/new.key"),
+                "--external-hostname=new.example:443",
+            ])
+            .await;
+        new.wait_ready().await;
+        for token in [&before, &token(&new.admin(), json!({})).await.0] {
+            let (_, found) = new.bearer(token).get("/.well-known/openid-configuration").await;
+            assert_eq!(found["jwks_uri"], "https://new.example:443/openid/v1/jwks");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_the_token_of_every_pod_outlives_its_time() {
+    let h = Harness::with_flags(&[
+        "--service-account-max-token-expiration=2h",
+        "--default-unreachable-toleration-seconds=7",
+    ])
+    .await;
+    let c = h.admin();
+    let tolerations = &c.post("/api/v1/namespaces/default/pods", &pod("p")).await.1["spec"]["tolerations"];
+    assert_eq!([0, 1].map(|at| &tolerations[at]["tolerationSeconds"]), [300, 7]);
+    let bound = json!({"apiVersion": "v1", "kind": "Pod", "name": "p"});
+    for (spec, said, real) in [
+        (json!({"expirationSeconds": 3607, "boundObjectRef": bound}), 3607, 365 * 86_400),
+        (json!({"expirationSeconds": 3607, "boundObjectRef": bound, "audiences": ["vault"]}), 3607, 3607),
+        (json!({"expirationSeconds": 3607}), 3607, 3607),
+        (json!({"expirationSeconds": 9000, "boundObjectRef": bound}), 7200, 7200),
+    ] {
+        let (token, seconds) = token(&c, spec).await;
+        let claims: Value = insecure_decode(&token).expect("a token").claims;
+        let [end, begin] = ["exp", "iat"].map(|claim| claims[claim].as_i64().expect("a time"));
+        assert_eq!((seconds, end - begin), (json!(said), real));
+    }
+}

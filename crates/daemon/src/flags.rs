@@ -1,0 +1,36 @@
+//! What the command lines of several daemons have in common.
+
+use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
+
+use anyhow::ensure;
+use clap::Arg;
+
+/// Flags of upstream's that choose something which is settled here, each with the values that ask for what is so anyway. Other
+/// values are refused. Without any, the flag tunes something that does not exist here, and takes all.
+pub fn settled(table: &[(&'static str, &'static [&'static str])]) -> Vec<Arg> {
+    let flag = |&(name, values): &(&'static str, &'static [&'static str])| {
+        let flag =
+            Arg::new(name).long(name).value_name("VALUE").help_heading("Settled here, and taken as far as they agree");
+        match values {
+            [] => flag,
+            ["true" | "false", ..] => {
+                flag.value_parser(values.to_vec()).num_args(0..=1).require_equals(true).default_missing_value("true")
+            }
+            _ => flag.value_parser(values.to_vec()),
+        }
+    };
+    table.iter().map(flag).collect()
+}
+
+/// The address of that family that packets for `host:port` would come from, or else those for far away; none is sent.
+pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAddr> {
+    // Addresses that are nobody's (RFC 3849, RFC 5737), and so behind the default route.
+    let (any, far_away) = if is_ipv6 { ("[::]:0", "[2001:db8::1]:9") } else { ("0.0.0.0:0", "203.0.113.1:9") };
+    let socket = UdpSocket::bind(any)?;
+    let others = towards.into_iter().chain([far_away]).flat_map(|other| other.to_socket_addrs().into_iter().flatten());
+    let connected = others.filter(|other| other.is_ipv6() == is_ipv6).any(|other| socket.connect(other).is_ok());
+    let own = socket.local_addr()?.ip();
+    let is_local = matches!(own, IpAddr::V6(own) if own.is_unicast_link_local());
+    ensure!(connected && !is_local, "this host has no default route of {}", if is_ipv6 { "IPv6" } else { "IPv4" });
+    Ok(own)
+}
