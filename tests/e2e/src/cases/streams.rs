@@ -65,12 +65,13 @@ pub fn a_debugger_joins_a_pod(c: &Cluster) -> anyhow::Result<()> {
     c.apply(&client("ailing"))?;
     c.k("wait pod/ailing --for=condition=Ready --timeout=60s")?;
     // Who attaches is not told what was said before, and containerd connects the input before the output: the debugger
-    // is called until it is heard, and then says the rest and ends at once.
+    // is called until it is heard, and then says the rest. It ends when that has been heard: once the standard error has
+    // ended, containerd drops what is still on its way on the standard output.
     let joined = r#"coproc { $KUBECTL debug ailing --image=busybox:1.36 --target=shell -q -i -- sh -c \
-            'while read -t 60 line && [ -z "$line" ]; do echo; done; hostname && ps | grep infinity'; }
+            'while read -t 60 line && [ -z "$line" ]; do echo; done; hostname && ps | grep infinity && read -t 60'; }
         exec 3<&${COPROC[0]} 4>&${COPROC[1]}
         until read -t 0.2 <&3 || [ $? = 1 ]; do echo >&4; done
-        echo end >&4; cat <&3"#;
+        echo speak >&4; sed '/sleep infinity/q' <&3; echo end >&4; cat <&3; wait"#;
     contains(&sh(c, joined)?, &["ailing", "sleep infinity"])?;
     let container = "{.status.ephemeralContainerStatuses[0].state.terminated.exitCode}";
     c.await_json("pod ailing", container, "0")?;
