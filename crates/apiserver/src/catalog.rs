@@ -153,6 +153,19 @@ impl Kind {
         if self.row.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }
     }
 
+    /// Whether the server stands still while one of its objects cannot be read: the kinds that rule the whole cluster, which only
+    /// administrators write.
+    pub fn is_vital(&self) -> bool {
+        let is_of_nodes =
+            matches!(&*self.row.plural, "nodes" | "csinodes" | "resourceslices" | "certificatesigningrequests");
+        self.custom.is_none() && !self.row.namespaced() && !is_of_nodes
+    }
+
+    pub fn unreadable(&self, key: &str) -> api::ApiError {
+        let resource = self.row.group_resource();
+        api::ApiError::internal(format!("{resource} {key:?} is stored and cannot be read; the server's log says why"))
+    }
+
     /// Its definition is being deleted.
     pub fn is_closing(&self) -> bool {
         matches!(&self.strategy, Strategy::Custom(rules) if rules.is_closing())

@@ -8,7 +8,6 @@ use std::ops::Range;
 
 use api::table::Resource;
 use bytes::{BufMut, Bytes, BytesMut};
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 const METADATA: &[u8] = b"\"metadata\":{";
@@ -96,9 +95,9 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
 /// Where that part of a served object is.
 pub fn metadata(served: &[u8]) -> Range<usize> {
     let brace = splice_point(served).expect("what is served is in the canonical order") - 1;
-    let mut rest = serde_json::Deserializer::from_slice(&served[brace..]);
-    let metadata: &RawValue = serde::Deserialize::deserialize(&mut rest).expect("what is served is JSON");
-    brace..brace + metadata.get().len()
+    let mut rest = serde_json::Deserializer::from_slice(&served[brace..]).into_iter::<serde::de::IgnoredAny>();
+    rest.next().and_then(Result::ok).expect("what is served is JSON");
+    brace..brace + rest.byte_offset()
 }
 
 /// The served bytes of a decoded object. One that a dry run made has no resourceVersion.

@@ -7,10 +7,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
 use schema::{Node, Object, Scalar, Shape};
-use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Number;
-use serde_json::value::RawValue;
 
 use crate::form::{Form, Place};
 use crate::union::{self, Union};
@@ -120,7 +118,9 @@ impl<'de> DeserializeSeed<'de> for Field<'_> {
         if !matches!(self.node.resolve().shape, Shape::Any) {
             return json.deserialize_any(self);
         }
-        let raw = <&RawValue>::deserialize(json)?.get();
+        let mut text = Vec::with_capacity(512);
+        serde_transcode::transcode(json, &mut serde_json::Serializer::new(&mut text)).map_err(Error::custom)?;
+        let raw = std::str::from_utf8(&text).map_err(Error::custom)?;
         match Union::of(self.node) {
             _ if raw == "null" && !self.is_item => {}
             Some(union) => self.out.message(self.number, |out| alternative(&union, raw, out)).map_err(Error::custom)?,

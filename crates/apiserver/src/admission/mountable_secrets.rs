@@ -22,7 +22,7 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
         };
     }
     let name = spec["serviceAccountName"].as_str().unwrap_or_default();
-    let account = a.api.cached("serviceaccounts").get(&format!("{}/{name}", meta::namespace(pod)));
+    let account = a.api.cached("serviceaccounts").find(&format!("{}/{name}", meta::namespace(pod)))?;
     let account =
         account.filter(|account| account.mentions(ENFORCE)).map(|account| account.value()).unwrap_or_default();
     if !matches!(meta::annotation(&account, ENFORCE), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {

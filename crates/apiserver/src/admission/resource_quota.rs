@@ -17,7 +17,7 @@ pub async fn charge(a: &Attributes<'_>, object: &Value) -> Result<Charge, ApiErr
         return Ok(Charge::default());
     }
     let resource = quota::resource_name(&a.kind.row.group, &a.kind.row.plural);
-    let quotas = cache.in_namespace(namespace);
+    let quotas = cache.whole(namespace)?;
     let mut quotas: Vec<ResourceQuota> =
         quotas.iter().map(|entry| entry.typed()).collect::<Result<_, _>>().map_err(ApiError::internal)?;
     quotas.retain(|q| quota::concerns(q, &resource));

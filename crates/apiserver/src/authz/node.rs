@@ -271,7 +271,7 @@ mod tests {
             Arc::new(decoded.expect("an object").0)
         };
         let cache = Cache::new(kind.clone());
-        cache.install(objects.iter().map(entry).collect(), 1);
+        cache.install(Vec::from_iter(objects.iter().map(entry)), 1);
         Arc::new(cache)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::ApiError;
@@ -25,10 +25,8 @@ pub struct Caches {
     /// Of kinds that come and go.
     pub(super) customs: Customs,
     progress: watch::Sender<u64>,
-    /// The newest revision that this server itself has written.
-    written: AtomicU64,
     pub(super) progress_wanted: Notify,
-    /// By an object that cannot be decrypted or read.
+    /// By an object that cannot be decrypted, or one of a vital kind that cannot be read.
     held_up: AtomicBool,
     ask: mpsc::Sender<oneshot::Sender<Result<u64, Arc<store::Error>>>>,
 }
@@ -42,7 +40,6 @@ impl Caches {
             by_path,
             customs: Customs::default(),
             progress: watch::Sender::new(0),
-            written: AtomicU64::new(0),
             progress_wanted: Notify::new(),
             held_up: AtomicBool::new(false),
             ask,
@@ -105,7 +102,6 @@ impl Caches {
     }
 
     pub fn note_written(&self, kind: &Kind, revision: u64) {
-        self.written.fetch_max(revision, Ordering::AcqRel);
         let custom = || self.custom(&kind.storage_path);
         if let Some(cache) = self.get(&kind.storage_path).cloned().or_else(custom) {
             cache.written.fetch_max(revision, Ordering::AcqRel);
@@ -129,14 +125,6 @@ impl Caches {
             *current = (*current).max(revision);
             grows
         });
-    }
-
-    /// A progress notification. etcd before 3.4.25 may send one ahead of the events it covers, so one that would jump
-    /// over this server's own last write is not believed: that write's event is still to come.
-    pub(super) fn advance_by_notification(&self, revision: u64) {
-        if self.revision() >= self.written.load(Ordering::Acquire).min(revision) {
-            self.advance(revision);
-        }
     }
 
     /// Waits until everything committed before this call is in the caches.

@@ -12,9 +12,8 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::{Cache, Entry};
+use super::{Cache, Contents};
 use crate::catalog::Kind;
-use crate::object::EventType;
 use crate::store::{Error, Store};
 
 #[derive(Default)]
@@ -108,17 +107,9 @@ impl Customs {
 
 async fn load(kind: &Arc<Kind>, store: &Store) -> Result<Arc<Cache>, Error> {
     let prefix = format!("{}/{}/", store.prefix(), kind.storage_path);
-    let mut entries = Vec::new();
-    let revision = store
-        .scan(&prefix, |stored| {
-            let Some(key) = stored.key.strip_prefix(&prefix) else { return };
-            match Entry::decode(kind, EventType::Added, key, &stored.value, stored.revision) {
-                Ok((entry, _)) => entries.push(Arc::new(entry)),
-                Err(error) => tracing::error!(key, %error, "the store holds an object that does not decode"),
-            }
-        })
-        .await?;
+    let mut contents = Contents::default();
+    let revision = store.scan(&prefix, |stored| contents.add(kind, &stored.key[prefix.len()..], &stored)).await?;
     let cache = Arc::new(Cache::new(kind.clone()));
-    cache.install(entries, revision);
+    cache.install(contents, revision);
     Ok(cache)
 }

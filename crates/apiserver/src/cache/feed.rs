@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Caches, Entry, RawChange};
-use crate::object::EventType;
+use super::{Caches, Contents, RawChange};
 use crate::store::{Change, Changes, Error, Store, Stored, WatchEnd};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -28,8 +27,10 @@ impl Caches {
                 Err(error) => WatchEnd::Failed(error),
             };
             match ended {
-                WatchEnd::Compacted => {
-                    tracing::warn!("the store has compacted what the caches had yet to see; reading everything anew");
+                WatchEnd::Behind => {
+                    tracing::warn!(
+                        "the store has compacted what the caches had yet to see, or is full; reading everything anew"
+                    );
                     reload = true;
                 }
                 WatchEnd::Closed => tracing::debug!("the store closed the watch"),
@@ -59,7 +60,7 @@ impl Caches {
     }
 
     async fn load(&self, store: &Store) -> Result<u64, Error> {
-        let mut found: HashMap<String, Vec<Arc<Entry>>> = HashMap::new();
+        let mut found: HashMap<String, Contents> = HashMap::new();
         let prefix = format!("{}/", store.prefix());
         let revision = store.scan(&prefix, |stored| self.sort_in(&prefix, &stored, &mut found)).await?;
         for cache in self.all() {
@@ -69,12 +70,9 @@ impl Caches {
         Ok(revision)
     }
 
-    fn sort_in(&self, prefix: &str, stored: &Stored, found: &mut HashMap<String, Vec<Arc<Entry>>>) {
+    fn sort_in(&self, prefix: &str, stored: &Stored, found: &mut HashMap<String, Contents>) {
         let Some((cache, key)) = stored.key.strip_prefix(prefix).and_then(|key| self.route(key)) else { return };
-        match Entry::decode(&cache.kind, EventType::Added, key, &stored.value, stored.revision) {
-            Ok((entry, _)) => found.entry(cache.kind.storage_path.clone()).or_default().push(Arc::new(entry)),
-            Err(error) => tracing::error!(key = stored.key, %error, "the store holds an object that does not decode"),
-        }
+        found.entry(cache.kind.storage_path.clone()).or_default().add(&cache.kind, key, stored);
     }
 
     async fn watch(&self, store: &Store, backoff: &mut Duration) -> WatchEnd {
@@ -96,15 +94,11 @@ impl Caches {
             next = changes.next() => {
                 let (mut batch, reached) = next?;
                 store.open_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
-                if batch.is_empty() {
-                    self.advance_by_notification(reached);
-                } else {
-                    self.apply_all(prefix, batch);
-                    self.advance(reached);
-                }
+                self.apply_all(prefix, batch);
+                self.advance(reached);
                 Ok(())
             }
-            () = self.progress_wanted.notified() => changes.request_progress().await,
+            () = self.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
             // While these are read nothing is applied: what happens meanwhile comes after it.
             wanted = self.customs.wanted() => self.customs.settle(wanted, store).await.map_err(WatchEnd::Failed),
         }

@@ -9,6 +9,7 @@ mod customs;
 mod entry;
 mod feed;
 pub mod forms;
+mod holes;
 mod outline;
 mod pages;
 mod ring;
@@ -33,6 +34,7 @@ use crate::catalog::Kind;
 use crate::object::{self, EventType};
 use bells::Bells;
 use entry::ByKey;
+use holes::Contents;
 use ring::Ring;
 
 /// The cache of one resource.
@@ -52,6 +54,8 @@ pub struct Cache {
 #[derive(Default)]
 struct State {
     objects: BTreeSet<ByKey>,
+    /// The keys of those that cannot be read.
+    holes: BTreeSet<String>,
     ring: Ring,
     /// The last change of this resource, or the revision at which it was read whole.
     revision: u64,
@@ -94,7 +98,8 @@ impl Cache {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        let state = self.state.read();
+        state.objects.is_empty() && state.holes.is_empty()
     }
 
     pub(super) fn written(&self) -> u64 {
@@ -150,13 +155,11 @@ impl Cache {
     }
 
     /// Replaces everything, as read from the store at `revision`.
-    pub(crate) fn install(&self, entries: Vec<Arc<Entry>>, revision: u64) {
-        let mut state = self.state.write();
-        state.objects = entries.into_iter().map(ByKey).collect();
-        state.ring = Ring::starting_at(revision);
-        state.revision = revision;
+    pub(crate) fn install(&self, contents: impl Into<Contents>, revision: u64) {
+        let (Contents { entries, holes }, mut state) = (contents.into(), self.state.write());
+        (state.objects, state.holes) = (entries.into_iter().map(ByKey).collect(), holes);
         state.loaded = revision;
-        state.epoch += 1;
+        state.forget_history(revision);
         drop(state);
         self.bells.lock().wake_all();
         self.changed.send_modify(|n| *n += 1);
@@ -179,17 +182,26 @@ impl Cache {
     /// Applies what the store told, in order; all of one revision become visible together.
     pub(crate) fn apply(&self, changes: Vec<RawChange>) {
         let (mut state, mut events) = (self.state.write(), Vec::with_capacity(changes.len()));
+        let began = state.epoch;
         for change in changes {
-            if let Some(event) = state.apply(&self.kind, change).map(Arc::new) {
+            let epoch = state.epoch;
+            let event = state.apply(&self.kind, change);
+            if state.epoch != epoch {
+                events.clear();
+            } else if let Some(event) = event.map(Arc::new) {
                 state.revision = event.revision;
                 events.push((state.ring.end(), event.clone()));
                 let objects = state.objects.len();
                 state.ring.push(event, objects);
             }
         }
+        let are_all_lost = state.epoch != began;
         // Those who wake can read at once. The feed does not call a revision reached before this has returned.
         drop(state);
         let bells = self.bells.lock();
+        if are_all_lost {
+            bells.wake_all();
+        }
         events.iter().for_each(|(cursor, event)| bells.ring(event, *cursor));
         self.changed.send_modify(|n| *n += 1);
     }
@@ -208,6 +220,9 @@ impl State {
         if change.revision <= self.loaded {
             return None;
         }
+        if self.holes.remove(&change.key) {
+            self.forget_history(change.revision);
+        }
         let previous = self.objects.get(change.key.as_str()).map(|o| o.0.clone());
         let Some(value) = change.value else {
             let previous = previous?;
@@ -218,7 +233,13 @@ impl State {
         let (entry, frame) = match Entry::decode(kind, event_type, &change.key, &value, change.revision) {
             Ok(decoded) => decoded,
             Err(error) => {
-                tracing::error!(key = change.key, %error, "the store holds an object that does not decode");
+                tracing::error!(kind.storage_path, key = change.key, %error, "the store holds an object that does not decode");
+                // A rule of the whole cluster goes on to hold as it was.
+                if !kind.is_vital() {
+                    self.objects.remove(change.key.as_str());
+                }
+                self.holes.insert(change.key);
+                self.forget_history(change.revision);
                 return None;
             }
         };

@@ -93,6 +93,17 @@ impl Selection {
         self.labels.is_everything() && self.fields.is_empty()
     }
 
+    /// As far as the key of an object tells.
+    pub fn may_take(&self, key: &str) -> bool {
+        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        let allows = |field: &Field| match field.source {
+            Source::Name => (field.value == name) != field.negated,
+            Source::Namespace => (field.value == namespace) != field.negated,
+            Source::Selectable(_) => true,
+        };
+        key.starts_with(&self.key_prefix()) && self.fields.iter().all(allows)
+    }
+
     /// Where the keys of the namespace begin.
     pub fn key_prefix(&self) -> String {
         if self.namespace.is_empty() { String::new() } else { format!("{}/", self.namespace) }

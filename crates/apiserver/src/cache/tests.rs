@@ -138,3 +138,16 @@ fn a_cache_that_was_read_beside_another_catches_up_with_it() {
     old.install(Vec::new(), 9);
     assert!(!new.catch_up(&old), "nobody knows what has happened up to 9");
 }
+
+#[test]
+fn watchers_list_again_when_a_hole_comes_or_goes() {
+    let cache = pods();
+    write(&cache, "a/p", Some("x"));
+    let mut before = watch(&cache, Start::Now, "a", "");
+    cache.apply(vec![RawChange { key: "a/p".to_owned(), revision: 2, value: Some(Vec::new()) }]);
+    assert!(news(&mut before).is_err() && cache.whole("a").is_err() && cache.whole("ab").is_ok());
+    let mut meanwhile = watch(&cache, Start::After(2), "a", "");
+    write(&cache, "a/p", Some("y"));
+    assert!(news(&mut meanwhile).is_err() && cache.whole("").is_ok_and(|all| all.len() == 1));
+    assert!(cache.list_at(&Selection::default(), None, 0, 2).is_none(), "it was not absent then");
+}

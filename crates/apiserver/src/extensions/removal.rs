@@ -92,7 +92,7 @@ async fn empty(api: &Api, defined: &Defined) -> Result<(), ApiError> {
         close(api, &kind);
         // A write that came in just before is seen, too.
         api.caches.fresh().await?;
-        let left = cache.all();
+        let left = cache.whole("")?;
         if cache.is_retired() {
             continue;
         }

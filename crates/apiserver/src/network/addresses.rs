@@ -166,7 +166,9 @@ pub async fn release(api: &Api, addresses: &[IpAddr]) {
 pub async fn repair(api: &Api) -> Result<(), ApiError> {
     api.caches.fresh().await?;
     let mut held: BTreeMap<IpAddr, Value> = BTreeMap::new();
-    for service in api.cached("services/specs").all().into_iter().map(|entry| entry.value()) {
+    // One that cannot be read keeps its address.
+    let Ok(services) = api.cached("services/specs").whole("") else { return Ok(()) };
+    for service in services.into_iter().map(|entry| entry.value()) {
         held.extend(of(&service).into_iter().map(|address| (address, service.clone())));
     }
     let known: Vec<Value> = api.cached("ipaddresses").all().into_iter().map(|entry| entry.value()).collect();

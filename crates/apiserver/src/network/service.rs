@@ -84,6 +84,7 @@ impl Services {
 
     /// Learns what the others have given out, and keeps them from giving out more.
     async fn turn(&self, api: &Api) -> Result<Option<Turn>, ApiError> {
+        api.cached("services/specs").intact(|_| true, || ())?;
         let servers = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
         self.note_servers(servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0));
         if !self.is_shared.load(Ordering::Relaxed) {

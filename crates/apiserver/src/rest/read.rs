@@ -32,9 +32,8 @@ pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     // Not before: a custom resource may have got another cache meanwhile.
     let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
-    let entry = cache
-        .get(&kind.key(&info.namespace, &info.name))
-        .ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+    let key = kind.key(&info.namespace, &info.name);
+    let entry = cache.find(&key)?.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
     if let Some(node) = present::wanted_message(call) {
         return Ok(present::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
     }
@@ -146,14 +145,14 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
             }
             Wanted::Latest => {
                 api.caches.fresh().await?;
-                cached(call, &*cache()?, &selection, limit)
+                cached(call, &*cache()?, &selection, limit)?
             }
             Wanted::NotOlderThan(revision) => {
                 api.caches.wait_for(revision).await?;
-                cached(call, &*cache()?, &selection, limit)
+                cached(call, &*cache()?, &selection, limit)?
             }
             // Upstream's cache has no pages for who takes whatever there is.
-            Wanted::Any => cached(call, &*cache()?, &selection, 0),
+            Wanted::Any => cached(call, &*cache()?, &selection, 0)?,
         },
     };
     let mut items = versions::entries(api, kind, page.items).await?;
@@ -161,11 +160,11 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
     Ok(Listed { items, ..page })
 }
 
-fn cached(call: &Call<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Listed {
+fn cached(call: &Call<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Result<Listed, ApiError> {
     // Read first: the list can only be newer than this.
     let progress = call.api.caches.revision();
-    let listed = cache.list(selection, None, limit);
-    Listed { revision: listed.revision.max(progress), ..listed }
+    let listed = cache.intact(|hole| selection.may_take(hole), || cache.list(selection, None, limit))?;
+    Ok(Listed { revision: listed.revision.max(progress), ..listed })
 }
 
 /// A list as of a revision: from the cache as far back as its events go, else from the store. It expires when the store is
@@ -184,7 +183,8 @@ async fn at_revision(
         checked => checked?,
     }
     let reached = api.caches.revision() >= revision;
-    match reached.then(|| cache.list_at(selection, after.as_deref(), limit, revision)).flatten() {
+    let read = || reached.then(|| cache.list_at(selection, after.as_deref(), limit, revision)).flatten();
+    match cache.intact(|hole| selection.may_take(hole), read)? {
         Some(listed) => Ok(listed),
         None => from_store(call, selection, after, revision, limit).await,
     }
@@ -212,9 +212,10 @@ async fn from_store(
             start = format!("{}\0", stored.key);
             let key = stored.key.strip_prefix(&base).unwrap_or_default();
             let decoded = Entry::decode(kind.kept_as(), EventType::Added, key, &stored.value, stored.revision);
-            let (entry, _) = decoded.map_err(ApiError::internal)?;
-            if selection.matches(&entry) {
-                items.push(Arc::new(entry));
+            match decoded {
+                Ok((entry, _)) if selection.matches(&entry) => items.push(Arc::new(entry)),
+                Err(_) if selection.may_take(key) => return Err(kind.unreadable(key)),
+                _ => {}
             }
             if limit > 0 && items.len() == limit {
                 let left = page.count.saturating_sub(at as u64 + 1).max(u64::from(page.more || total > at as u64 + 1));

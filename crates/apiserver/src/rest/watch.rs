@@ -107,7 +107,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
     // Read first: a bookmark must not stand for events that have yet to be sent.
     let reached = api.caches.revision();
-    match Watcher::open(&cache, start, &first) {
+    match cache.intact(|hole| first.may_take(hole), || Watcher::open(&cache, start, &first))? {
         Ok((watcher, initial, revision)) => {
             let revision = revision.max(reached);
             // The initial state is a list, and has a seat for as long as one may.

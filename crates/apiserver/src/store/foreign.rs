@@ -40,13 +40,24 @@ impl Foreign {
         Self { prefix: format!("{prefix}/"), kinds: catalog.stored().map(entry).collect() }
     }
 
+    fn known(&self, key: &str) -> Option<&(Arc<Kind>, String)> {
+        let path = key.strip_prefix(&self.prefix)?;
+        path.match_indices('/').take(2).find_map(|(end, _)| self.kinds.get(&path[..end]))
+    }
+
+    pub fn is_vital(&self, key: &str) -> bool {
+        self.known(key).is_some_and(|(kind, _)| kind.is_vital())
+    }
+
     /// Leaves alone what is as this server writes it, custom resources, and keys of anything that is not served.
     pub fn translate(&self, stored: &mut Stored) -> Result<(), Error> {
-        let path = stored.key.strip_prefix(&self.prefix).unwrap_or_default();
-        let known = path.match_indices('/').take(2).find_map(|(end, _)| self.kinds.get(&path[..end]));
+        let known = self.known(&stored.key);
         // Upstream's JSON begins as ours does, but ends with a line break, which would cut a frame of a watch in two.
         let is_own = |beginning: &str| stored.value.starts_with(beginning.as_bytes()) && stored.value.ends_with(b"}");
-        if let Some((kind, _)) = known.filter(|(_, beginning)| !is_own(beginning)) {
+        let is_broken = || serde_json::from_slice::<serde::de::IgnoredAny>(&stored.value).is_err();
+        if let Some((kind, _)) =
+            known.filter(|(kind, beginning)| !is_own(beginning) || (kind.is_vital() && is_broken()))
+        {
             let unreadable = |error| Error::Decode { key: stored.key.clone(), why: format!("{error:#}") };
             stored.value = object::encode(&read(kind, &stored.value).map_err(unreadable)?);
         }

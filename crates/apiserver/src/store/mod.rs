@@ -207,11 +207,23 @@ impl Store {
         Ok(())
     }
 
+    /// One among many. If it is no object that can be read it is left empty, which nobody takes for one, and spares the others.
+    async fn open_listed(&self, stored: &mut Stored) -> Result<(), Error> {
+        match self.open(std::slice::from_mut(stored)).await {
+            Err(error @ Error::Decode { .. }) if !self.foreign.is_vital(&stored.key) => {
+                tracing::error!(%error, "no list that may have this object is served");
+                stored.value.clear();
+                Ok(())
+            }
+            opened => opened,
+        }
+    }
+
     /// What a watch has brought. Not a part of it: a watch is interrupted at will, and this may have to wait.
     pub async fn open_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
         for change in changes {
             if let Change::Put(stored) = change {
-                self.open(std::slice::from_mut(stored)).await?;
+                self.open_listed(stored).await?;
             }
         }
         Ok(())
@@ -229,7 +241,9 @@ impl Store {
         let seen = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
         let (more, count) = (answer.more(), unsigned(answer.count()));
         let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
-        self.open(&mut items).await?;
+        for stored in &mut items {
+            self.open_listed(stored).await?;
+        }
         Ok(Page { items, more, revision: if revision == 0 { seen } else { revision }, count })
     }
 
@@ -309,7 +323,33 @@ impl Store {
 
     /// Everything under the prefix from `revision` on.
     pub async fn watch(&self, revision: u64) -> Result<Changes, Error> {
-        Changes::open(&self.client.load_full(), &format!("{}/", self.prefix), signed(revision), MAX_MESSAGE).await
+        let mut maintenance = self.client.load().maintenance_client();
+        let status = tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok().and_then(Result::ok);
+        let tells_progress = status.is_some_and(|status| watch::tells_progress(status.version()));
+        Changes::open(&self.client.load_full(), &format!("{}/", self.prefix), signed(revision), tells_progress).await
+    }
+
+    /// Has a watch that is at `reached` go on to the store's revision, though nothing may have happened under the prefix.
+    pub async fn request_progress(&self, changes: &mut Changes, reached: u64) -> Result<(), WatchEnd> {
+        if changes.tells_progress {
+            return changes.request_progress().await;
+        }
+        // An event cannot overtake others. Who waits asks again, if this fails.
+        let mark = async {
+            if self.revision().await? > reached {
+                self.kv().put(format!("{}/progress", self.prefix), "", None).await.map_err(Error::Write)?;
+            }
+            Ok(())
+        };
+        let marked = tokio::time::timeout(PROBE_TIMEOUT, mark).await.unwrap_or(Err(Error::Timeout));
+        match marked {
+            Err(Error::Write(error)) if error.to_string().contains("database space exceeded") => {
+                return Err(WatchEnd::Behind);
+            }
+            Err(error) => tracing::warn!(%error, "cannot tell how far the caches have come"),
+            Ok(()) => {}
+        }
+        Ok(())
     }
 }
 

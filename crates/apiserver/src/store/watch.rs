@@ -5,7 +5,7 @@
 
 use etcd_client::{Client, EventType, WatchOptions, WatchStream};
 
-use super::{Error, Stored, unsigned};
+use super::{Error, MAX_MESSAGE, Stored, unsigned};
 
 /// One key's change.
 #[derive(Debug)]
@@ -33,22 +33,34 @@ impl Change {
 /// Why the stream stopped.
 #[derive(Debug)]
 pub enum WatchEnd {
-    /// What comes next has been compacted away; the state must be read anew.
-    Compacted,
+    /// What comes next has been compacted away, or a full store takes no mark: the state must be read anew.
+    Behind,
     Closed,
     Failed(Error),
 }
 
 pub struct Changes {
     stream: WatchStream,
+    pub(super) tells_progress: bool,
+}
+
+/// Older versions of etcd may say that a watch has come to a revision before they have sent the events up to it (KEP-2340).
+pub(super) fn tells_progress(version: &str) -> bool {
+    let numbers: Vec<u32> = version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect();
+    numbers >= vec![3, 5, 13] || (numbers.starts_with(&[3, 4]) && numbers >= vec![3, 4, 31])
 }
 
 impl Changes {
-    pub(super) async fn open(client: &Client, prefix: &str, revision: i64, max: usize) -> Result<Self, Error> {
+    pub(super) async fn open(
+        client: &Client,
+        prefix: &str,
+        revision: i64,
+        tells_progress: bool,
+    ) -> Result<Self, Error> {
         let options = WatchOptions::new().with_prefix().with_start_revision(revision).with_progress_notify();
-        let mut watcher = client.watch_client().max_decoding_message_size(max);
+        let mut watcher = client.watch_client().max_decoding_message_size(MAX_MESSAGE);
         let stream = watcher.watch(prefix, Some(options)).await.map_err(Error::Watch)?;
-        Ok(Self { stream })
+        Ok(Self { stream, tells_progress })
     }
 
     /// The next changes, in order; none with a revision means that the stream has come that far.
@@ -60,12 +72,12 @@ impl Changes {
                 Err(error) => return Err(WatchEnd::Failed(Error::Watch(error))),
             };
             if message.compact_revision() > 0 {
-                return Err(WatchEnd::Compacted);
+                return Err(WatchEnd::Behind);
             }
             if message.canceled() {
                 return Err(WatchEnd::Closed);
             }
-            if message.created() {
+            if message.created() || (message.events().is_empty() && !self.tells_progress) {
                 continue;
             }
             let changes: Vec<_> = message.events().iter().filter_map(change).collect();
@@ -76,7 +88,7 @@ impl Changes {
     }
 
     /// Asks the store to say how far the stream has come.
-    pub async fn request_progress(&mut self) -> Result<(), WatchEnd> {
+    pub(super) async fn request_progress(&mut self) -> Result<(), WatchEnd> {
         self.stream.request_progress().await.map_err(|e| WatchEnd::Failed(Error::Watch(e)))
     }
 }
@@ -88,4 +100,15 @@ fn change(event: &etcd_client::Event) -> Option<Change> {
         EventType::Put => Change::Put(Stored { key, value: kv.value().to_vec(), revision, is_stale: false }),
         EventType::Delete => Change::Delete { key, revision },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mended_etcd_is_believed() {
+        assert!(["3.4.31", "3.5.13", "3.6.0-rc.1", "4.0.0"].into_iter().all(tells_progress));
+        assert!(!["3.4.23", "3.5.12", "3.3.40", ""].into_iter().any(tells_progress));
+    }
 }

@@ -29,7 +29,7 @@ async fn pod(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { api, kind, request } = call;
     let info = &request.info;
     api.caches.fresh().await?;
-    let found = api.cached("pods").get(&kind.key(&info.namespace, &info.name));
+    let found = api.cached("pods").find(&kind.key(&info.namespace, &info.name))?;
     found.map(|entry| entry.value()).ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))
 }
 

@@ -105,7 +105,7 @@ fn set_condition(object: &mut Value, condition: Value) {
 async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -> Result<(), ApiError> {
     let Call { api, request, .. } = call;
     api.caches.own_writes(api.cached("poddisruptionbudgets")).await?;
-    let budgets = api.cached("poddisruptionbudgets").in_namespace(&request.info.namespace);
+    let budgets = api.cached("poddisruptionbudgets").whole(&request.info.namespace)?;
     let labels = meta::labels(pod);
     let covers = |entry: &std::sync::Arc<Entry>| {
         let value = entry.value();

@@ -47,7 +47,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     validate(seconds)?;
     let account = api
         .cached("serviceaccounts")
-        .get(&kind.key(&info.namespace, &info.name))
+        .find(&kind.key(&info.namespace, &info.name))?
         .ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
     check_uid(&token, &account.uid)?;
     let mut audiences = strings(&token["spec"]["audiences"]);

@@ -29,16 +29,53 @@ async fn protobuf_in_the_store_is_served_and_nonsense_is_not_taken_for_nothing()
     let early = json!({"metadata": {"managedFields": [{"time": "0000-01-01T00:00:00+01:00"}]}});
     assert_eq!(c.post(SECRETS, &early).await.0, 400, "Go could not read it");
 
-    store.put("/registry/secrets/default/b", "nonsense", None).await.expect("written");
+    store.put("/registry/validatingwebhookconfigurations/b", "nonsense", None).await.expect("written");
     let later = h.beside(&[]).await;
     assert_eq!(later.admin().get(SECRETS).await.0, 503);
     assert_eq!(later.admin().get("/healthz?exclude=etcd").await.0, 500, "it has not started yet");
     until("who cannot follow is not ready", async || c.get("/readyz").await.0 == 500).await;
     assert_eq!(c.get(&format!("{SECRETS}?resourceVersion=0")).await.0, 503, "rights may have changed");
-    store.delete("/registry/secrets/default/b", None).await.expect("deleted");
+    store.delete("/registry/validatingwebhookconfigurations/b", None).await.expect("deleted");
     for c in [c, later.admin()] {
         until("it goes on", async || c.get(&path).await == (200, read.clone())).await;
     }
+}
+
+#[tokio::test]
+async fn a_tenants_nonsense_fails_only_what_it_may_be_a_part_of() {
+    let h = Harness::start().await;
+    let (c, mut store) = (h.admin(), etcd_client::Client::connect([&h.store_url], None).await.expect("the store"));
+    let binding = json!({"metadata": {"name": "b"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "ServiceAccount", "name": "default"}]});
+    assert_eq!(c.post("/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings", &binding).await.0, 201);
+    let tenant = h.bearer(&token(&c, json!({})).await.0);
+    assert_eq!(tenant.post(SECRETS, &json!({"metadata": {"name": "a"}})).await.0, 201);
+    for path in ["secrets", "rolebindings", "resourcequotas"] {
+        store.put(format!("/registry/{path}/default/b"), "nonsense", None).await.expect("written");
+    }
+    let later = h.beside(&[]).await;
+    until("it starts all the same", async || later.admin().get("/readyz").await.0 == 200).await;
+    for c in [h.admin(), later.admin()] {
+        for (rest, code) in
+            [("", 500), ("/b", 500), ("?watch=true", 500), ("/a", 200), ("?fieldSelector=metadata.name%3Da", 200)]
+        {
+            assert_eq!(c.get(&format!("{SECRETS}{rest}")).await.0, code, "{rest}");
+        }
+        assert_eq!(c.get("/api/v1/namespaces/kube-system/secrets").await.0, 200);
+        assert_eq!(c.post("/api/v1/namespaces/default/pods", &pod("p")).await.0, 500, "the quota may forbid it");
+    }
+    assert_eq!(tenant.get(&format!("{SECRETS}/a")).await.0, 403, "the binding may name somebody else now");
+    store.delete("/registry/secrets/default/b", None).await.expect("deleted");
+    assert_eq!(c.get(SECRETS).await.0, 200);
+}
+
+#[tokio::test]
+async fn a_read_is_fresh_after_others_have_written_beside_the_prefix() {
+    let h = Harness::start().await;
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    let written = store.put("beside", "", None).await.expect("written").header().expect("a header").revision();
+    let (_, list) = h.admin().get(SECRETS).await;
+    assert!(list["metadata"]["resourceVersion"].as_str().and_then(|seen| seen.parse().ok()) >= Some(written), "{list}");
 }
 
 #[tokio::test]

@@ -250,3 +250,15 @@ async fn a_subresource_does_only_what_its_body_says() {
     let token = "/api/v1/namespaces/default/serviceaccounts/default/token";
     assert_eq!(c.post(token, &json!({"metadata": {"uid": "another"}, "spec": {}})).await.0, 409);
 }
+
+#[tokio::test]
+async fn no_key_makes_an_object_read_as_another() {
+    let (h, odd) = (Harness::start().await, json!({"$serde_json::private::RawValue": "{}", "z": ""}));
+    let volumes = json!([{"name": "v", "csi": {"driver": "d", "volumeAttributes": odd}}]);
+    assert_eq!(h.admin().post(PODS, &with(pod("p"), "/spec/volumes", volumes)).await.0, 201);
+    let (_, read) = h.admin().get(&format!("{PODS}/p")).await;
+    assert_eq!(
+        h.admin().put(&format!("{PODS}/p"), &read).await.1["spec"]["volumes"][0]["csi"]["volumeAttributes"],
+        odd
+    );
+}

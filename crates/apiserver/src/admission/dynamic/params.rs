@@ -36,11 +36,21 @@ pub async fn collect(
     api.caches.own_writes(&cache).await.map_err(|e| e.to_string())?;
     let namespace = namespace(row.namespaced(), reference, &subject.namespace)?;
     let found: Vec<Value> = match reference.name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => cache.get(&kind.key(namespace, name)).iter().map(|entry| entry.value()).collect(),
+        Some(name) => {
+            let key = kind.key(namespace, name);
+            let found = cache.find(&key).map_err(|e| e.to_string())?;
+            found.iter().map(|entry| entry.value()).collect()
+        }
         None => {
             let selector = Selector::from_label_selector(reference.selector.as_ref()).map_err(|e| e.to_string())?;
             let selected = |entry: &&Arc<Entry>| selector.matches_by(|key| entry.label(key));
-            cache.in_namespace(namespace).iter().filter(selected).map(|entry| entry.value()).collect()
+            cache
+                .whole(namespace)
+                .map_err(|e| e.to_string())?
+                .iter()
+                .filter(selected)
+                .map(|entry| entry.value())
+                .collect()
         }
     };
     if found.is_empty() && reference.parameter_not_found_action.as_deref() == Some("Deny") {
