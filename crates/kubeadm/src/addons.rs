@@ -23,6 +23,7 @@ fn objects(host: &Host, bundle: &str) -> Vec<Value> {
     let text = text.replace("${VOLUMES}", "/var/lib/coxswain-volumes");
     let mut all: Vec<Value> =
         documents(&text).iter().map(|one| daemon::config::yaml(one).expect("our own YAML")).collect();
+    all.retain(|object| !host.cluster.dns.is_off() || object["metadata"]["name"] != "kube-dns");
     let server = host.server(&Servers::new());
     let kubeconfig = format!(
         "apiVersion: v1\nkind: Config\nclusters:\n- name: \"\"\n  cluster:\n    server: {server}\n    certificate-authority-data: {bundle}\n"
@@ -36,6 +37,9 @@ fn objects(host: &Host, bundle: &str) -> Vec<Value> {
 
 /// The StorageClass is a beginning, which the administrator may change or remove.
 pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Result<()> {
+    if host.cluster.dns.is_off() {
+        api.delete("/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices/kube-dns")?;
+    }
     let is_wanted = |object: &Value| object["kind"] != "EndpointSlice" && (is_new || object["kind"] != "StorageClass");
     objects(host, bundle).into_iter().filter(is_wanted).try_for_each(|object| api.apply(&object).map(drop))
 }

@@ -26,15 +26,27 @@ fn scratch() -> PathBuf {
 }
 
 pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
-    Members::at(host.address().ip())?.snapshot(&scratch())?;
-    let saved = files::write_with(to, PRIVATE, |file| {
+    Members::of(host)?.snapshot(&scratch())?;
+    let saved = pack(host, to, Some(&scratch()));
+    files::remove(scratch()).and(saved)
+}
+
+/// Without a snapshot it is all that is needed beside an external store.
+pub fn pack(host: &Host, to: &Path, snapshot: Option<&Path>) -> anyhow::Result<()> {
+    files::write_with(to, PRIVATE, |file| {
         let mut archive = tar::Builder::new(file);
         archive.append_path_with_name(Path::new(CURRENT).join(HOST), HOST)?;
-        paths::SECRETS.iter().try_for_each(|name| archive.append_path_with_name(paths::etc(name), name))?;
-        archive.append_path_with_name(scratch(), SNAPSHOT)?;
+        for name in host.secrets().into_iter().filter(|name| snapshot.is_some() || paths::etc(name).exists()) {
+            archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
+        }
+        snapshot.iter().try_for_each(|snapshot| archive.append_path_with_name(snapshot, SNAPSHOT))?;
         Ok(archive.finish()?)
-    });
-    files::remove(scratch()).and(saved)
+    })
+}
+
+/// A new file among those that are kept on this host.
+pub fn place(occasion: &str) -> PathBuf {
+    Path::new(SNAPSHOTS).join(format!("{occasion}-{}.tar", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ")))
 }
 
 /// Removes the oldest of those that upgrades have taken.
@@ -67,9 +79,14 @@ fn entry<T>(
 pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
     let text = |name: &str| {
         let mut text = String::new();
-        entry(backup, name, |entry| Ok(entry.read_to_string(&mut text)?)).map(|_| (name.to_owned(), text))
+        entry(backup, name.trim_start_matches('/'), |entry| Ok(entry.read_to_string(&mut text)?))
+            .map(|_| (name.to_owned(), text))
     };
-    Ok((serde_json::from_str(&text(HOST)?.1)?, paths::SECRETS.into_iter().map(text).collect::<anyhow::Result<_>>()?))
+    let host: Host = serde_json::from_str(&text(HOST)?.1)?;
+    // Earlier releases did not save this one.
+    let is_there = |name: &&String| host.api_flag("encryption-provider-config") != Some(name) || text(name).is_ok();
+    let secrets = host.secrets().iter().filter(is_there).map(|name| text(name)).collect::<anyhow::Result<_>>()?;
+    Ok((host, secrets))
 }
 
 /// Makes the data of a store whose one member is this host.

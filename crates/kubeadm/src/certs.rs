@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use jiff::{SignedDuration, Timestamp};
-use pki::authority::LEAF_LIFETIME;
+use pki::authority::{AUTHORITY_LIFETIME, LEAF_LIFETIME};
 use pki::layout::{self, Ca, Certificate, Cluster, Kubeconfig};
 use pki::{Authority, Facts, Leaf, Pair, inspect};
 
@@ -91,12 +91,23 @@ impl Wanted {
         }
         for Certificate { path, ca, leaf } in &self.certificates {
             let base = self.dirs.certs.join(path);
-            if kept(read_pair(&base)?, leaf, &bundle(*ca)?).is_none() {
-                write_pair(&base, &issue(*ca, leaf).with_context(|| format!("certificate {path}"))?)?;
+            let old = read_pair(&base)?;
+            if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
+                let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
+                write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("certificate {path}"))?)?;
                 written.push(suffixed(&base, "crt"));
             }
         }
         Ok(())
+    }
+}
+
+/// As upstream renews: a name that was added by `init phase certs` is in no configuration.
+fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
+    let had = old.and_then(|old| inspect::facts(&old.cert_pem).ok()).into_iter().flat_map(|facts| facts.names);
+    Leaf {
+        names: leaf.names.iter().cloned().chain(had.filter(|name| !leaf.names.contains(name))).collect(),
+        ..leaf.clone()
     }
 }
 
@@ -107,35 +118,46 @@ pub fn signer(
     now: Timestamp,
 ) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
     let certs = dirs.certs.clone();
-    move |ca, leaf| {
-        let base = certs.join(ca.path());
-        let name = format!("the certificate authority {}.crt", base.display());
-        let pair = read_pair(&base)?
-            .with_context(|| format!("{name} is missing: run `kubeadm init phase certs all` first"))?;
-        let authority = Authority::load(&pair).context(name.clone())?;
-        if inspect::facts(authority.cert_pem())?.expired(now) {
-            bail!("{name} has expired: a new one must be made by hand");
-        }
-        Ok(authority.issue_for(leaf, lifetime, now)?)
-    }
+    move |ca, leaf| Ok(authority(&certs, ca, now)?.issue_for(leaf, lifetime, now)?)
 }
 
-/// The authorities and service account keys that are missing; returns the files written.
-pub fn ensure_authorities(dirs: &Dirs, now: Timestamp) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
+    let base = certs.join(ca.path());
+    let name = format!("the certificate authority {}.crt", base.display());
+    let pair =
+        read_pair(&base)?.with_context(|| format!("{name} is missing: run `kubeadm init phase certs all` first"))?;
+    let authority = Authority::load(&pair).context(name.clone())?;
+    if inspect::facts(authority.cert_pem())?.expired(now) {
+        bail!("{name} has expired: a new one must be made by hand");
+    }
+    Ok(authority)
+}
+
+/// Those of the authorities that are missing; returns the files written.
+pub(crate) fn ensure_authorities(
+    dirs: &Dirs,
+    all: &[Ca],
+    lifetime: SignedDuration,
+    now: Timestamp,
+) -> anyhow::Result<Vec<PathBuf>> {
     let mut written = Vec::new();
-    for ca in Ca::ALL {
+    for ca in all {
         let base = dirs.certs.join(ca.path());
         if read_pair(&base)?.is_none() {
             let (cert, key) = (suffixed(&base, "crt"), suffixed(&base, "key"));
             if key.exists() {
                 bail!("{} is there, but its certificate {} is missing", key.display(), cert.display());
             }
-            write_pair(&base, &Authority::create(ca.common_name(), now)?)?;
+            write_pair(&base, &Authority::create_for(ca.common_name(), lifetime, now)?)?;
             written.push(cert);
         }
     }
-    service_account_keys(dirs, &mut written)?;
     Ok(written)
+}
+
+/// As upstream's commands name a certificate, by its path below the directory.
+pub(crate) fn spoken(path: &str) -> String {
+    path.replace('/', "-")
 }
 
 /// Certificates and service account keys; returns the files written.
@@ -145,7 +167,8 @@ pub fn ensure_certificates(
     renew: Renew,
     now: Timestamp,
 ) -> anyhow::Result<Vec<PathBuf>> {
-    let mut written = ensure_authorities(dirs, now)?;
+    let mut written = ensure_authorities(dirs, &Ca::ALL, AUTHORITY_LIFETIME, now)?;
+    service_account_keys(dirs, &mut written)?;
     let wanted = Wanted { certificates: layout::certificates(cluster), ..Wanted::none(dirs, cluster) };
     wanted.ensure(&signer(dirs, LEAF_LIFETIME, now), renew, now, &mut written)?;
     Ok(written)
@@ -213,14 +236,20 @@ fn good(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool)
         && pair.is_matched()
 }
 
-fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+pub(crate) fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     let (key, public) = (dirs.certs.join("sa.key"), dirs.certs.join("sa.pub"));
-    if files::read(&key)?.is_some() && files::read(&public)?.is_some() {
+    if files::read(&key)?.is_some() {
+        anyhow::ensure!(
+            public.exists(),
+            "{1} is missing: openssl pkey -pubout -in {0} -out {1}",
+            key.display(),
+            public.display()
+        );
         return Ok(());
     }
     let (private_pem, public_pem) = pki::service_account_keys()?;
-    files::write(&key, &private_pem, PRIVATE)?;
     files::write(&public, &public_pem, PUBLIC)?;
+    files::write(&key, &private_pem, PRIVATE)?;
     written.push(key);
     Ok(())
 }

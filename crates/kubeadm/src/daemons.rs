@@ -6,13 +6,13 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use crate::config::{Arg, Host};
+use crate::config::{Arg, External, Host};
 use crate::paths::{CURRENT, ENCRYPTION, ETC, PKI, RESOLVED, STORE};
 
 pub struct Daemon {
     /// Of its unit, and of its program.
     pub name: &'static str,
-    is_for_workers: bool,
+    runs_on: fn(&Host) -> bool,
     /// Where it listens; the API server's is the host's to choose.
     port: u16,
     /// Lines of `name=value`, and what the administrator adds.
@@ -23,21 +23,34 @@ pub const KEEPER: &str = "kube-certs";
 pub const KEEPER_PORT: u16 = 10245;
 
 const ALL: [Daemon; 10] = [
-    Daemon { name: "kube-store", is_for_workers: false, port: 2379, flags: store },
-    Daemon { name: "kube-apiserver", is_for_workers: false, port: 0, flags: apiserver },
-    Daemon { name: KEEPER, is_for_workers: true, port: KEEPER_PORT, flags: |_| (String::new(), &[]) },
-    Daemon { name: "kube-controller-manager", is_for_workers: false, port: 10257, flags: controller_manager },
-    Daemon { name: "kube-scheduler", is_for_workers: false, port: 10259, flags: scheduler },
-    Daemon { name: "kubelet", is_for_workers: true, port: 10250, flags: kubelet },
-    Daemon { name: "kube-proxy", is_for_workers: true, port: 10256, flags: proxy },
-    Daemon { name: "kube-podnet", is_for_workers: true, port: 10244, flags: podnet },
-    Daemon { name: "kube-dns", is_for_workers: false, port: 53, flags: dns },
-    Daemon { name: "kube-metrics", is_for_workers: false, port: 4443, flags: metrics },
+    Daemon { name: "kube-store", runs_on: Host::has_store, port: 2379, flags: store },
+    Daemon { name: "kube-apiserver", runs_on: |host| host.is_control_plane, port: 0, flags: apiserver },
+    Daemon { name: KEEPER, runs_on: |_| true, port: KEEPER_PORT, flags: |_| (String::new(), &[]) },
+    Daemon {
+        name: "kube-controller-manager",
+        runs_on: |host| host.is_control_plane,
+        port: 10257,
+        flags: controller_manager,
+    },
+    Daemon { name: "kube-scheduler", runs_on: |host| host.is_control_plane, port: 10259, flags: scheduler },
+    Daemon { name: "kubelet", runs_on: |_| true, port: 10250, flags: kubelet },
+    Daemon { name: "kube-proxy", runs_on: |host| !host.cluster.proxy.is_off(), port: 10256, flags: proxy },
+    Daemon { name: "kube-podnet", runs_on: |host| !host.cluster.podnet.is_off(), port: 10244, flags: podnet },
+    Daemon {
+        name: "kube-dns",
+        runs_on: |host| host.is_control_plane && !host.cluster.dns.is_off(),
+        port: 53,
+        flags: dns,
+    },
+    Daemon { name: "kube-metrics", runs_on: |host| host.is_control_plane, port: 4443, flags: metrics },
 ];
 
-pub fn of(host: &Host) -> impl Iterator<Item = &'static Daemon> + use<> {
-    let is_control_plane = host.is_control_plane;
-    ALL.iter().filter(move |daemon| is_control_plane || daemon.is_for_workers)
+pub fn of(host: &Host) -> impl Iterator<Item = &'static Daemon> {
+    ALL.iter().filter(move |daemon| (daemon.runs_on)(host))
+}
+
+pub fn names(host: &Host) -> Vec<&'static str> {
+    of(host).map(|daemon| daemon.name).collect()
 }
 
 pub fn all() -> Vec<&'static str> {
@@ -53,18 +66,45 @@ impl Daemon {
         if self.port == 0 { host.address().port() } else { self.port }
     }
 
+    /// The unit's `EnvironmentFile`.
+    fn environment(&self, host: &Host) -> anyhow::Result<String> {
+        let added: &[Arg] = match self.name {
+            "kube-store" => &host.cluster.etcd.local.extra_envs,
+            "kube-apiserver" => &host.cluster.api_server.extra_envs,
+            "kube-controller-manager" => &host.cluster.controller_manager.extra_envs,
+            "kube-scheduler" => &host.cluster.scheduler.extra_envs,
+            _ => &[],
+        };
+        let mut text = String::new();
+        for Arg { name, value } in added {
+            let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+            ensure!(
+                is_name && !value.contains('\''),
+                "{}: the variable {name:?} needs a plain name, and no ' in its value",
+                self.name
+            );
+            text += &format!("{name}='{value}'\n");
+        }
+        Ok(format!("{text}KUBEADM_ARGS='{}'\n", self.args(host)?.join(" ")))
+    }
+
     /// What is added replaces what is ours of that name.
     pub fn args(&self, host: &Host) -> anyhow::Result<Vec<String>> {
         let (ours, added) = (self.flags)(host);
         let is_kept = |line: &&str| added.iter().all(|arg| line.split('=').next() != Some(&arg.name));
         let ours = ours.lines().map(str::trim).filter(is_kept).map(|line| format!("--{line}"));
-        let all: Vec<String> = ours.chain(added.iter().map(|arg| format!("--{}={}", arg.name, arg.value))).collect();
+        let all: Vec<String> = ours.chain(added.iter().map(flag)).collect();
         for arg in &all {
             let is_plain = !arg.contains(|c: char| c.is_whitespace() || "\"'\\".contains(c));
             ensure!(is_plain, "{}: {arg:?} must not have blanks, quotes or backslashes", self.name);
         }
         Ok(all)
     }
+}
+
+/// Go takes a truth as Python writes it, too.
+fn flag(Arg { name, value }: &Arg) -> String {
+    format!("--{name}={}", if value == "True" || value == "False" { value.to_lowercase() } else { value.clone() })
 }
 
 /// What is in a release beside its programs.
@@ -77,8 +117,11 @@ pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
         all.insert("audit.yaml".into(), include_str!("../../../deploy/kubeadm/audit.yaml").into());
         all.insert("authentication.yaml".into(), include_str!("../../../deploy/kubeadm/authentication.yaml").into());
     }
+    if !host.proxy.is_null() {
+        all.insert("kube-proxy.yaml".into(), format!("{:#}\n", host.proxy));
+    }
     for daemon in of(host) {
-        all.insert(format!("{}.env", daemon.name), format!("KUBEADM_ARGS='{}'\n", daemon.args(host)?.join(" ")));
+        all.insert(format!("{}.env", daemon.name), daemon.environment(host)?);
     }
     Ok(all)
 }
@@ -115,17 +158,26 @@ fn store(host: &Host) -> (String, &[Arg]) {
     (flags, &host.cluster.etcd.local.extra_args)
 }
 
+fn store_client(host: &Host) -> String {
+    let store = host.cluster.etcd.external.clone().unwrap_or_else(|| External {
+        endpoints: vec!["https://127.0.0.1:2379".to_owned()],
+        ca_file: format!("{PKI}/etcd/ca.crt"),
+        cert_file: format!("{PKI}/apiserver-etcd-client.crt"),
+        key_file: format!("{PKI}/apiserver-etcd-client.key"),
+    });
+    let files: String = store.files().map(|(flag, path)| format!("\n{flag}={path}")).collect();
+    format!("etcd-servers={}{files}", store.endpoints.join(","))
+}
+
 fn apiserver(host: &Host) -> (String, &[Arg]) {
     let (address, port, networking) = (host.address().ip(), host.address().port(), &host.cluster.networking);
     let (domain, services, added) =
         (&networking.dns_domain, &networking.service_subnet, &host.cluster.api_server.extra_args);
+    let store = store_client(host);
     let mut flags = format!(
         "advertise-address={address}
         secure-port={port}
-        etcd-servers=https://127.0.0.1:2379
-        etcd-cafile={PKI}/etcd/ca.crt
-        etcd-certfile={PKI}/apiserver-etcd-client.crt
-        etcd-keyfile={PKI}/apiserver-etcd-client.key
+        {store}
         client-ca-file={PKI}/ca.crt
         tls-cert-file={PKI}/apiserver.crt
         tls-private-key-file={PKI}/apiserver.key
@@ -225,21 +277,41 @@ fn kubelet_configuration(host: &Host) -> Value {
     if host.has_resolved {
         all["resolvConf"] = RESOLVED.into();
     }
-    for (field, value) in host.kubelet.as_object().into_iter().flatten() {
-        all[field] = value.clone();
-    }
+    merge(&mut all, &host.kubelet);
+    // That is done by kube-certs.
+    all.as_object_mut().and_then(|fields| fields.remove("rotateCertificates"));
     all
+}
+
+/// Upstream prints an empty text for what it leaves to kubeadm.
+fn merge(ours: &mut Value, given: &Value) {
+    match (ours, given) {
+        (Value::Object(ours), Value::Object(given)) => {
+            for (field, value) in given {
+                let is_open = value == "" && field == "containerRuntimeEndpoint";
+                if !is_open {
+                    merge(ours.entry(field).or_insert(Value::Null), value);
+                }
+            }
+        }
+        (ours, given) => *ours = given.clone(),
+    }
 }
 
 fn proxy(host: &Host) -> (String, &[Arg]) {
     let (name, pods) = (host.name(), &host.cluster.networking.pod_subnet);
-    (
-        format!(
-            "kubeconfig={ETC}/kube-proxy.conf\nhostname-override={name}\ncluster-cidr={pods}\nhealthz-bind-address={}",
-            anywhere(host, 10256)
-        ),
-        &[],
-    )
+    let mut flags = format!("kubeconfig={ETC}/kube-proxy.conf\nhostname-override={name}");
+    let defaults = [
+        ("clusterCIDR", format!("cluster-cidr={pods}")),
+        ("healthzBindAddress", format!("healthz-bind-address={}", anywhere(host, 10256))),
+    ];
+    for (_, flag) in defaults.iter().filter(|(field, _)| host.proxy[field].as_str().is_none_or(str::is_empty)) {
+        flags += &format!("\n{flag}");
+    }
+    if !host.proxy.is_null() {
+        flags += &format!("\nconfig={CURRENT}/kube-proxy.yaml");
+    }
+    (flags, &[])
 }
 
 fn podnet(host: &Host) -> (String, &[Arg]) {
@@ -306,5 +378,12 @@ mod tests {
             let start = format!("ExecStart={CURRENT}/{} ", daemon.program());
             assert!(unit.contains(&start) && unit.contains(&format!("{CURRENT}/{}.env", daemon.name)), "{unit}");
         }
+    }
+
+    #[test]
+    fn a_part_of_the_kubelets_authentication_leaves_the_rest() {
+        let mut host = host(false);
+        host.kubelet["authentication"] = json!({"webhook": {"cacheTTL": "1m"}});
+        assert!(kubelet_configuration(&host)["authentication"]["x509"]["clientCAFile"].is_string());
     }
 }

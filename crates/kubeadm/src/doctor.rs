@@ -80,7 +80,7 @@ const CHECKS: [Check; 19] = [
 pub fn run(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for check in CHECKS.iter().filter(|check| check.when == when || check.when == When::Always) {
-        let is_ignored = ignored.iter().any(|name| name == "all" || name.eq_ignore_ascii_case(check.name));
+        let is_ignored = ignored.iter().any(|name| is_named(check.name, name));
         match (check.run)(host) {
             Ok(found) if when == When::Running => println!("ok    {:<17} {found}", check.name),
             Ok(_) => {}
@@ -98,6 +98,12 @@ pub fn run(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
     }
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
+}
+
+/// Upstream has a check for each port and directory: `Port-6443`, `DirAvailable--var-lib-etcd`.
+fn is_named(check: &str, given: &str) -> bool {
+    let given = given.split('-').next().unwrap_or_default().to_lowercase();
+    given == "all" || given == check.to_lowercase() || (given == "port" && check == "Ports")
 }
 
 /// `good`, unless there are faults.
@@ -152,7 +158,7 @@ fn address(host: &Host) -> anyhow::Result<String> {
 /// Each with the address at which it is reached.
 fn ports(host: &Host) -> Vec<(&'static str, [std::net::SocketAddr; 2])> {
     let at = |port| [(host.address().ip(), port).into(), ([127, 0, 0, 1], port).into()];
-    let peers = host.is_control_plane.then(|| ("kube-store", at(2380)));
+    let peers = host.has_store().then(|| ("kube-store", at(2380)));
     daemons::of(host).map(|daemon| (daemon.name, at(daemon.port(host)))).chain(peers).collect()
 }
 
@@ -213,6 +219,12 @@ fn store(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
         return Ok("none here".to_owned());
     }
+    if let Some(external) = &host.cluster.etcd.external {
+        let check = |url| Members::connect(url, external)?.check();
+        let faults =
+            external.endpoints.iter().filter_map(|url| check(url).err().map(|error| format!("{url}: {error:#}")));
+        return none_of(faults, "all external endpoints answer");
+    }
     let all = Members::at(host.address().ip())?.list()?;
     let check =
         |url: &str| Members::at(url.trim_start_matches("https://").parse::<std::net::SocketAddr>()?.ip())?.check();
@@ -256,7 +268,7 @@ pub fn node(host: &Host) -> anyhow::Result<String> {
 }
 
 fn disk(host: &Host) -> anyhow::Result<String> {
-    if !host.is_control_plane {
+    if !host.has_store() {
         return Ok("no store here".to_owned());
     }
     let path = Path::new(paths::STORE).join(".doctor");
@@ -273,6 +285,9 @@ fn disk(host: &Host) -> anyhow::Result<String> {
 }
 
 fn sysctls(host: &Host) -> anyhow::Result<String> {
+    if host.cluster.podnet.is_off() {
+        return Ok("kube-podnet is off".to_owned());
+    }
     let is_off = |key: &&str| {
         !files::text(format!("/proc/sys/{}", key.replace('.', "/"))).is_ok_and(|value| value.trim() == "1")
     };
@@ -285,6 +300,9 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
 }
 
 fn rules(host: &Host) -> anyhow::Result<String> {
+    if host.cluster.proxy.is_off() {
+        return Ok("kube-proxy is off".to_owned());
+    }
     let has_api =
         |rules: anyhow::Result<String>| rules.is_ok_and(|rules| rules.contains(&host.service_address(1).to_string()));
     let (tool, family) = if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") };

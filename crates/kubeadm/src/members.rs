@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, Member, MemberAddOptions, TlsOptions};
 
-use crate::config::Host;
+use crate::config::{External, Host};
 use crate::daemons::peer_url;
 use crate::files::{self, PRIVATE};
 use crate::paths::{self, PKI};
@@ -29,21 +29,49 @@ fn within<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> an
 
 impl Members {
     pub fn at(address: IpAddr) -> anyhow::Result<Self> {
-        let pem = |name: &str| files::text(format!("{PKI}/etcd/{name}"));
-        let identity = Identity::from_pem(pem("healthcheck-client.crt")?, pem("healthcheck-client.key")?);
-        let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(pem("ca.crt")?)).identity(identity);
-        // That of a URL has brackets, if it is of IPv6.
-        let tls = tls.domain_name(address.to_string());
-        let options = ConnectOptions::new().with_tls(tls).with_connect_timeout(Duration::from_secs(2));
-        within(Client::connect([format!("https://{}", std::net::SocketAddr::new(address, 2379))], Some(options)))
-            .map(Self)
+        let [ca_file, cert_file, key_file] =
+            ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"].map(|name| format!("{PKI}/etcd/{name}"));
+        let url = format!("https://{}", std::net::SocketAddr::new(address, 2379));
+        Self::connect(&url, &External { endpoints: Vec::new(), ca_file, cert_file, key_file })
+    }
+
+    pub fn connect(url: &str, with: &External) -> anyhow::Result<Self> {
+        let mut options = ConnectOptions::new().with_connect_timeout(Duration::from_secs(2));
+        if !with.ca_file.is_empty() {
+            let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(files::text(&with.ca_file)?));
+            if !with.cert_file.is_empty() {
+                tls = tls.identity(Identity::from_pem(files::text(&with.cert_file)?, files::text(&with.key_file)?));
+            }
+            // That of a URL has brackets, if it is of IPv6.
+            options = options.with_tls(
+                tls.domain_name(url.parse::<http::Uri>()?.host().unwrap_or_default().trim_matches(['[', ']'])),
+            );
+        }
+        within(Client::connect([url], Some(options))).map(Self)
+    }
+
+    /// The store of a control plane's API server.
+    pub fn of(host: &Host) -> anyhow::Result<Self> {
+        match &host.cluster.etcd.external {
+            Some(external) => Self::first(external.endpoints.clone(), |url| Self::connect(url, external)),
+            None => Self::at(host.address().ip()),
+        }
+    }
+
+    pub fn among(addresses: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<Self> {
+        Self::first(addresses, |address| Self::at(*address))
     }
 
     /// The first of them that has a quorum.
-    pub fn among(addresses: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<Self> {
+    fn first<A: ToString>(
+        addresses: impl IntoIterator<Item = A>,
+        connect: impl Fn(&A) -> anyhow::Result<Self>,
+    ) -> anyhow::Result<Self> {
         let mut last = Err(anyhow::anyhow!("no other control plane is known"));
         for address in addresses {
-            last = Self::at(address).and_then(|mut members| members.check().map(|()| members)).context(address);
+            last = connect(&address)
+                .and_then(|mut members| members.check().map(|()| members))
+                .context(address.to_string());
             if last.is_ok() {
                 break;
             }
@@ -54,6 +82,10 @@ impl Members {
     /// A read that takes a quorum.
     pub fn check(&mut self) -> anyhow::Result<()> {
         within(self.0.get("health", None)).map(drop)
+    }
+
+    pub fn has(&mut self, key: &str) -> anyhow::Result<bool> {
+        Ok(within(self.0.get(key, None))?.count() > 0)
     }
 
     pub fn list(&mut self) -> anyhow::Result<Vec<Member>> {

@@ -19,19 +19,6 @@ pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";
 
-/// What all control planes have alike, below [`ETC`].
-pub const SECRETS: [&str; 9] = [
-    "pki/ca.crt",
-    "pki/ca.key",
-    "pki/sa.pub",
-    "pki/sa.key",
-    "pki/front-proxy-ca.crt",
-    "pki/front-proxy-ca.key",
-    "pki/etcd/ca.crt",
-    "pki/etcd/ca.key",
-    "encryption.yaml",
-];
-
 pub fn etc(file: &str) -> PathBuf {
     Path::new(ETC).join(file)
 }

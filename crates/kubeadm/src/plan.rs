@@ -4,45 +4,76 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use client::kubeconfig::Kubeconfig;
-use jiff::SignedDuration;
 
-use crate::config::Host;
+use crate::config::{Host, Timeouts};
 use crate::daemons;
 use crate::paths::{self, CURRENT, PREVIOUS};
 use crate::release::Release;
 use crate::sealed::Files;
 use crate::shared::Shared;
 use crate::step::Step;
-use crate::token::Token;
+use crate::token::Grant;
 
-/// Steps with the names of their phases.
+/// Phases, some of them `parts/of` others. One that has nothing to do on this host is still known by its name.
 #[derive(Default)]
-pub struct Plan(Vec<(&'static str, Step)>);
+pub struct Plan(Vec<(&'static str, Vec<Step>)>);
+
+fn is_within(phase: &str, named: &str) -> bool {
+    phase.strip_prefix(named).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
 
 impl Plan {
     pub fn then(mut self, phase: &'static str, steps: impl IntoIterator<Item = Step>) -> Self {
-        self.0.extend(steps.into_iter().map(|step| (phase, step)));
+        self.0.push((phase, Vec::from_iter(steps)));
         self
     }
 
-    pub fn without(mut self, phases: &[String]) -> anyhow::Result<Self> {
+    fn check_known(&self, named: &str) -> anyhow::Result<()> {
         let mut known: Vec<&str> = self.0.iter().map(|(phase, _)| *phase).collect();
         known.dedup();
-        if let Some(unknown) = phases.iter().find(|phase| !known.contains(&phase.as_str())) {
-            anyhow::bail!("there is no phase {unknown}, only {}", known.join(", "));
-        }
-        self.0.retain(|(phase, _)| !phases.iter().any(|skipped| skipped == phase));
+        anyhow::ensure!(
+            known.iter().any(|phase| is_within(phase, named)),
+            "there is no phase {named}, only {}",
+            known.join(", ")
+        );
+        Ok(())
+    }
+
+    pub fn without(mut self, phases: &[String]) -> anyhow::Result<Self> {
+        phases.iter().filter(|named| !named.is_empty()).try_for_each(|named| self.check_known(named))?;
+        self.0.retain(|(phase, _)| !phases.iter().any(|skipped| is_within(phase, skipped)));
+        Ok(self)
+    }
+
+    /// One phase, without its parts if it has steps of its own; `NAME/all` has both. Who starts a unit installs it first.
+    pub fn only(mut self, named: &str) -> anyhow::Result<Self> {
+        let is_exact = self.0.iter().any(|(phase, _)| *phase == named);
+        let named = named.trim_end_matches("/all");
+        self.check_known(named)?;
+        let is_meant = |phase: &str| if is_exact { phase == named } else { is_within(phase, named) };
+        let mut steps = self.0.iter().filter(|(phase, _)| is_meant(phase)).flat_map(|(_, steps)| steps);
+        let starts = steps.any(|step| matches!(step, Step::Start(_)));
+        self.0.retain(|(phase, _)| is_meant(phase) || (starts && *phase == "install"));
         Ok(self)
     }
 
     pub fn run(&self, host: &Host, dry_run: bool) -> anyhow::Result<()> {
-        for (phase, step) in &self.0 {
-            println!("[{phase}] {}{step}", if dry_run { "would " } else { "" });
+        self.run_within(&Timeouts::default(), host, dry_run)
+    }
+
+    pub fn run_within(&self, timeouts: &Timeouts, host: &Host, dry_run: bool) -> anyhow::Result<()> {
+        for (phase, step) in self.0.iter().flat_map(|(phase, steps)| steps.iter().map(move |step| (phase, step))) {
+            println!("[{}] {}{step}", phase.split('/').next().unwrap_or(phase), if dry_run { "would " } else { "" });
             if !dry_run {
-                step.run(host).with_context(|| format!("error execution phase {phase}"))?;
+                step.run(host, timeouts).with_context(|| format!("error execution phase {phase}"))?;
             }
         }
         Ok(())
+    }
+
+    /// For a host with a member of the store.
+    fn store(self, phase: &'static str, host: &Host, steps: impl IntoIterator<Item = Step>) -> Self {
+        self.then(phase, steps.into_iter().filter(|_| host.has_store()))
     }
 
     fn install(self, release: Release) -> Self {
@@ -50,58 +81,69 @@ impl Plan {
         self.then("install", [Step::Install(release), link])
     }
 
-    fn api(self) -> Self {
-        self.then(
-            "control-plane",
-            [Step::Start(vec!["kube-store", "kube-apiserver"]), Step::AwaitApi, Step::NeverFoundAgain],
-        )
+    fn api(self, phase: &'static str, host: &Host) -> Self {
+        let units = daemons::names(host).into_iter().filter(|name| matches!(*name, "kube-store" | "kube-apiserver"));
+        self.then(phase, [Step::Start(units.collect())]).then("wait-control-plane", [Step::AwaitApi])
+    }
+
+    /// Whoever has come this far has a store that serves, whatever was skipped.
+    fn upload(self, phase: &'static str, host: &Host, step: Step) -> Self {
+        self.then(phase, [step]).store(phase, host, [Step::NeverFoundAgain])
     }
 
     fn node(self, host: &Host) -> Self {
-        let all = daemons::of(host).map(|daemon| daemon.name).collect();
-        self.then("kubelet-start", [Step::Start(all), Step::AwaitNode])
-            .then("mark-control-plane", host.is_control_plane.then_some(Step::MarkNode))
+        self.then("kubelet-start", [Step::Start(daemons::names(host))]).then("kubelet-start/wait", [Step::AwaitNode])
     }
 
-    pub fn init(
-        self,
-        host: &Host,
-        release: Release,
-        token: (Token, SignedDuration),
-        certificate_key: Option<String>,
-    ) -> Self {
-        self.then("certs", [Step::MakeAuthorities, Step::Certificates(None)])
+    pub fn init(self, host: &Host, release: Release, tokens: Vec<Grant>, certificate_key: Option<String>) -> Self {
+        self.then("preflight", (!host.has_store()).then_some(Step::ReachStore))
+            .then("certs", [Step::MakeAuthorities])
+            .then("kubeconfig", [Step::Certificates(None)])
             .install(release)
-            .then("etcd", [Step::FoundStore])
-            .api()
-            .then("upload-config", [Step::FoundCluster(false)])
+            .store("etcd/local", host, [Step::FoundStore])
+            .then("control-plane", [Step::MakeEncryptionKey])
+            .api("control-plane", host)
+            .upload("upload-config", host, Step::FoundCluster(false))
             .then("upload-certs", certificate_key.map(Step::UploadCerts))
-            .then("bootstrap-token", [Step::Token(token.0, token.1)])
+            .then("bootstrap-token", tokens.into_iter().map(Step::Token))
             .then("addon", [Step::Addons(true)])
             .node(host)
+            .then("mark-control-plane", [Step::MarkNode])
+            .then("kubelet-finalize", [])
+            .then("show-join-command", [])
     }
 
     pub fn join(self, host: &Host, release: Release, shared: Shared, token: Kubeconfig) -> Self {
-        self.then("certs", [Step::Trust(shared), Step::Certificates(Some(Box::new(token)))]).install(release).node(host)
+        let of_others = ["control-plane-prepare", "etcd-join", "wait-control-plane", "control-plane-join"];
+        of_others
+            .into_iter()
+            .fold(self, |plan, phase| plan.then(phase, []))
+            .then("kubelet-start", [Step::Trust(shared), Step::Certificates(Some(Box::new(token)))])
+            .install(release)
+            .node(host)
     }
 
     pub fn join_control_plane(self, host: &Host, release: Release, shared: Shared, secrets: Files) -> Self {
-        self.then("certs", [Step::TakeSecrets(secrets), Step::Trust(shared), Step::Certificates(None)])
+        self.then("control-plane-prepare/download-certs", [Step::TakeSecrets(secrets)])
+            .then("control-plane-prepare/certs", [Step::Trust(shared), Step::Certificates(None)])
+            .then("control-plane-prepare/kubeconfig", [])
             .install(release)
-            .then("etcd", [Step::AddMember, Step::Start(vec!["kube-store"]), Step::PromoteMember])
-            .api()
-            .then("upload-config", [Step::Announce])
+            .store("etcd-join", host, [Step::AddMember, Step::Start(vec!["kube-store"]), Step::PromoteMember])
+            .api("control-plane-prepare/control-plane", host)
+            .upload("control-plane-join/announce", host, Step::Announce)
             .node(host)
+            .then("control-plane-join/mark-control-plane", [Step::Announce, Step::MarkNode])
     }
 
     pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path) -> Self {
         self.then("certs", [Step::TakeSecrets(secrets), Step::Certificates(None)])
             .install(release)
-            .then("etcd", [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
-            .api()
-            .then("upload-config", [Step::FoundCluster(true)])
+            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
+            .api("control-plane", host)
+            .upload("upload-config", host, Step::FoundCluster(true))
             .then("addon", [Step::Addons(false)])
             .node(host)
+            .then("mark-control-plane", [Step::MarkNode])
     }
 
     /// What comes before anything that runs is touched.
@@ -117,11 +159,14 @@ impl Plan {
         let mut plan = Self::default()
             .then("switch", from.map(|from| Step::Link(PREVIOUS, from)))
             .then("switch", [Step::Link(CURRENT, to.to_owned())]);
+        let (wanted, mut off) = (daemons::names(host), daemons::all());
+        off.retain(|name| !wanted.contains(name));
+        plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off)));
         for daemon in daemons::of(host) {
             let serves = (daemon.name == "kube-apiserver").then_some(Step::AwaitApi);
             plan = plan.then("restart", [Step::Restart(daemon.name)].into_iter().chain(serves));
         }
-        plan.then("restart", [Step::AwaitNode])
+        plan.then("restart", [Step::Start(wanted), Step::AwaitNode])
     }
 
     pub fn upgraded(host: &Host, uploads: bool) -> Self {
@@ -132,16 +177,17 @@ impl Plan {
     }
 
     /// A member that the others have not let go keeps its data: they may need its vote.
-    pub fn reset(host: &Host, is_last: bool) -> Self {
+    pub fn reset(host: &Host, is_last: bool, keys: Option<PathBuf>) -> Self {
         let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         let mut remove = vec![paths::KUBELET, paths::STORE, paths::DECISIONS, paths::ETC, paths::RELEASES];
         remove.extend((!is_last).then_some(paths::SNAPSHOTS));
         Self::default()
+            .then("preflight", [])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
             .then("cleanup-node", [Step::Stop(daemons::all()), attempt(Step::RemovePods), attempt(Step::RemoveRules)])
-            .then("cleanup-node", [Step::Remove(remove)])
+            .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain([Step::Remove(remove)]))
     }
 }
 
@@ -151,34 +197,53 @@ mod tests {
     use crate::config::tests::host;
 
     fn phases(plan: &Plan) -> String {
-        let mut all: Vec<&str> = plan.0.iter().map(|(phase, _)| *phase).collect();
+        let mut all: Vec<&str> =
+            plan.0.iter().filter(|(_, steps)| !steps.is_empty()).map(|(phase, _)| *phase).collect();
         all.dedup();
         all.join(" ")
     }
 
+    fn init(host: &Host) -> Plan {
+        let asked =
+            crate::config::BootstrapToken { token: Some("abcdef.sesamesesamesesa".into()), ..Default::default() };
+        let grant = Grant::new(&asked, jiff::Timestamp::UNIX_EPOCH).expect("valid");
+        Plan::default().init(
+            host,
+            Release::new(host, "/x".into(), "1").expect("a release"),
+            vec![grant],
+            Some("sesame".into()),
+        )
+    }
+
     #[test]
     fn phases_are_skipped_by_name_and_no_step_tells_a_secret() {
-        let (host, token) = (host(true), Token::generate());
-        let release = Release::new(&host, "/x".into(), "1").expect("a release");
-        let plan = Plan::default().init(&host, release, (token.clone(), SignedDuration::ZERO), Some("KEY".into()));
-        assert!(
-            plan.0
-                .iter()
-                .map(|(_, step)| step.to_string())
-                .all(|said| !said.contains("KEY") && !said.contains(&token.text()))
-        );
-        let plan = plan.without(&["addon".into(), "upload-certs".into()]).expect("phases");
+        let plan = init(&host(true));
+        assert!(plan.0.iter().flat_map(|(_, steps)| steps).all(|step| !step.to_string().contains("sesame")));
+        let plan = plan
+            .without(&["addon", "upload-certs", "kubelet-start", "kubelet-finalize"].map(String::from))
+            .expect("phases");
         assert_eq!(
             phases(&plan),
-            "certs install etcd control-plane upload-config bootstrap-token kubelet-start mark-control-plane"
+            "certs kubeconfig install etcd/local control-plane wait-control-plane upload-config bootstrap-token mark-control-plane"
         );
-        assert!(plan.without(&["addons".into()]).is_err());
+        assert!(plan.without(&["cert".into()]).is_err());
+    }
+
+    #[test]
+    fn a_single_phase_has_what_it_needs() {
+        for (named, expected) in [
+            ("etcd", "etcd/local"),
+            ("control-plane/all", "install control-plane"),
+            ("kubelet-start", "install kubelet-start"),
+        ] {
+            assert_eq!(phases(&init(&host(true)).only(named).expect("a phase")), expected);
+        }
     }
 
     #[test]
     fn only_one_of_several_control_planes_leaves_the_store() {
-        assert_eq!(phases(&Plan::reset(&host(true), false)), "stop remove-etcd-member cleanup-node");
-        assert_eq!(phases(&Plan::reset(&host(true), true)), "stop cleanup-node");
-        assert_eq!(phases(&Plan::reset(&host(false), false)), "stop cleanup-node");
+        assert_eq!(phases(&Plan::reset(&host(true), false, None)), "stop remove-etcd-member cleanup-node");
+        assert_eq!(phases(&Plan::reset(&host(true), true, None)), "stop cleanup-node");
+        assert_eq!(phases(&Plan::reset(&host(false), false, None)), "stop cleanup-node");
     }
 }

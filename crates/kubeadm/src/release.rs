@@ -49,6 +49,27 @@ impl Release {
         self.files.iter().filter(differs).map(|(name, _)| name.as_str()).collect()
     }
 
+    /// Of those files, the lines and flags that go and that come.
+    pub fn differences(&self) -> String {
+        let pieces = |text: &str| {
+            Vec::from_iter(
+                text.replace(" --", "\n--").lines().map(|line| line.trim_end_matches(['\'', ',']).to_owned()),
+            )
+        };
+        let mut all = String::new();
+        for name in self.changes() {
+            let (old, new) =
+                (pieces(&files::text(Path::new(CURRENT).join(name)).unwrap_or_default()), pieces(&self.files[name]));
+            all += &format!("{name}\n");
+            for (sign, these, others) in [('-', &old, &new), ('+', &new, &old)] {
+                all.extend(
+                    these.iter().filter(|piece| !others.contains(piece)).map(|piece| format!("{sign} {piece}\n")),
+                );
+            }
+        }
+        all
+    }
+
     /// Whole or not at all.
     pub fn install(&self) -> anyhow::Result<()> {
         let draft = Path::new(RELEASES).join(".draft");

@@ -58,6 +58,7 @@ impl Api {
         kind: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<http::Response<Value>> {
+        tracing::debug!(%method, path, "asking");
         let body = Body::from(body.map(Value::to_string).unwrap_or_default().into_bytes());
         let request = Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, kind).body(body)?;
         let answer = async {

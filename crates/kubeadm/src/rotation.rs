@@ -47,12 +47,12 @@ pub fn published(api: &Api) -> anyhow::Result<Option<Files>> {
 }
 
 /// A stage that has been reached changes nothing.
-fn next(mut state: Files, stage: Stage, now: Timestamp) -> anyhow::Result<Files> {
+fn next(mut state: Files, stage: Stage, lifetime: jiff::SignedDuration, now: Timestamp) -> anyhow::Result<Files> {
     let bundle: Vec<String> = pki::inspect::each(&state[BUNDLE]).map(|pem| format!("{}\n", pem.trim_end())).collect();
     let bundle = match (stage, &bundle[..], state.contains_key(NEXT_KEY)) {
         (Stage::Trust, [old], _) => {
             // Under the old one's name, clients would try the wrong key.
-            let new = pki::Authority::create(&format!("kubernetes-{}", now.as_second()), now)?;
+            let new = pki::Authority::create_for(&format!("kubernetes-{}", now.as_second()), lifetime, now)?;
             state.insert(NEXT_KEY.to_owned(), new.key_pem);
             format!("{old}{}", new.cert_pem)
         }
@@ -84,9 +84,10 @@ fn all_follow(host: &Host, bundle: &str) -> anyhow::Result<()> {
 
 pub fn run(host: &Host, stage: Stage) -> anyhow::Result<()> {
     let api = Api::own(host)?;
-    let own = || sealed::own().map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect());
+    let own =
+        || sealed::own(host).map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect());
     let before = published(&api)?.map_or_else(own, Ok)?;
-    let after = next(before.clone(), stage, Timestamp::now())?;
+    let after = next(before.clone(), stage, host.authority_validity(), Timestamp::now())?;
     if after != before {
         all_follow(host, &before[BUNDLE])?;
         api.delete(&format!("{SECRETS}/{}", token::CERTS))?;
@@ -102,6 +103,8 @@ pub fn run(host: &Host, stage: Stage) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use pki::authority::AUTHORITY_LIFETIME as LIFETIME;
+
     use super::*;
 
     #[test]
@@ -115,9 +118,9 @@ mod tests {
             (Stage::Trust, Stage::Finish, "kubernetes-0", 1),
         ];
         for (too_early, stage, signer, trusted) in stages {
-            assert!(next(state.clone(), too_early, now).is_err(), "{too_early:?}");
-            state = next(state, stage, now).expect("in order");
-            assert_eq!(next(state.clone(), stage, now).ok().as_ref(), Some(&state));
+            assert!(next(state.clone(), too_early, LIFETIME, now).is_err(), "{too_early:?}");
+            state = next(state, stage, LIFETIME, now).expect("in order");
+            assert_eq!(next(state.clone(), stage, LIFETIME, now).ok().as_ref(), Some(&state));
             let authority =
                 pki::Authority::load(&pki::Pair { cert_pem: state[BUNDLE].clone(), key_pem: state[KEY].clone() });
             assert!(state[BUNDLE].starts_with(authority.expect("a pair").cert_pem()));

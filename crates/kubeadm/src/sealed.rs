@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde_json::{Value, json};
 
+use crate::config::Host;
 use crate::files::{self, PRIVATE};
 use crate::paths;
 
@@ -48,13 +49,13 @@ pub fn open(secret: &Value, with: &str) -> anyhow::Result<Files> {
 }
 
 /// What all control planes have alike.
-pub fn own() -> anyhow::Result<Files> {
-    paths::SECRETS.iter().map(|name| Ok(((*name).to_owned(), files::text(paths::etc(name))?))).collect()
+pub fn own(host: &Host) -> anyhow::Result<Files> {
+    host.secrets().iter().map(|name| Ok((name.clone(), files::text(paths::etc(name))?))).collect()
 }
 
-/// Of the files, those of [`paths::SECRETS`]; a bundle before its key.
-pub fn write(all: &Files) -> anyhow::Result<()> {
-    for (name, text) in paths::SECRETS.iter().filter_map(|name| all.get_key_value(*name)) {
+/// Of the files, those of [`Host::secrets`].
+pub fn write(host: &Host, all: &Files) -> anyhow::Result<()> {
+    for (name, text) in host.secrets().iter().filter_map(|name| all.get_key_value(name)) {
         files::ensure(&paths::etc(name), text, if name.ends_with(".crt") { files::PUBLIC } else { PRIVATE })?;
     }
     Ok(())

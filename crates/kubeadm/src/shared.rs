@@ -73,11 +73,21 @@ pub fn configured(host: &Host, map: &Value) -> anyhow::Result<Host> {
         daemon::config::yaml(text("ClusterConfiguration")).context("ClusterConfiguration of kubeadm-config")?;
     let kubelet =
         daemon::config::yaml(text("KubeletConfiguration")).context("KubeletConfiguration of kubeadm-config")?;
-    Ok(Host { cluster, kubelet, ..host.clone() })
+    let proxy = map["data"]["KubeProxyConfiguration"].as_str().map(daemon::config::yaml).transpose();
+    let proxy = proxy.context("KubeProxyConfiguration of kubeadm-config")?.unwrap_or_default();
+    Ok(Host { cluster, kubelet, proxy, ..host.clone() })
 }
 
 fn configuration(host: &Host) -> Value {
-    json!({"ClusterConfiguration": format!("{:#}", json!(host.cluster)), "KubeletConfiguration": format!("{:#}", host.kubelet)})
+    let all = [
+        ("ClusterConfiguration", &json!(host.cluster)),
+        ("KubeletConfiguration", &host.kubelet),
+        ("KubeProxyConfiguration", &host.proxy),
+    ];
+    all.into_iter()
+        .filter(|(_, document)| !document.is_null())
+        .map(|(kind, document)| (kind, format!("{document:#}")))
+        .collect()
 }
 
 pub fn upload(api: &Api, host: &Host) -> anyhow::Result<()> {

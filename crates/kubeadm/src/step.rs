@@ -6,24 +6,24 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use base64::Engine as _;
 use client::kubeconfig::Kubeconfig;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde_json::json;
 
 use crate::certs::{self, Renew};
-use crate::config::{self, Host};
+use crate::config::{self, Host, Timeouts};
 use crate::doctor::{self, When};
 use crate::files::{self, PRIVATE};
 use crate::keeper::renew;
 use crate::members::{self, Members};
-use crate::paths::{self, CURRENT};
+use crate::paths;
 use crate::release::{self, Release};
 use crate::rest::Api;
 use crate::shared::{self, Shared};
 use crate::system::{self, systemctl, until};
-use crate::token::{self, Token};
+use crate::token::{self, Grant};
 use crate::{addons, backup, daemons, sealed};
 
-/// For daemons to come up, and for the cluster to get over an election.
+/// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const STAYS: &str =
@@ -32,12 +32,14 @@ const STAYS: &str =
 pub enum Step {
     Check(When, Vec<String>),
     MakeAuthorities,
+    MakeEncryptionKey,
     TakeSecrets(sealed::Files),
     Trust(Shared),
     Certificates(Option<Box<Kubeconfig>>),
     Install(Release),
     Link(&'static str, String),
     Prune,
+    ReachStore,
     FoundStore,
     NeverFoundAgain,
     RestoreStore(PathBuf),
@@ -56,9 +58,10 @@ pub enum Step {
     Addons(bool),
     Announce,
     MarkNode,
-    Token(Token, SignedDuration),
+    Token(Grant),
     UploadCerts(String),
     Backup(PathBuf),
+    SaveKeys(PathBuf),
     RemoveNode(String),
     RemovePods,
     RemoveRules,
@@ -72,6 +75,8 @@ impl std::fmt::Display for Step {
         match self {
             Self::Check(..) => write!(f, "check the host"),
             Self::MakeAuthorities => write!(f, "make the authorities and keys that are missing in {}", paths::ETC),
+            Self::MakeEncryptionKey => write!(f, "make a key for Secrets, unless {} has one", paths::ENCRYPTION),
+            Self::ReachStore => write!(f, "ask the external store whether it serves"),
             Self::TakeSecrets(_) => write!(f, "write the cluster's authorities and keys to {}", paths::ETC),
             Self::Trust(shared) => write!(f, "trust {}", shared::pins(&shared.bundle).join(",")),
             Self::Certificates(None) => write!(f, "make this host's certificates and kubeconfigs"),
@@ -96,9 +101,12 @@ impl std::fmt::Display for Step {
             Self::Addons(_) => write!(f, "apply roles, cluster-info, and the Services of DNS and metrics"),
             Self::Announce => write!(f, "tell all hosts of this API server"),
             Self::MarkNode => write!(f, "label the node as a control plane"),
-            Self::Token(token, _) => write!(f, "make the bootstrap token {}", token.id),
+            Self::Token(grant) => write!(f, "make the bootstrap token {}", grant.token.id),
             Self::UploadCerts(_) => {
                 write!(f, "keep authorities and keys, encrypted, in kube-system/kubeadm-certs for two hours")
+            }
+            Self::SaveKeys(path) => {
+                write!(f, "save the keys to what stays in the external store in {}", path.display())
             }
             Self::Backup(path) => write!(f, "save the cluster in {}", path.display()),
             Self::RemoveNode(name) => {
@@ -113,12 +121,16 @@ impl std::fmt::Display for Step {
 }
 
 impl Step {
-    pub fn run(&self, host: &Host) -> anyhow::Result<()> {
-        let asked = |work: &dyn Fn(&Api) -> anyhow::Result<()>| until(PATIENCE, || work(&Api::own(host)?));
+    pub fn run(&self, host: &Host, timeouts: &Timeouts) -> anyhow::Result<()> {
+        let asked = |work: &dyn Fn(&Api) -> anyhow::Result<()>| {
+            until(timeouts.api_call.unsigned_abs(), || work(&Api::own(host)?))
+        };
         match self {
             Self::Check(when, ignored) => doctor::run(host, *when, ignored),
-            Self::MakeAuthorities => make_authorities(),
-            Self::TakeSecrets(all) => sealed::write(all),
+            Self::MakeAuthorities => make_authorities(host),
+            Self::MakeEncryptionKey => make_encryption_key(),
+            Self::ReachStore => reach_store(host),
+            Self::TakeSecrets(all) => sealed::write(host, all),
             Self::Trust(shared) => {
                 files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.remember())
             }
@@ -134,14 +146,15 @@ impl Step {
             Self::Pause(units) => systemctl("stop", units).map(drop),
             Self::RestoreStore(from) => backup::restore_store(host, from),
             Self::AddMember => add_member(host),
-            Self::PromoteMember => until(PATIENCE, || others(host.name())?.promote(host)),
+            Self::PromoteMember => until(timeouts.store_call.unsigned_abs(), || others(host.name())?.promote(host)),
             Self::Start(units) => start(units),
             Self::Restart(unit) => restart(unit),
             Self::Stop(units) => systemctl("disable --now", units).map(drop),
-            Self::AwaitApi => {
-                until(PATIENCE, || serves(host)).context("see journalctl -u kube-store -u kube-apiserver")
+            Self::AwaitApi => until(timeouts.control_plane_component_health_check.unsigned_abs(), || serves(host))
+                .context("see journalctl -u kube-store -u kube-apiserver"),
+            Self::AwaitNode => {
+                until(timeouts.kubelet_health_check.unsigned_abs(), || works(host)).context("see kubeadm doctor")
             }
-            Self::AwaitNode => until(PATIENCE, || works(host)).context("see kubeadm doctor"),
             Self::FoundCluster(anew) => {
                 asked(&|api| if *anew || api.find(shared::PATH)?.is_none() { shared::found(api, host) } else { Ok(()) })
             }
@@ -149,26 +162,32 @@ impl Step {
             Self::Addons(is_new) => asked(&|api| addons::apply(api, host, &files::text(paths::CA)?, *is_new)),
             Self::Announce => asked(&|api| shared::set_server(api, host.name(), Some(host.address()))),
             Self::MarkNode => asked(&|api| mark(api, host)),
-            Self::Token(token, life) => asked(&|api| token.create(api, *life, "Made by kubeadm init").map(drop)),
-            Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, key)),
+            Self::Token(grant) => asked(&|api| api.apply(&grant.secret()).map(drop)),
+            Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
+            Self::SaveKeys(to) => backup::pack(host, to, None),
             Self::Backup(to) => backup::save(host, to),
             Self::RemoveNode(name) if name == host.name() => remove_node(host, name).context(STAYS),
             Self::RemoveNode(name) => remove_node(host, name),
             Self::RemovePods => system::remove_pods(&host.local.node_registration.cri_socket),
-            Self::RemoveRules => ["kube-proxy", "kube-podnet"].iter().try_for_each(|name| clean_up(name)),
+            Self::RemoveRules => ["kube-proxy", "kube-podnet"].into_iter().try_for_each(clean_up),
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
             Self::Try(step) => {
-                step.run(host).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
+                step.run(host, timeouts).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
                 Ok(())
             }
         }
     }
 }
 
-fn make_authorities() -> anyhow::Result<()> {
-    certs::ensure_authorities(&config::dirs(), Timestamp::now())?;
+fn make_authorities(host: &Host) -> anyhow::Result<()> {
+    let mut written =
+        certs::ensure_authorities(&config::dirs(), &host.authorities(), host.authority_validity(), Timestamp::now())?;
+    certs::service_account_keys(&config::dirs(), &mut written)
+}
+
+fn make_encryption_key() -> anyhow::Result<()> {
     if files::read(paths::ENCRYPTION.as_ref())?.is_some() {
         return Ok(());
     }
@@ -180,8 +199,19 @@ fn make_authorities() -> anyhow::Result<()> {
     )
 }
 
+/// New keys would not open what another cluster has left there.
+fn reach_store(host: &Host) -> anyhow::Result<()> {
+    let prefix = host.api_flag("etcd-prefix").unwrap_or("registry").trim_matches('/');
+    let is_used = Members::of(host)?.has(&format!("/{prefix}/namespaces/kube-system"))?;
+    ensure!(
+        !is_used || std::path::Path::new(paths::ENCRYPTION).exists(),
+        "the external store has a cluster under /{prefix}: go on with it by `kubeadm restore`, or delete it there"
+    );
+    Ok(())
+}
+
 /// The store, at any control plane but this one.
-fn others(name: &str) -> anyhow::Result<Members> {
+pub fn others(name: &str) -> anyhow::Result<Members> {
     Members::among(Shared::known()?.servers.into_iter().filter(|(other, _)| other != name).map(|(_, at)| at.ip()))
 }
 
@@ -208,7 +238,7 @@ fn restart(unit: &str) -> anyhow::Result<()> {
 }
 
 fn serves(host: &Host) -> anyhow::Result<()> {
-    Members::at(host.address().ip())?.check()?;
+    Members::of(host)?.check()?;
     Api::at(host, host.address())?.get("/readyz").map(drop)
 }
 
@@ -220,7 +250,11 @@ fn works(host: &Host) -> anyhow::Result<()> {
         .get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", host.name()))?;
     let heard: Timestamp = lease["spec"]["renewTime"].as_str().unwrap_or_default().parse()?;
     ensure!(heard.as_second() >= started, "the kubelet has not reached the API");
-    doctor::node(host).and_then(|_| doctor::units(host)).map(drop)
+    // Another network's plugin can only be installed afterwards.
+    if !host.cluster.podnet.is_off() {
+        doctor::node(host)?;
+    }
+    doctor::units(host).map(drop)
 }
 
 fn mark(api: &Api, host: &Host) -> anyhow::Result<()> {
@@ -234,13 +268,14 @@ fn remove_node(host: &Host, name: &str) -> anyhow::Result<()> {
     let stays =
         |(other, at): (&String, &_)| Api::at(host, *at).ok().filter(|api| other != name && api.get("/readyz").is_ok());
     let api = servers.iter().find_map(stays).context("no other control plane answers")?;
-    let was_member = until(PATIENCE / 4, || others(name)?.remove(name))?;
+    let was_member = host.has_store() && until(PATIENCE / 4, || others(name)?.remove(name))?;
     until(PATIENCE / 4, || shared::set_server(&api, name, None))?;
     let was_node = api.delete(&format!("/api/v1/nodes/{name}"))?;
     ensure!(was_member || was_node || name == host.name() || servers.contains_key(name), "there is no node {name}");
     Ok(())
 }
 
+/// By the package's program: the daemon may have been switched off since.
 fn clean_up(daemon: &str) -> anyhow::Result<()> {
-    system::run(&format!("{CURRENT}/{daemon}"), &["--cleanup"]).map(drop)
+    system::run(&std::env::current_exe()?.with_file_name(daemon).to_string_lossy(), &["--cleanup"]).map(drop)
 }

@@ -22,6 +22,7 @@ pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 
 /// What a program prints; its complaint is the error.
 pub(crate) fn run(program: &str, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> {
+    tracing::debug!(program, "running");
     let output = Command::new(program)
         .args(args)
         .stdin(Stdio::null())
@@ -56,6 +57,21 @@ pub(crate) fn runtime_version(socket: &str) -> anyhow::Result<String> {
         let version = cri::Client::new(socket)?.version(VersionRequest::default()).await?;
         Ok(format!("{} {}", version.runtime_name, version.runtime_version))
     })
+}
+
+/// The one image that a node needs. CRI does not tell it; containerd 1 and 2 have a name each for it.
+pub(crate) fn sandbox_image() -> anyhow::Result<String> {
+    let dump = run("containerd", &["config", "dump"])?;
+    let mut settings = dump.lines().filter_map(|line| line.trim().split_once(" = "));
+    let (_, image) =
+        settings.find(|(name, _)| matches!(*name, "sandbox_image" | "sandbox")).context("containerd names no image")?;
+    Ok(image.trim_matches(['"', '\'']).to_owned())
+}
+
+pub(crate) fn pull(socket: &str, image: &str) -> anyhow::Result<()> {
+    let image = Some(cri::v1::ImageSpec { image: image.to_owned(), ..Default::default() });
+    let request = cri::v1::PullImageRequest { image, ..Default::default() };
+    RUNTIME.block_on(async { Ok(cri::Client::new(socket)?.pull_image(request).await.map(drop)?) })
 }
 
 pub(crate) fn remove_pods(socket: &str) -> anyhow::Result<()> {

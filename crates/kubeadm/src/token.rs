@@ -2,14 +2,14 @@
 //! https://kubernetes.io/docs/reference/setup-tools/kubeadm/kubeadm-join/#discovering-what-cluster-ca-to-trust
 
 use anyhow::{Context, ensure};
-use base64::Engine as _;
 use client::kubeconfig::Kubeconfig;
 use jiff::{SignedDuration, Timestamp};
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
 use crate::addons::CLUSTER_INFO;
-use crate::rest::{Api, SECRETS};
+use crate::config::{BootstrapToken, Host};
+use crate::rest::Api;
 use crate::{certs, sealed, shared};
 
 pub const CERTS: &str = "kubeadm-certs";
@@ -53,24 +53,6 @@ impl Token {
         format!("{}.{}", self.id, self.secret)
     }
 
-    /// A life of zero has no end.
-    pub fn create(&self, api: &Api, life: SignedDuration, description: &str) -> anyhow::Result<Value> {
-        let uses = json!({"usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true", "auth-extra-groups": GROUP});
-        self.store(api, life, description, uses)
-    }
-
-    fn store(&self, api: &Api, life: SignedDuration, description: &str, mut data: Value) -> anyhow::Result<Value> {
-        (data["token-id"], data["token-secret"], data["description"]) =
-            (json!(self.id), json!(self.secret), json!(description));
-        if !life.is_zero() {
-            data["expiration"] = format!("{:.0}", Timestamp::now().checked_add(life)?).into();
-        }
-        api.apply(&json!({
-            "apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token", "stringData": data,
-            "metadata": {"name": format!("bootstrap-token-{}", self.id), "namespace": "kube-system"},
-        }))
-    }
-
     /// The authorities that `cluster-info` names, if this token has signed it: those with one of the pins, if any are given.
     fn trusted(&self, info: &Value, pins: &[String]) -> anyhow::Result<String> {
         let (kubeconfig, id) = (info["data"]["kubeconfig"].as_str().unwrap_or_default(), &self.id);
@@ -105,35 +87,66 @@ impl Token {
     }
 }
 
+/// A token with what it is good for, checked.
+#[derive(Clone)]
+pub struct Grant {
+    pub token: Token,
+    data: Value,
+}
+
+impl Grant {
+    pub fn new(asked: &BootstrapToken, now: Timestamp) -> anyhow::Result<Self> {
+        let given = asked.token.as_deref().filter(|text| !text.is_empty());
+        let token: Token = given.map_or_else(|| Ok(Token::generate()), str::parse).map_err(anyhow::Error::msg)?;
+        let mut data = json!({"token-id": token.id, "token-secret": token.secret, "description": asked.description});
+        for usage in &asked.usages {
+            ensure!(
+                matches!(&**usage, "signing" | "authentication"),
+                "a token's usages are signing and authentication, not {usage:?}"
+            );
+            data[format!("usage-bootstrap-{usage}")] = "true".into();
+        }
+        let groups = asked.groups.clone().unwrap_or_else(|| vec![GROUP.to_owned()]);
+        let is_plain =
+            |name: &str| !name.is_empty() && name.bytes().all(|c| LETTERS.contains(&c) || b":-".contains(&c));
+        for group in &groups {
+            ensure!(
+                group.strip_prefix("system:bootstrappers:").is_some_and(is_plain),
+                "{group:?} is not system:bootstrappers:NAME"
+            );
+        }
+        if !groups.is_empty() && data["usage-bootstrap-authentication"] == "true" {
+            data["auth-extra-groups"] = groups.join(",").into();
+        }
+        if let Some(end) = asked.expires.or((!asked.ttl.is_zero()).then_some(now.checked_add(asked.ttl)?)) {
+            data["expiration"] = format!("{end:.0}").into();
+        }
+        Ok(Self { token, data })
+    }
+
+    pub fn secret(&self) -> Value {
+        json!({
+            "apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token", "stringData": self.data,
+            "metadata": {"name": format!("bootstrap-token-{}", self.token.id), "namespace": "kube-system"},
+        })
+    }
+}
+
 /// For control planes that join. It goes with a token that is good for nothing but to expire.
-pub fn upload_certs(api: &Api, key: &str) -> anyhow::Result<()> {
-    let owner =
-        Token::generate().store(api, CERTS_LIFE, "Until when kubeadm-certs is kept", json!({}))?["metadata"].take();
-    let mut secret = sealed::secret(CERTS, &sealed::own()?, key);
+pub fn upload_certs(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
+    let description = "Until when kubeadm-certs is kept".to_owned();
+    let timer = BootstrapToken { description, ttl: CERTS_LIFE, usages: Vec::new(), ..Default::default() };
+    let owner = api.apply(&Grant::new(&timer, Timestamp::now())?.secret())?["metadata"].take();
+    let mut secret = sealed::secret(CERTS, &sealed::own(host)?, key);
     secret["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "v1", "kind": "Secret", "name": owner["name"], "uid": owner["uid"]}]);
     api.apply(&secret).map(drop)
 }
 
-pub fn list(api: &Api) -> anyhow::Result<String> {
-    let mut lines = vec![format!("{:<24} {:<21} DESCRIPTION", "TOKEN", "EXPIRES")];
-    for secret in api.list(&format!("{SECRETS}?fieldSelector=type%3Dbootstrap.kubernetes.io/token"))? {
-        let text = |key: &str| {
-            let bytes = base64::prelude::BASE64_STANDARD.decode(secret["data"][key].as_str()?).ok()?;
-            String::from_utf8(bytes).ok()
-        };
-        let [id, secret, description] =
-            ["token-id", "token-secret", "description"].map(|key| text(key).unwrap_or_default());
-        lines.push(format!(
-            "{id}.{secret:<17} {:<21} {description}",
-            text("expiration").unwrap_or_else(|| "<never>".into())
-        ));
-    }
-    Ok(lines.join("\n"))
-}
-
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+
     use super::*;
 
     #[test]

@@ -85,7 +85,11 @@ impl std::fmt::Debug for Authority {
 impl Authority {
     /// A new, self-signed one.
     pub fn create(common_name: &str, now: Timestamp) -> Result<Pair, Error> {
-        let mut params = params(common_name, now, AUTHORITY_LIFETIME)?;
+        Self::create_for(common_name, AUTHORITY_LIFETIME, now)
+    }
+
+    pub fn create_for(common_name: &str, lifetime: SignedDuration, now: Timestamp) -> Result<Pair, Error> {
+        let mut params = params(common_name, now, lifetime)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages =
             vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment, KeyUsagePurpose::KeyCertSign];

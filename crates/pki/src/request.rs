@@ -210,7 +210,39 @@ impl Authority {
         lifetime: SignedDuration,
         now: Timestamp,
     ) -> Result<String, Error> {
-        let (request, mut params) = (read(pem)?, CertificateParams::default());
+        self.sign_request(read(pem)?, usages, lifetime, now)
+    }
+
+    /// For a user in any number of groups, of which rcgen writes one at most.
+    pub fn issue_user(
+        &self,
+        name: &str,
+        groups: &[String],
+        lifetime: SignedDuration,
+        now: Timestamp,
+    ) -> Result<crate::Pair, Error> {
+        const COMMON_NAME: u64 = 3;
+        const ORGANIZATION: u64 = 10;
+        let attribute = |(kind, text): (u64, &str)| {
+            let kind = yasna::construct_der(|writer| writer.write_oid(&vec![2, 5, 4, kind].into()));
+            let pair = sequence(&[kind, yasna::construct_der(|writer| writer.write_utf8_string(text))]);
+            yasna::construct_der(|writer| writer.write_set_of(|set| set.next().write_der(&pair)))
+        };
+        let names = groups.iter().map(|group| (ORGANIZATION, group.as_str())).chain([(COMMON_NAME, name)]);
+        let (pem, key_pem) = make(&Leaf::client(name, None))?;
+        let request = Request { raw_subject: sequence(&Vec::from_iter(names.map(attribute))), ..read(&pem)? };
+        let usages = ["digital signature", "client auth"].map(str::to_owned);
+        Ok(crate::Pair { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
+    }
+
+    fn sign_request(
+        &self,
+        request: Request,
+        usages: &[String],
+        lifetime: SignedDuration,
+        now: Timestamp,
+    ) -> Result<String, Error> {
+        let mut params = CertificateParams::default();
         // Without a subject the names are marked as critical.
         if request.raw_subject == sequence(&[]) {
             params.distinguished_name = DistinguishedName::new();

@@ -1,14 +1,15 @@
 //! `certs` and `kubeconfig`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use jiff::{SignedDuration, Timestamp};
-use pki::Leaf;
 use pki::layout::Ca;
+use serde_json::{Value, json};
 
-use crate::certs::{self, Dirs, Renew};
-use crate::config::{self, Host, Servers};
+use super::output::{self, Output};
+use crate::certs::{self, Dirs, Expiration, Renew, Wanted, spoken};
+use crate::config::{Host, Purpose, Servers};
 use crate::keeper::{self, renew};
 use crate::rotation::{self, Stage};
 use crate::shared::Shared;
@@ -17,14 +18,19 @@ use crate::{files, paths, sealed};
 #[derive(Debug, Subcommand)]
 pub enum Certs {
     /// Show until when every certificate is valid
-    CheckExpiration(DirArgs),
+    CheckExpiration {
+        #[command(flatten)]
+        dirs: DirArgs,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Make this host's certificates anew, now; the daemons go on
     Renew {
         /// `all`, or a name as check-expiration prints it
         name: String,
     },
     /// Renew them whenever they are due: what the unit kube-certs runs
-    Keep(daemon::LogArgs),
+    Keep,
     /// Replace the cluster's authority
     RotateCa { stage: Stage },
     /// Print a key for --certificate-key
@@ -42,6 +48,10 @@ pub struct DirArgs {
 }
 
 impl DirArgs {
+    pub fn are_usual(&self) -> bool {
+        self.cert_dir == Path::new(paths::PKI) && self.kubeconfig_dir == Path::new(paths::ETC)
+    }
+
     pub fn dirs(&self) -> Dirs {
         Dirs { certs: self.cert_dir.clone(), kubeconfigs: self.kubeconfig_dir.clone() }
     }
@@ -50,12 +60,12 @@ impl DirArgs {
 impl Certs {
     pub fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::CheckExpiration(args) => print_expirations(&args.dirs(), Timestamp::now())?,
+            Self::CheckExpiration { dirs, output } => print_expirations(&dirs.dirs(), &output, Timestamp::now())?,
             Self::Renew { name } => {
                 let (host, mut written) = (Host::current()?, Vec::new());
                 let mut wanted = host.wanted(&Shared::known()?.servers);
                 wanted.kubeconfigs.retain(|one| name == "all" || one.file == name);
-                wanted.certificates.retain(|one| name == "all" || one.path == name);
+                wanted.certificates.retain(|one| name == "all" || spoken(&one.path) == spoken(&name));
                 renew::these(&host, &wanted, Renew::Always, None, &mut written)?;
                 anyhow::ensure!(
                     !written.is_empty(),
@@ -63,10 +73,7 @@ impl Certs {
                 );
                 report(&written);
             }
-            Self::Keep(log) => {
-                daemon::telemetry::init(&log);
-                keeper::run(Host::current()?)?;
-            }
+            Self::Keep => keeper::run(Host::current()?)?,
             Self::RotateCa { stage } => {
                 rotation::run(&Host::control_plane()?, stage)?;
                 println!("[rotate-ca] every host has followed");
@@ -77,7 +84,29 @@ impl Certs {
     }
 }
 
-pub fn report(written: &[PathBuf]) {
+/// `init phase certs|kubeconfig NAME`: what is missing or due, in any directories.
+pub fn make(host: &Host, dirs: Dirs, sort: &str, name: &str, dry_run: bool) -> anyhow::Result<()> {
+    let servers = if dirs.kubeconfigs == Path::new(paths::ETC) { Shared::known()?.servers } else { Servers::new() };
+    let (mut wanted, mut authorities, now) =
+        (Wanted { dirs, ..host.wanted(&servers) }, host.authorities(), Timestamp::now());
+    let is_meant = |of: &str, path: &str| sort == of && (name == "all" || spoken(path) == name);
+    authorities.retain(|ca| is_meant("certs", ca.path()));
+    wanted.certificates.retain(|one| is_meant("certs", &one.path));
+    wanted.kubeconfigs.retain(|one| is_meant("kubeconfig", one.file.trim_end_matches(".conf")));
+    let count = authorities.len() + wanted.certificates.len() + wanted.kubeconfigs.len();
+    anyhow::ensure!(count > 0 || is_meant("certs", "sa"), "there is no phase {sort}/{name}");
+    if dry_run {
+        println!("[{sort}] would make {name}, as far as it is missing or due");
+        return Ok(());
+    }
+    let mut written = certs::ensure_authorities(&wanted.dirs, &authorities, host.authority_validity(), now)?;
+    if is_meant("certs", "sa") {
+        certs::service_account_keys(&wanted.dirs, &mut written)?;
+    }
+    renew::these(host, &wanted, Renew::Due, None, &mut written).map(|()| report(&written))
+}
+
+fn report(written: &[PathBuf]) {
     for path in written {
         println!("[certs] wrote {}", path.display());
     }
@@ -86,18 +115,38 @@ pub fn report(written: &[PathBuf]) {
     }
 }
 
-fn print_expirations(dirs: &Dirs, now: Timestamp) -> anyhow::Result<()> {
-    println!("{:<28} {:<22} RESIDUAL TIME", "CERTIFICATE", "EXPIRES");
-    for expiration in certs::expirations(dirs)? {
-        let residual = match expiration.facts.not_after.duration_since(now).as_secs() {
-            ..=0 => "<invalid>".to_owned(),
-            seconds @ ..7200 => format!("{seconds}s"),
-            seconds @ ..172_800 => format!("{}h", seconds / 3600),
-            seconds => format!("{}d", seconds / 86_400),
+fn print_expirations(dirs: &Dirs, output: &Output, now: Timestamp) -> anyhow::Result<()> {
+    let (authorities, leaves): (Vec<_>, Vec<_>) =
+        certs::expirations(dirs)?.into_iter().partition(Expiration::is_authority);
+    let file = |name: &str, end| files::suffixed(&dirs.certs.join(name), end);
+    let signer = |one: &Expiration| {
+        let has_signed = |ca: &&str| {
+            files::text(file(ca, "crt"))
+                .is_ok_and(|all| pki::inspect::each(&all).any(|pem| one.facts.is_signed_by(pem)))
         };
-        let expires = expiration.facts.not_after.strftime("%b %d, %Y %H:%M UTC");
-        println!("{:<28} {expires:<22} {residual}", expiration.name);
-    }
+        Ca::ALL.map(Ca::path).into_iter().find(|ca| *ca == one.name || (!one.is_authority() && has_signed(ca)))
+    };
+    let is_external = |one| signer(one).is_none_or(|ca| !file(ca, "key").exists());
+    let object = |one| -> Value {
+        let (ca, is_external, Expiration { name, facts }) = (signer(one).map(spoken), is_external(one), one);
+        json!({"name": spoken(name), "expirationDate": facts.not_after, "residualTime": facts.not_after.duration_since(now).as_secs(),
+            "externallyManaged": is_external, "caName": ca, "missing": false})
+    };
+    let row = |one| {
+        let (ca, is_external, Expiration { name, facts }) = (signer(one).map(spoken), is_external(one), one);
+        let (end, left) =
+            (facts.not_after.strftime("%b %d, %Y %H:%M UTC"), output::left(facts.not_after.duration_since(now)));
+        [spoken(name), end.to_string(), left, ca.unwrap_or_default(), if is_external { "yes" } else { "no" }.to_owned()]
+    };
+    let all = json!({"apiVersion": output::API_VERSION, "kind": "CertificateExpirationInfo",
+        "certificates": Vec::from_iter(leaves.iter().map(object)), "certificateAuthorities": Vec::from_iter(authorities.iter().map(object))});
+    output.print(&[all], || {
+        let [end, left, ca, external] = ["EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY", "EXTERNALLY MANAGED"];
+        let rows = authorities.iter().map(row).map(|[name, end, left, _, external]| [name, end, left, external]);
+        output::table(["CERTIFICATE", end, left, ca, external], leaves.iter().map(row))
+            + "\n"
+            + &output::table([ca, end, left, external], rows)
+    });
     Ok(())
 }
 
@@ -107,9 +156,12 @@ pub enum Kubeconfig {
     User {
         #[arg(long)]
         client_name: String,
-        /// The user's group
+        /// The user's groups
+        #[arg(long, value_delimiter = ',')]
+        org: Vec<String>,
+        /// A ClusterConfiguration with the cluster's name and endpoint [default: this host's]
         #[arg(long)]
-        org: Option<String>,
+        config: Option<PathBuf>,
         #[arg(long, default_value = "8760h")]
         validity_period: SignedDuration,
     },
@@ -117,10 +169,17 @@ pub enum Kubeconfig {
 
 impl Kubeconfig {
     pub fn run(self) -> anyhow::Result<()> {
-        let (Self::User { client_name, org, validity_period }, host) = (self, Host::control_plane()?);
-        let sign = certs::signer(&config::dirs(), validity_period, Timestamp::now());
-        let (pair, server) =
-            (sign(Ca::Cluster, &Leaf::client(&client_name, org.as_deref()))?, host.server(&Servers::new()));
+        let (Self::User { client_name, org, config, validity_period }, mut host) = (self, Host::control_plane()?);
+        let (own, now) = (host.local.clone(), Timestamp::now());
+        host.overlay(config.as_deref(), Purpose::Init)?;
+        host.local = own;
+        let pair = certs::authority(paths::PKI.as_ref(), Ca::Cluster, now)?.issue_user(
+            &client_name,
+            &org,
+            validity_period,
+            now,
+        )?;
+        let server = host.server(&Servers::new());
         print!(
             "{}",
             pki::kubeconfig::render(&host.cluster.cluster_name, &server, &files::text(paths::CA)?, &client_name, &pair)

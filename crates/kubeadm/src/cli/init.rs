@@ -1,53 +1,59 @@
-//! `init`, `restore` and `config`: the first control plane of a cluster.
+//! `init` and `restore`: the first control plane of a cluster.
 
 use std::path::PathBuf;
 
-use anyhow::ensure;
-use clap::{Args, Subcommand};
+use anyhow::{Context, ensure};
+use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
-use super::certs::{DirArgs, report};
-use super::{Local, Steps, set};
-use crate::certs::{self, Renew};
-use crate::config::{Host, Servers};
+use super::certs::{self, DirArgs};
+use super::{Local, Source, Steps, carry_out, duration, phase, set};
+use crate::config::{self, Host, Purpose, Run, Servers};
+use crate::plan::Plan;
 use crate::release::Release;
-use crate::rest::Api;
+use crate::step::Step;
 use crate::subnets::Subnets;
-use crate::token::{self, Token};
-use crate::{backup, daemons, files, paths, sealed};
+use crate::token::{Grant, Token};
+use crate::{backup, files, paths, sealed};
+
+const WITHHELD: &str = "<value withheld>";
 
 #[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub struct Init {
-    #[command(subcommand)]
-    phase: Option<Part>,
+    /// To carry out a single phase; --dry-run shows them
+    #[arg(value_name = "phase NAME [PART]")]
+    words: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
     /// The bootstrap token [default: a new one]
     #[arg(long)]
     token: Option<Token>,
-    /// For how long it holds; 0s is for ever
-    #[arg(long, default_value = "24h")]
-    token_ttl: SignedDuration,
-    #[command(flatten)]
-    upload: Upload,
-    #[command(flatten)]
-    steps: Steps,
-}
-
-#[derive(Debug, Args)]
-struct Upload {
+    /// For how long it holds; 0 is for ever [default: 24h]
+    #[arg(long, value_parser = duration)]
+    token_ttl: Option<SignedDuration>,
+    /// Keep the token out of the output
+    #[arg(long)]
+    skip_token_print: bool,
     /// Keep authorities and keys in the cluster for two hours, encrypted, for control planes that join
     #[arg(long)]
     upload_certs: bool,
     /// What they are encrypted with: 64 hex digits [default: a new one]
     #[arg(long, requires = "upload_certs")]
     certificate_key: Option<String>,
+    /// Keep that key out of the output
+    #[arg(long)]
+    skip_certificate_key_print: bool,
+    #[command(flatten)]
+    dirs: DirArgs,
+    #[command(flatten)]
+    source: Source,
+    #[command(flatten)]
+    steps: Steps,
 }
 
 #[derive(Debug, Args)]
 struct ClusterArgs {
-    /// An InitConfiguration and a ClusterConfiguration of kubeadm.k8s.io/v1beta4, and a KubeletConfiguration; any of them
+    /// An InitConfiguration and a ClusterConfiguration of kubeadm.k8s.io/v1beta4, and those of kubelet and proxy; any of them
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -69,102 +75,115 @@ struct ClusterArgs {
     service_dns_domain: Option<String>,
 }
 
-#[derive(Debug, Subcommand)]
-enum Part {
-    /// Carry out a single phase
-    #[command(subcommand)]
-    Phase(Phase),
-}
-
-#[derive(Debug, Subcommand)]
-enum Phase {
-    /// Make the certificates that are missing or due
-    #[command(subcommand)]
-    Certs(AllOf),
-    /// Make the kubeconfigs that are missing or due
-    #[command(subcommand)]
-    Kubeconfig(AllOf),
-    /// Upload authorities and keys again, and print what they are encrypted with
-    UploadCerts(Upload),
-}
-
-#[derive(Debug, Subcommand)]
-enum AllOf {
-    /// All of them
-    All {
-        #[command(flatten)]
-        dirs: DirArgs,
-        #[command(flatten)]
-        cluster: ClusterArgs,
-    },
-}
-
 impl ClusterArgs {
-    fn host(&self) -> anyhow::Result<Host> {
-        let mut host = Host { is_control_plane: true, ..Host::default() };
-        self.config.iter().try_for_each(|file| host.overlay(file).map(drop))?;
+    fn fill(&self, host: &mut Host) -> anyhow::Result<()> {
         set(&mut host.cluster.control_plane_endpoint, &self.control_plane_endpoint);
         set(&mut host.cluster.networking.service_subnet, &self.service_cidr);
         set(&mut host.cluster.networking.pod_subnet, &self.pod_network_cidr);
         set(&mut host.cluster.networking.dns_domain, &self.service_dns_domain);
-        host.cluster.api_server.cert_sans.extend(self.apiserver_cert_extra_sans.clone());
-        self.local.fill(&mut host, None)?;
+        let names = &mut host.cluster.api_server.cert_sans;
+        names.retain(|name| !self.apiserver_cert_extra_sans.contains(name));
+        names.extend_from_slice(&self.apiserver_cert_extra_sans);
+        self.local.fill(host, None)?;
         host.complete_endpoint();
-        Ok(host)
+        Ok(())
     }
 }
 
-impl Upload {
-    fn key(&self) -> anyhow::Result<Option<String>> {
-        let key = self.certificate_key.clone().unwrap_or_else(sealed::new_key);
+/// An add-on that is skipped is off in the whole cluster, as upstream's. Whether the phase is of one.
+pub fn switch_off(cluster: &mut config::Cluster, phase: &str) -> bool {
+    let addon = match phase {
+        "addon/kube-proxy" => &mut cluster.proxy,
+        "addon/coredns" | "addon/kube-dns" => &mut cluster.dns,
+        "addon/kube-podnet" => &mut cluster.podnet,
+        _ => return false,
+    };
+    addon.disabled = Some(true);
+    true
+}
+
+impl Init {
+    pub fn run(mut self) -> anyhow::Result<()> {
+        let phase = self.source.check().and_then(|()| phase(&self.words))?;
+        let (host, run) = self.read(phase.is_some())?;
+        let (key, tokens) = (self.key(&run)?, self.tokens(&run)?);
+        let named = phase.as_deref().map(|phase| phase.split_once('/').unwrap_or((phase, "all")));
+        if let Some((sort @ ("certs" | "kubeconfig"), name)) = named {
+            return certs::make(&host, self.dirs.dirs(), sort, name, run.dry_run);
+        }
+        ensure!(
+            self.dirs.are_usual(),
+            "other directories are for the phases certs and kubeconfig: the units know {}",
+            paths::ETC
+        );
+        if let Some(("upload-certs", _)) = named {
+            let key = key.context("give --upload-certs")?;
+            Plan::default()
+                .then("upload-certs", [Step::UploadCerts(key.clone())])
+                .run(&Host::control_plane()?, run.dry_run)?;
+            println!(
+                "[upload-certs] Using certificate key:\n{}",
+                if self.skip_certificate_key_print { WITHHELD } else { &key }
+            );
+            return Ok(());
+        }
+        let plan = self.cluster.local.preflight(&host, &run)?;
+        carry_out(plan.init(&host, Release::of(&host)?, tokens.clone(), key.clone()), phase.as_deref(), &run, &host)?;
+        // A token that was thought up just now has not been made.
+        let is_given = self.token.is_some() || run.bootstrap_tokens.first().is_some_and(|first| first.token.is_some());
+        self.skip_token_print |= !is_given && phase.as_deref() == Some("show-join-command");
+        match phase.as_deref() {
+            _ if run.dry_run => Ok(()),
+            None if run.skip_phases.iter().any(|phase| phase == "show-join-command") => Ok(()),
+            None | Some("show-join-command" | "bootstrap-token") => {
+                self.show_join_command(&host, &tokens[0].token, key)
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// A single phase goes on with the host as it is set up.
+    fn read(&self, is_single: bool) -> anyhow::Result<(Host, Run)> {
+        let installed = if is_single && self.dirs.are_usual() { Host::installed()? } else { None };
+        let mut host = installed.unwrap_or_else(|| Host { is_control_plane: true, ..Host::default() });
+        ensure!(host.is_control_plane, "this host is a worker");
+        let mut run = self.steps.complete(host.overlay(self.cluster.config.as_deref(), Purpose::Init)?);
+        run.skip_phases.retain(|phase| !switch_off(&mut host.cluster, phase));
+        self.cluster.fill(&mut host).map(|()| (host, run))
+    }
+
+    fn key(&self, run: &Run) -> anyhow::Result<Option<String>> {
+        let given = self.certificate_key.clone().or(run.certificate_key.clone()).filter(|key| !key.is_empty());
+        let key = given.unwrap_or_else(sealed::new_key);
         ensure!(
             key.len() == 64 && key.bytes().all(|c| c.is_ascii_hexdigit()),
             "--certificate-key is 64 hex digits: see `kubeadm certs certificate-key`"
         );
         Ok(self.upload_certs.then_some(key))
     }
-}
 
-impl Init {
-    pub fn run(self) -> anyhow::Result<()> {
-        if let Some(Part::Phase(phase)) = self.phase {
-            return phase.run();
+    /// At least one; the flags are about the first.
+    fn tokens(&self, run: &Run) -> anyhow::Result<Vec<Grant>> {
+        let mut all = run.bootstrap_tokens.clone();
+        if all.is_empty() {
+            all.push(config::BootstrapToken { description: "Made by kubeadm init".into(), ..Default::default() });
         }
-        let (host, key, token) = (self.cluster.host()?, self.upload.key()?, self.token.unwrap_or_else(Token::generate));
-        let plan = self.cluster.local.preflight(&host)?;
-        self.steps.run(plan.init(&host, Release::of(&host)?, (token.clone(), self.token_ttl), key.clone()), &host)?;
-        if self.steps.dry_run {
-            return Ok(());
-        }
+        set(&mut all[0].token, &self.token.as_ref().map(|token| Some(token.text())));
+        set(&mut all[0].ttl, &self.token_ttl);
+        all.iter().map(|asked| Grant::new(asked, Timestamp::now())).collect()
+    }
+
+    fn show_join_command(&self, host: &Host, token: &Token, key: Option<String>) -> anyhow::Result<()> {
         let join = token.join_command(&host.endpoint(&Servers::new()), &files::text(paths::CA)?);
+        let join = if self.skip_token_print { join.replace(&token.text(), WITHHELD) } else { join };
         println!("\nYour Kubernetes control-plane has initialized successfully!\n");
         println!(
             "This kubeconfig is renewed in its place; a copy is not:\n\n  export KUBECONFIG=/etc/kubernetes/admin.conf\n"
         );
-        if let Some(key) = key {
+        if let Some(key) = key.as_deref().map(|key| if self.skip_certificate_key_print { WITHHELD } else { key }) {
             println!("Further control planes join by\n\n  {join} --control-plane --certificate-key {key}\n");
         }
         println!("Workers join by\n\n  {join}");
-        Ok(())
-    }
-}
-
-impl Phase {
-    fn run(self) -> anyhow::Result<()> {
-        let now = Timestamp::now();
-        match self {
-            Self::Certs(AllOf::All { dirs, cluster }) => {
-                report(&certs::ensure_certificates(&dirs.dirs(), &cluster.host()?.layout(), Renew::Due, now)?);
-            }
-            Self::Kubeconfig(AllOf::All { dirs, cluster }) => {
-                report(&certs::ensure_kubeconfigs(&dirs.dirs(), &cluster.host()?.layout(), Renew::Due, now)?);
-            }
-            Self::UploadCerts(upload) => {
-                let key = upload.key()?.ok_or_else(|| anyhow::anyhow!("give --upload-certs"))?;
-                token::upload_certs(&Api::own(&Host::control_plane()?)?, &key)?;
-                println!("[upload-certs] Using certificate key:\n{key}");
-            }
-        }
         Ok(())
     }
 }
@@ -189,41 +208,16 @@ impl Restore {
         host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");
         host.local.endpoint.advertise_address = [0; 4].into();
         self.local.fill(&mut host, None)?;
-        self.steps.run(self.local.preflight(&host)?.restore(&host, Release::of(&host)?, secrets, &self.file), &host)
-    }
-}
-
-#[derive(Debug, Subcommand)]
-pub enum Config {
-    /// Print a configuration that --config takes
-    Print {
-        /// The defaults, or what this host runs with
-        #[arg(value_parser = ["init-defaults", "current"])]
-        which: String,
-    },
-    /// Check a file, but for its KubeletConfiguration
-    Validate {
-        #[arg(long)]
-        config: PathBuf,
-    },
-}
-
-impl Config {
-    pub fn run(self) -> anyhow::Result<()> {
-        match self {
-            Self::Print { which } => {
-                print!("{}", if which == "current" { Host::current()? } else { Host::default() }.yaml())
-            }
-            Self::Validate { config } => {
-                let mut host = Host { is_control_plane: true, ..Host::default() };
-                host.overlay(&config)?;
-                if host.name().is_empty() {
-                    host.local.node_registration.name = "node".to_owned();
-                }
-                host.validate().and_then(|()| daemons::files(&host))?;
-                println!("ok");
-            }
-        }
-        Ok(())
+        let run = self.steps.complete(Run::default());
+        ensure!(
+            host.has_store() || run.skip_phases.iter().any(|phase| phase == "etcd"),
+            "its store is external: restore snapshot.db of the archive with that store's tools, then give --skip-phases etcd"
+        );
+        carry_out(
+            self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file),
+            None,
+            &run,
+            &host,
+        )
     }
 }

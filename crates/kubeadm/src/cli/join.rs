@@ -1,29 +1,39 @@
 //! `join`: what the cluster is, is asked of it; nothing is changed before that is known.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use client::kubeconfig::Kubeconfig;
 
-use super::{Local, Steps};
-use crate::config::{self, Host, Joining};
+use super::{Local, Steps, carry_out, phase};
+use crate::config::{self, Host, Joining, Purpose};
 use crate::release::Release;
 use crate::rest::{Api, SECRETS, has_condition};
 use crate::shared::{self, Shared};
 use crate::token::{CERTS, Token};
 use crate::{files, paths, sealed, system};
 
-/// A token that was only just made has not signed `cluster-info` yet.
-const DISCOVERY: Duration = Duration::from_secs(20);
-
 #[derive(Debug, Args)]
 pub struct Join {
-    /// host:port of an API server
+    /// An API server, after a phase if only that is to be carried out
+    #[arg(value_name = "[phase NAME [PART]] HOST:PORT")]
+    words: Vec<String>,
+    #[arg(skip)]
     endpoint: Option<String>,
     /// A bootstrap token: see `kubeadm token create --print-join-command`
     #[arg(long)]
     token: Option<Token>,
+    /// The token that has signed what the cluster says of itself [default: --token]
+    #[arg(long)]
+    discovery_token: Option<Token>,
+    /// Instead: a kubeconfig with the cluster's server and authority, and perhaps a user
+    #[arg(long, conflicts_with_all = ["discovery_token", "discovery_token_ca_cert_hash"])]
+    discovery_file: Option<PathBuf>,
+    /// The token with which the node asks for its certificate [default: that of discovery]
+    #[arg(long)]
+    tls_bootstrap_token: Option<Token>,
     /// sha256:HEX of the key of the cluster's authority
     #[arg(long, value_delimiter = ',')]
     discovery_token_ca_cert_hash: Vec<String>,
@@ -47,44 +57,77 @@ pub struct Join {
 
 impl Join {
     pub fn run(mut self) -> anyhow::Result<()> {
-        let mut host = Host::default();
-        if let Some(joining) = self.config.as_deref().map(|file| host.overlay(file)).transpose()?.flatten() {
+        self.endpoint = self.words.pop_if(|word| word.contains([':', '.']));
+        let (phase, mut host) = (phase(&self.words).context("an API server is named as HOST:PORT")?, Host::default());
+        let mut run = self.steps.complete(host.overlay(self.config.as_deref(), Purpose::Join)?);
+        if let Some(joining) = run.joining.take() {
             self.complete(joining, &mut host)?;
         }
         ensure!(self.control_plane || self.certificate_key.is_none(), "--certificate-key needs --control-plane");
         host.is_control_plane = self.control_plane;
-        let endpoint = self.endpoint.as_deref().context("give the host:port of an API server")?;
-        let (token, pins) = (self.token.as_ref().context("give --token")?, &self.discovery_token_ca_cert_hash);
-        ensure!(
-            !pins.is_empty() || self.discovery_token_unsafe_skip_ca_verification,
-            "give --discovery-token-ca-cert-hash, or --discovery-token-unsafe-skip-ca-verification"
-        );
-        let token = system::until(DISCOVERY, || token.discover(endpoint, pins));
-        let token = token.context("couldn't validate the identity of the API Server")?;
+        let token = self.discover(run.timeouts.discovery.unsigned_abs())?;
+        let endpoint =
+            format!("{}:{}", token.server.host().unwrap_or_default(), token.server.port_u16().unwrap_or(443));
         let api = Api::of(token.clone())?;
         let map = api.get(shared::PATH)?;
         let (mut host, shared) = (shared::configured(&host, &map)?, Shared::of(&map)?);
-        self.local.fill(&mut host, Some(endpoint))?;
+        self.local.fill(&mut host, Some(&endpoint))?;
         check_place(&api, &host, &shared)?;
-        let (plan, release) = (self.local.preflight(&host)?, Release::of(&host)?);
+        let (plan, release) = (self.local.preflight(&host, &run)?, Release::of(&host)?);
         let plan = match self.control_plane {
-            true => plan.join_control_plane(&host, release, shared, self.secrets(&api)?),
+            true => plan.join_control_plane(&host, release, shared, self.secrets(&api, &host)?),
             false => plan.join(&host, release, shared, token),
         };
-        self.steps.run(plan, &host)?;
-        if !self.steps.dry_run {
+        carry_out(plan, phase.as_deref(), &run, &host)?;
+        if !run.dry_run && phase.is_none() {
             println!("\nThis node has joined the cluster.");
         }
         Ok(())
     }
 
+    /// The cluster, verified, and who this host is there until it has certificates.
+    fn discover(&self, patience: Duration) -> anyhow::Result<Kubeconfig> {
+        let mut found = match &self.discovery_file {
+            Some(file) => by_file(file)?,
+            None => self.by_token(patience)?,
+        };
+        if let Some(token) = self.tls_bootstrap_token.as_ref().or(self.token.as_ref()) {
+            found.token = Some(token.text());
+        }
+        ensure!(found.token.is_some() || found.identity.is_some(), "the file has no user: give --tls-bootstrap-token");
+        Ok(found)
+    }
+
+    fn by_token(&self, patience: Duration) -> anyhow::Result<Kubeconfig> {
+        let endpoint = self.endpoint.as_deref().context("give the host:port of an API server, or --discovery-file")?;
+        let token = self.discovery_token.as_ref().or(self.token.as_ref()).context("give --token")?;
+        let pins = &self.discovery_token_ca_cert_hash;
+        ensure!(
+            !pins.is_empty() || self.discovery_token_unsafe_skip_ca_verification,
+            "give --discovery-token-ca-cert-hash, or --discovery-token-unsafe-skip-ca-verification"
+        );
+        system::until(patience, || token.discover(endpoint, pins))
+            .context("couldn't validate the identity of the API Server")
+    }
+
     /// Takes from the file what no flag says.
     fn complete(&mut self, joining: Joining, host: &mut Host) -> anyhow::Result<()> {
         let by = joining.discovery.bootstrap_token;
-        let second = joining.discovery.tls_bootstrap_token;
-        ensure!(second.is_none() || second == by.token, "tlsBootstrapToken must be the token of bootstrapToken");
-        let token = by.token.map(|text| text.parse()).transpose().map_err(anyhow::Error::msg)?;
-        (self.endpoint, self.token) = (self.endpoint.take().or(by.api_server_endpoint), self.token.take().or(token));
+        for (flag, field) in [
+            (&mut self.discovery_token, by.token),
+            (&mut self.tls_bootstrap_token, joining.discovery.tls_bootstrap_token),
+        ] {
+            if flag.is_none() && self.token.is_none() {
+                *flag = field
+                    .filter(|text| !text.is_empty())
+                    .map(|text| text.parse())
+                    .transpose()
+                    .map_err(anyhow::Error::msg)?;
+            }
+        }
+        self.endpoint = self.endpoint.take().or(by.api_server_endpoint);
+        self.discovery_file =
+            self.discovery_file.take().or(joining.discovery.file.map(|file| file.kube_config_path.into()));
         if self.discovery_token_ca_cert_hash.is_empty() {
             self.discovery_token_ca_cert_hash = by.ca_cert_hashes;
         }
@@ -97,8 +140,12 @@ impl Join {
         Ok(())
     }
 
-    fn secrets(&self, api: &Api) -> anyhow::Result<sealed::Files> {
-        let Some(key) = &self.certificate_key else { return sealed::own().context("give --certificate-key") };
+    fn secrets(&self, api: &Api, host: &Host) -> anyhow::Result<sealed::Files> {
+        let Some(key) = &self.certificate_key else {
+            return sealed::own(host).with_context(|| {
+                format!("give --certificate-key, or copy {} to {}", host.secrets().join(", "), paths::ETC)
+            });
+        };
         let secret = api.find(&format!("{SECRETS}/{CERTS}"))?;
         sealed::open(
             &secret.context(
@@ -107,6 +154,22 @@ impl Join {
             key,
         )
     }
+}
+
+/// A whole kubeconfig, or one as in `cluster-info`, which has a cluster and nothing else.
+fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
+    ensure!(!path.starts_with("https:"), "fetch {} first, and name the file", path.display());
+    let file: serde_json::Value =
+        daemon::config::yaml(&files::text(path)?).with_context(|| path.display().to_string())?;
+    if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
+        return Ok(client::kubeconfig::read(path)?);
+    }
+    let field = |name| {
+        file["clusters"][0]["cluster"][name].as_str().with_context(|| format!("{} has no {name}", path.display()))
+    };
+    let bundle = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, field("certificate-authority-data")?)?;
+    ensure!(field("server")?.starts_with("https://"), "the server of {} must be https", path.display());
+    Kubeconfig::of(field("server")?.parse()?, Some(&bundle), None)
 }
 
 /// Not in the place of another node, and not over what belongs to another cluster.

@@ -1,28 +1,32 @@
 //! The command line, with upstream's words and flags where it has them.
 
 mod certs;
+mod config;
 mod init;
 mod join;
+mod output;
+mod reset;
 mod token;
 mod upgrade;
 
-use std::io::Write as _;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
-use crate::config::Host;
+use crate::config::{Host, Run};
 use crate::doctor::{self, When};
 use crate::plan::Plan;
-use crate::shared::Shared;
 use crate::step::Step;
 use crate::{explain, system};
 
 #[derive(Debug, Parser)]
 #[command(name = "kubeadm", about = "Founds, joins, upgrades and leaves clusters", version = daemon::VERSION)]
+#[command(mut_arg("verbosity", |arg| arg.global(true)), mut_arg("logging_format", |arg| arg.global(true).hide(true)))]
 pub struct Cli {
+    #[command(flatten)]
+    log: daemon::LogArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -32,15 +36,9 @@ enum Command {
     /// Make this host the first control plane of a cluster
     Init(Box<init::Init>),
     /// Make this host a worker or a control plane of a cluster
-    Join(join::Join),
+    Join(Box<join::Join>),
     /// Take this host out of its cluster, and remove what it has of it
-    Reset {
-        /// Do not ask
-        #[arg(long, short)]
-        force: bool,
-        #[command(flatten)]
-        steps: Steps,
-    },
+    Reset(reset::Reset),
     /// Take a host that is gone out of the cluster
     RemoveNode { name: String },
     /// Handle bootstrap tokens
@@ -60,14 +58,19 @@ enum Command {
     Restore(init::Restore),
     /// Print and check configuration
     #[command(subcommand)]
-    Config(init::Config),
+    Config(config::Config),
     /// Check this host and what it sees of the cluster, and say how to mend what is wrong
     Doctor,
     /// Tell why something is as it is
     #[command(subcommand)]
     Explain(Explain),
     /// Print the version
-    Version,
+    Version {
+        #[arg(long, short, value_parser = ["short", "json", "yaml"])]
+        output: Option<String>,
+    },
+    /// Print what completes these commands in a shell
+    Completion { shell: clap_complete::Shell },
 }
 
 #[derive(Debug, Subcommand)]
@@ -89,9 +92,31 @@ struct Steps {
 }
 
 impl Steps {
-    fn run(&self, plan: Plan, host: &Host) -> anyhow::Result<()> {
-        plan.without(&self.skip_phases)?.run(host, self.dry_run)
+    /// Flags count more than a file.
+    fn complete(&self, mut run: Run) -> Run {
+        run.dry_run |= self.dry_run;
+        if !self.skip_phases.is_empty() {
+            run.skip_phases.clone_from(&self.skip_phases);
+        }
+        run
     }
+}
+
+/// `phase NAME [PART]`, as `NAME/PART`.
+fn phase(words: &[String]) -> anyhow::Result<Option<String>> {
+    match words {
+        [] => Ok(None),
+        [first, names @ ..] if first == "phase" && !names.is_empty() => Ok(Some(names.join("/"))),
+        _ => anyhow::bail!("expected `phase NAME [PART]`, not `{}`; --dry-run shows the phases", words.join(" ")),
+    }
+}
+
+fn carry_out(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow::Result<()> {
+    let plan = match phase {
+        Some(phase) => plan.only(phase)?,
+        None => plan.without(&run.skip_phases)?,
+    };
+    plan.run_within(&run.timeouts, host, run.dry_run)
 }
 
 /// What says which host this is.
@@ -153,14 +178,39 @@ impl Local {
     }
 
     /// A run that has failed may be repeated; its own daemons are not in the way then.
-    fn preflight(&self, host: &Host) -> anyhow::Result<Plan> {
+    fn preflight(&self, host: &Host, run: &Run) -> anyhow::Result<Plan> {
         let before = Host::installed()?;
         ensure!(
             before.as_ref().is_none_or(|before| before == host),
             "this host is set up otherwise: see `kubeadm upgrade` and `kubeadm reset`"
         );
         let when = if before.is_some() { When::Always } else { When::Before };
-        Ok(Plan::default().then("preflight", [Step::Check(when, self.ignore_preflight_errors.clone())]))
+        let ignored = [&self.ignore_preflight_errors[..], &run.node_registration.ignore_preflight_errors].concat();
+        Ok(Plan::default().then("preflight", [Step::Check(when, ignored)]))
+    }
+}
+
+/// Go's notation, in which zero needs no unit.
+fn duration(text: &str) -> Result<jiff::SignedDuration, jiff::Error> {
+    if text == "0" { Ok(jiff::SignedDuration::ZERO) } else { text.parse() }
+}
+
+/// Upstream's choice of images.
+#[derive(Debug, Args)]
+struct Source {
+    /// Must be the package's, but for the patch release
+    #[arg(long)]
+    kubernetes_version: Option<String>,
+    #[arg(long, hide = true)]
+    image_repository: Option<String>,
+}
+
+impl Source {
+    fn check(&self) -> anyhow::Result<()> {
+        if self.image_repository.is_some() {
+            eprintln!("warning: --image-repository has no effect: the daemons are the package's programs");
+        }
+        self.kubernetes_version.as_deref().map_or(Ok(()), crate::config::check_version)
     }
 }
 
@@ -170,11 +220,39 @@ fn set<T: Clone>(field: &mut T, given: &Option<T>) {
     }
 }
 
+impl Cli {
+    pub fn read<T: Into<std::ffi::OsString> + Clone>(words: impl IntoIterator<Item = T>) -> Result<Self, clap::Error> {
+        clap::FromArgMatches::from_arg_matches(&as_in_go(Self::command()).try_get_matches_from(words)?)
+    }
+}
+
+/// A switch may be given a value, and the last of two alike counts.
+fn as_in_go(command: clap::Command) -> clap::Command {
+    let valued = |arg: clap::Arg| match arg.get_action() {
+        clap::ArgAction::SetTrue => {
+            let arg = arg
+                .action(clap::ArgAction::Set)
+                .value_parser(clap::builder::BoolishValueParser::new())
+                .value_name("BOOL");
+            arg.num_args(0..=1)
+                .require_equals(true)
+                .default_value("false")
+                .default_missing_value("true")
+                .hide_default_value(true)
+                .hide_possible_values(true)
+        }
+        _ => arg,
+    };
+    command.args_override_self(true).mut_args(valued).mut_subcommands(as_in_go)
+}
+
 pub fn run(cli: Cli) -> anyhow::Result<()> {
+    let level = if matches!(cli.command, Command::Certs(certs::Certs::Keep)) { "info" } else { "error" };
+    daemon::telemetry::init_to(&cli.log, level, Default::default());
     match cli.command {
         Command::Init(args) => args.run(),
         Command::Join(args) => args.run(),
-        Command::Reset { force, steps } => reset(force, &steps),
+        Command::Reset(args) => args.run(),
         Command::RemoveNode { name } => {
             let host = Host::control_plane()?;
             ensure!(name != host.name(), "that is this host: `kubeadm reset` takes it out");
@@ -192,33 +270,51 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Doctor => doctor::run(&Host::current()?, When::Running, &[]),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
         Command::Explain(Explain::Decision(args)) => explain::decision(&args),
-        Command::Version => {
-            println!("kubeadm version: {}", daemon::VERSION);
+        Command::Version { output } => {
+            print!("{}", version(output.as_deref()));
+            Ok(())
+        }
+        Command::Completion { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "kubeadm", &mut script);
+            print!("{}", String::from_utf8_lossy(&script));
             Ok(())
         }
     }
 }
 
-fn reset(force: bool, steps: &Steps) -> anyhow::Result<()> {
-    let host = Host::installed().ok().flatten().unwrap_or_default();
-    let is_last = Shared::known().unwrap_or_default().servers.keys().all(|name| name == host.name());
-    if !force && !steps.dry_run {
-        let loss = if host.is_control_plane && is_last {
-            "The whole cluster"
-        } else {
-            "All that this host has of its cluster"
-        };
-        print!("{loss} will be gone. Are you sure you want to proceed? [y/N]: ");
-        std::io::stdout().flush()?;
-        let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-        ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "aborted reset operation");
+fn version(output: Option<&str>) -> String {
+    let (version, mut numbers) = (daemon::VERSION, daemon::VERSION[1..].split('.'));
+    let all =
+        serde_json::json!({"clientVersion": {"major": numbers.next(), "minor": numbers.next(), "gitVersion": version}});
+    match output {
+        None => format!("kubeadm version: {version}\n"),
+        Some("short") => format!("{version}\n"),
+        Some("json") => format!("{all:#}\n"),
+        Some(_) => crate::config::yaml(&all),
     }
-    steps.run(Plan::reset(&host, is_last), &host)?;
-    if is_last && !crate::files::is_empty(crate::paths::SNAPSHOTS) {
-        println!("The backups of upgrades, with all keys, are still in {}", crate::paths::SNAPSHOTS);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_that_were_written_for_upstream_are_taken() {
+        for line in [
+            "init --kubernetes-version v1.36.1 --skip-phases=addon/kube-proxy --upload-certs=True --token-ttl 0 --v=5",
+            "init phase certs apiserver --apiserver-cert-extra-sans a --cert-dir /x",
+            "join --discovery-file f --tls-bootstrap-token abcdef.0123456789abcdef",
+            "join phase kubelet-start a:1 --discovery-token abcdef.0123456789abcdef",
+            "reset -f --cri-socket unix:///x --cleanup-tmp-dir",
+            "token create --ttl 0 --groups system:bootstrappers:a --usages authentication --dry-run",
+            "certs check-expiration -o json",
+            "certs keep -v 2 --logging-format json",
+            "kubeconfig user --client-name a --org b --org c",
+            "upgrade apply v1.36.1 -y --certificate-renewal=false",
+            "config images pull --kubernetes-version stable-1",
+        ] {
+            Cli::read(["kubeadm"].into_iter().chain(line.split(' '))).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
     }
-    if !host.is_control_plane && !host.name().is_empty() && !steps.dry_run {
-        println!("A node may not delete itself: kubectl delete node {}", host.name());
-    }
-    Ok(())
 }

@@ -3,18 +3,33 @@
 use std::path::PathBuf;
 
 use anyhow::ensure;
+use base64::Engine as _;
 use clap::{Args, Subcommand};
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
 
+use super::output::{self, Output};
+use super::{duration, set};
+use crate::config::{BootstrapToken, Host, Purpose};
 use crate::rest::{Api, SECRETS};
 use crate::shared::Shared;
-use crate::token::{self, Token};
+use crate::token::{Grant, Token};
+
+const ADMIN: &str = "/etc/kubernetes/admin.conf";
+
+/// `KUBECONFIG` is a list.
+fn first_file(list: &str) -> Result<PathBuf, std::convert::Infallible> {
+    Ok(list.split(':').find(|path| !path.is_empty()).unwrap_or(ADMIN).into())
+}
 
 #[derive(Debug, Args)]
 pub struct Tokens {
     /// Who asks, and whom
-    #[arg(long, global = true, env = "KUBECONFIG", default_value = "/etc/kubernetes/admin.conf")]
+    #[arg(long, global = true, env = "KUBECONFIG", default_value = ADMIN, value_parser = first_file)]
     kubeconfig: PathBuf,
+    /// Change nothing
+    #[arg(long, global = true)]
+    dry_run: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -22,23 +37,9 @@ pub struct Tokens {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Make a token by which hosts may join
-    Create {
-        /// [default: a new one]
-        token: Option<Token>,
-        /// For how long it holds; 0s is for ever
-        #[arg(long, default_value = "24h")]
-        ttl: SignedDuration,
-        #[arg(long, default_value = "")]
-        description: String,
-        /// Print all of `kubeadm join`
-        #[arg(long)]
-        print_join_command: bool,
-        /// Print the command for a control plane
-        #[arg(long, requires = "print_join_command")]
-        certificate_key: Option<String>,
-    },
+    Create(Create),
     /// Print the tokens that there are
-    List,
+    List(Output),
     /// Revoke tokens, given whole or by what is before the dot
     Delete {
         #[arg(required = true)]
@@ -48,25 +49,40 @@ enum Command {
     Generate,
 }
 
+#[derive(Debug, Args)]
+struct Create {
+    /// [default: a new one]
+    token: Option<Token>,
+    /// An InitConfiguration, whose bootstrapTokens are made
+    #[arg(long)]
+    config: Option<PathBuf>,
+    /// For how long it holds; 0 is for ever [default: 24h]
+    #[arg(long, value_parser = duration)]
+    ttl: Option<SignedDuration>,
+    #[arg(long)]
+    description: Option<String>,
+    /// Groups of its user, each system:bootstrappers:NAME [default: the one that may join]
+    #[arg(long, value_delimiter = ',')]
+    groups: Option<Vec<String>>,
+    /// [default: signing,authentication]
+    #[arg(long, value_delimiter = ',')]
+    usages: Option<Vec<String>>,
+    /// Print all of `kubeadm join`
+    #[arg(long)]
+    print_join_command: bool,
+    /// Print the command for a control plane
+    #[arg(long, requires = "print_join_command")]
+    certificate_key: Option<String>,
+}
+
 impl Tokens {
     pub fn run(self) -> anyhow::Result<()> {
         let api = || Api::by(&self.kubeconfig);
-        match self.command {
+        match &self.command {
             Command::Generate => println!("{}", Token::generate().text()),
-            Command::List => println!("{}", token::list(&api()?)?),
-            Command::Create { token, ttl, description, print_join_command, certificate_key } => {
-                let (token, mut said) = (token.unwrap_or_else(Token::generate), None);
-                if print_join_command {
-                    let server = client::kubeconfig::read(&self.kubeconfig)?.server;
-                    let endpoint = server.authority().map(ToString::to_string).unwrap_or_default();
-                    let role = certificate_key
-                        .map(|key| format!(" --control-plane --certificate-key {key}"))
-                        .unwrap_or_default();
-                    said = Some(token.join_command(&endpoint, &Shared::fetch(&api()?)?.bundle) + &role);
-                }
-                token.create(&api()?, ttl, &description)?;
-                println!("{}", said.unwrap_or_else(|| token.text()));
-            }
+            Command::List(output) => list(&api()?, output)?,
+            Command::Create(create) => self.create(create)?,
+            Command::Delete { tokens } if self.dry_run => println!("[dry-run] would delete {} tokens", tokens.len()),
             Command::Delete { tokens } => {
                 for id in tokens.iter().filter_map(|token| token.split('.').next()) {
                     let is_id = id.bytes().all(|c| c.is_ascii_alphanumeric());
@@ -80,4 +96,73 @@ impl Tokens {
         }
         Ok(())
     }
+
+    fn create(&self, asked: &Create) -> anyhow::Result<()> {
+        let (grants, api) = (asked.grants()?, Api::by(&self.kubeconfig)?);
+        let mut said = grants[0].token.text();
+        if asked.print_join_command {
+            let server = client::kubeconfig::read(&self.kubeconfig)?.server;
+            let endpoint = server.authority().map(ToString::to_string).unwrap_or_default();
+            said = grants[0].token.join_command(&endpoint, &Shared::fetch(&api)?.bundle);
+            said.extend(asked.certificate_key.iter().map(|key| format!(" --control-plane --certificate-key {key}")));
+        }
+        let path = format!("{SECRETS}{}", if self.dry_run { "?dryRun=All" } else { "" });
+        grants.iter().try_for_each(|grant| api.post(&path, &grant.secret()).map(drop))?;
+        println!("{said}");
+        Ok(())
+    }
+}
+
+impl Create {
+    /// At least one; the flags are about the first.
+    fn grants(&self) -> anyhow::Result<Vec<Grant>> {
+        let mut all = Host::default().overlay(self.config.as_deref(), Purpose::Init)?.bootstrap_tokens;
+        all.resize_with(all.len().max(1), Default::default);
+        set(&mut all[0].token, &self.token.as_ref().map(|token| Some(token.text())));
+        set(&mut all[0].ttl, &self.ttl);
+        set(&mut all[0].description, &self.description);
+        set(&mut all[0].usages, &self.usages);
+        set(&mut all[0].groups, &self.groups.clone().map(Some));
+        all.iter().map(|asked| Grant::new(asked, Timestamp::now())).collect()
+    }
+}
+
+fn read(secret: &Value) -> BootstrapToken {
+    let text = |key: &str| {
+        String::from_utf8(base64::prelude::BASE64_STANDARD.decode(secret["data"][key].as_str()?).ok()?).ok()
+    };
+    let is_for = |usage: &String| text(&format!("usage-bootstrap-{usage}")).is_some_and(|value| value == "true");
+    BootstrapToken {
+        token: text("token-id").zip(text("token-secret")).map(|(id, secret)| format!("{id}.{secret}")),
+        description: text("description").unwrap_or_default(),
+        expires: text("expiration").and_then(|end| end.parse().ok()),
+        usages: ["authentication", "signing"].map(str::to_owned).into_iter().filter(is_for).collect(),
+        groups: text("auth-extra-groups").map(|all| all.split(',').map(str::to_owned).collect()),
+        ..Default::default()
+    }
+}
+
+fn list(api: &Api, output: &Output) -> anyhow::Result<()> {
+    let all: Vec<_> =
+        api.list(&format!("{SECRETS}?fieldSelector=type%3Dbootstrap.kubernetes.io/token"))?.iter().map(read).collect();
+    let object = |one: &BootstrapToken| {
+        json!({"apiVersion": output::API_VERSION, "kind": "BootstrapToken", "token": one.token, "description": one.description,
+            "expires": one.expires, "usages": one.usages, "groups": one.groups})
+    };
+    let row = |one: BootstrapToken| {
+        let left = one.expires.map_or("<forever>".into(), |end| output::left(end.duration_since(Timestamp::now())));
+        let end = one.expires.map_or("<never>".into(), |end| end.to_string());
+        [
+            one.token.unwrap_or_default(),
+            left,
+            end,
+            one.usages.join(","),
+            one.description,
+            one.groups.unwrap_or_default().join(","),
+        ]
+        .map(|cell| if cell.is_empty() { "<none>".to_owned() } else { cell })
+    };
+    let head = ["TOKEN", "TTL", "EXPIRES", "USAGES", "DESCRIPTION", "EXTRA GROUPS"];
+    output.print(&Vec::from_iter(all.iter().map(object)), || output::table(head, all.iter().cloned().map(row)));
+    Ok(())
 }

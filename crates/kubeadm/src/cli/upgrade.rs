@@ -4,19 +4,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
 
-use crate::config::Host;
-use crate::paths::{CURRENT, PREVIOUS, RELEASES, SNAPSHOTS};
+use crate::config::{self, Host, Purpose};
+use crate::paths::{CURRENT, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::{self, Release};
 use crate::rest::Api;
-use crate::{files, shared};
+use crate::{backup, files, shared};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
     /// Tell what would change
     Plan(Target),
+    /// The same for each flag and line
+    Diff(Target),
     /// Save the cluster, then restart this host's daemons one after the other with the new programs and flags
     #[command(visible_alias = "node")]
     Apply {
@@ -25,9 +26,17 @@ pub enum Upgrade {
         /// Print the steps, and do none
         #[arg(long)]
         dry_run: bool,
+        /// Any of preflight, backup, upload-config, addon and cleanup
+        #[arg(long, value_delimiter = ',')]
+        skip_phases: Vec<String>,
+        /// Changes nothing: they are renewed when they are due
+        #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        certificate_renewal: Option<bool>,
         /// Changes nothing: nothing is asked
         #[arg(long, short, hide = true)]
         yes: bool,
+        #[arg(long, short, hide = true)]
+        force: bool,
     },
     /// Go back to what ran before the last upgrade
     Rollback,
@@ -35,16 +44,28 @@ pub enum Upgrade {
 
 #[derive(Debug, Args)]
 pub struct Target {
+    /// Must be the package's, but for the patch release
+    version: Option<String>,
     /// A configuration instead of the cluster's; a control plane makes it the cluster's
     #[arg(long)]
     config: Option<PathBuf>,
+    /// These change nothing: there is one package, with the store in it, and no check of versions
+    #[arg(long, hide = true)]
+    ignore_preflight_errors: Vec<String>,
+    #[arg(long, hide = true, alias = "allow-release-candidate-upgrades")]
+    allow_experimental_upgrades: bool,
 }
 
 impl Target {
     fn host(&self, now: &Host) -> anyhow::Result<Host> {
+        self.version.as_deref().map_or(Ok(()), config::check_version)?;
         let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
-        let joining = self.config.as_deref().map(|file| new.overlay(file)).transpose()?.flatten();
-        ensure!(joining.is_none(), "a JoinConfiguration is for `kubeadm join`: give an InitConfiguration");
+        let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
+        for phase in &run.skip_phases {
+            super::init::switch_off(&mut new.cluster, phase);
+        }
+        ensure!(new.has_store() == now.has_store(), "etcd cannot change between local and external");
+        ensure!(run.joining.is_none(), "a JoinConfiguration is for `kubeadm join`: give an InitConfiguration");
         if new.name().is_empty() {
             now.name().clone_into(&mut new.local.node_registration.name);
         }
@@ -70,10 +91,6 @@ impl Target {
     }
 }
 
-fn snapshot() -> PathBuf {
-    Path::new(SNAPSHOTS).join(format!("upgrade-{}.tar", Timestamp::now().strftime("%Y%m%dT%H%M%SZ")))
-}
-
 impl Upgrade {
     pub fn run(self) -> anyhow::Result<()> {
         let (now, running) = (Host::current()?, release::behind(CURRENT).context("no release is in use")?);
@@ -91,24 +108,38 @@ impl Upgrade {
                 );
                 Ok(())
             }
-            Self::Apply { target, dry_run, .. } => {
+            Self::Diff(target) => {
+                print!("{}", Release::of(&target.host(&now)?)?.differences());
+                Ok(())
+            }
+            Self::Apply { target, dry_run, mut skip_phases, .. } => {
+                // Who has switched an add-on off tells upstream's so again at every upgrade.
+                skip_phases.retain(|phase| {
+                    let mut cluster = now.cluster.clone();
+                    !(super::init::switch_off(&mut cluster, phase) && cluster == now.cluster)
+                });
+                let (before, after): (Vec<_>, Vec<_>) =
+                    skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
                 let new = target.host(&now)?;
                 let release = Release::of(&new)?;
                 let name = release.name.clone();
-                Plan::prepare(&now, Some(release), snapshot()).run(&now, dry_run)?;
-                switch((&now, running), (&new, &name), target.config.is_some(), dry_run)
+                let last = Plan::upgraded(&new, target.config.is_some()).without(&after)?;
+                Plan::prepare(&now, Some(release), backup::place("upgrade")).without(&before)?.run(&now, dry_run)?;
+                switch((&now, running), (&new, &name), dry_run)?;
+                last.run(&new, dry_run)
             }
             Self::Rollback => {
                 let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
                 let old = serde_json::from_str(&files::text(Path::new(RELEASES).join(&name).join("host.json"))?)?;
                 // Not checked first: that it does not serve may be why it is rolled back.
-                switch((&now, running), (&old, &name), false, false)
+                switch((&now, running), (&old, &name), false)?;
+                Plan::upgraded(&old, false).run(&old, false)
             }
         }
     }
 }
 
-fn switch((old, from): (&Host, String), (new, to): (&Host, &str), uploads: bool, dry_run: bool) -> anyhow::Result<()> {
+fn switch((old, from): (&Host, String), (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result<()> {
     let before = release::behind(PREVIOUS);
     // To itself: a run that was interrupted is repeated, or all daemons are to be restarted.
     let left = Some(from.clone()).filter(|from| from != to);
@@ -119,5 +150,5 @@ fn switch((old, from): (&Host, String), (new, to): (&Host, &str), uploads: bool,
         before.map_or_else(|| files::remove(PREVIOUS), |before| release::point(PREVIOUS, &before))?;
         return Err(error.context(format!("rolled back to {from}")));
     }
-    Plan::upgraded(new, uploads).run(new, dry_run)
+    Ok(())
 }

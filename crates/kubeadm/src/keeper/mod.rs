@@ -129,7 +129,7 @@ impl Keeper {
         if !self.host.is_control_plane {
             files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC)?;
         } else if let Some(authority) = rotation::published(&api)? {
-            sealed::write(&authority)?;
+            sealed::write(&self.host, &authority)?;
         }
         Ok(Shared { bundle: files::text(paths::CA)?, ..shared })
     }

@@ -134,6 +134,7 @@ pub fn more_control_planes_join(h: &Hosts) -> anyhow::Result<()> {
 
 pub fn two_hosts_are_reset(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.refused("node-1", "kubeadm reset")?, &["aborted"])?;
+    contains(&h.refused("cp-1", "kubeadm reset phase cleanup-node -f")?, &["data of a member"])?;
     contains(&h.refused("node-1", "dpkg --remove coxswain")?, &["kubeadm reset"])?;
     h.sh("node-1", "mkdir -p /srv/data '/var/lib/kubelet/a volume'; touch /srv/data/kept; mount --bind /srv/data '/var/lib/kubelet/a volume'")?;
     h.sh("cp-1", "systemctl stop kube-store; rm -r /var/lib/kube-store; systemctl start --no-block kube-store")?;

@@ -93,8 +93,9 @@ pub fn certificates_outlive_themselves(h: &Hosts) -> anyhow::Result<()> {
         past_their_end(h)
     })?;
     for host in NAMES {
-        let left = h.sh(host, "kubeadm certs check-expiration | grep -v 'ca \\|^CERT'")?;
-        ensure!(left.lines().all(|line| line.ends_with('s')), "{host}: {left}");
+        let all: serde_json::Value = serde_json::from_str(&h.sh(host, "kubeadm certs check-expiration -o json")?)?;
+        let is_short = |one: &serde_json::Value| matches!(one["residualTime"].as_i64(), Some(1..7200));
+        ensure!(all["certificates"].as_array().is_some_and(|leaves| leaves.iter().all(is_short)), "{host}: {all}");
     }
     works(h, "cp-3")?;
     ensure!(processes() == before, "a daemon was restarted");

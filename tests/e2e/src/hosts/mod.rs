@@ -4,6 +4,7 @@
 mod emulator;
 mod families;
 mod founding;
+mod habits;
 mod living;
 mod load;
 mod machine;
@@ -38,6 +39,8 @@ pub const ALL: &[Case] = cases![
     living::the_last_release_is_upgraded_and_back,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
+    habits::habits_found_a_cluster_on_an_external_etcd,
+    habits::habits_switch_addons_and_restore,
 ];
 
 pub const MACHINE: &[Case] = cases![

@@ -1,164 +1,32 @@
-//! What a cluster and a host are to be: the part of `kubeadm.k8s.io/v1beta4` that has an effect here. Any other field is an
-//! error that names it.
+//! What a cluster and a host are to be, and what follows from that.
+
+mod file;
+mod foreign;
+mod sections;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use jiff::SignedDuration;
 use pki::Leaf;
 use pki::layout::{self, Ca, Certificate, Kubeconfig};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::certs::{Dirs, Wanted};
-use crate::subnets::Subnets;
 use crate::{files, paths};
+pub use file::{documents, migrate, yaml};
+pub use foreign::check_version;
+pub use sections::*;
 
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
 /// Of less, too little is left once renewal is due.
 const LEAST_VALIDITY: SignedDuration = SignedDuration::from_secs(30);
 
-/// Has every field's default, and takes no other field.
-macro_rules! section {
-    ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty = $default:expr),* $(,)? }) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
-        #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-        pub struct $name { $($(#[$meta])* pub $field: $type,)* }
-
-        impl Default for $name {
-            fn default() -> Self {
-                Self { $($field: $default,)* }
-            }
-        }
-    };
-}
-
-section!(Cluster {
-    api_version: String = API_VERSION.into(),
-    kind: String = "ClusterConfiguration".into(),
-    cluster_name: String = "kubernetes".into(),
-    /// A balancer in front of the API servers. Without one, every daemon knows them all.
-    control_plane_endpoint: String = String::new(),
-    certificate_validity_period: String = "8760h".into(),
-    networking: Networking = Networking::default(),
-    api_server: ApiServer = ApiServer::default(),
-    controller_manager: Component = Component::default(),
-    scheduler: Component = Component::default(),
-    etcd: Etcd = Etcd::default(),
-});
-
-section!(Networking {
-    service_subnet: Subnets = "10.96.0.0/12".parse().expect("a network"),
-    pod_subnet: Subnets = "10.244.0.0/16".parse().expect("a network"),
-    dns_domain: String = "cluster.local".into(),
-});
-
-section!(ApiServer {
-    #[serde(rename = "certSANs")]
-    cert_sans: Vec<String> = Vec::new(),
-    extra_args: Vec<Arg> = Vec::new(),
-});
-
-section!(Component { extra_args: Vec<Arg> = Vec::new(), });
-
-section!(Etcd { local: Component = Component::default() });
-
-section!(Arg { name: String = String::new(), value: String = String::new() });
-
-section!(
-    /// An `InitConfiguration`.
-    Local {
-        api_version: String = API_VERSION.into(),
-        kind: String = "InitConfiguration".into(),
-        #[serde(rename = "localAPIEndpoint")]
-        endpoint: Endpoint = Endpoint::default(),
-        node_registration: Registration = Registration::default(),
-    }
-);
-
-section!(Endpoint { advertise_address: IpAddr = [0; 4].into(), bind_port: u16 = 6443 });
-
-section!(Registration {
-    name: String = String::new(),
-    cri_socket: String = "unix:///run/containerd/containerd.sock".into(),
-    /// When not given, a control plane takes no pods that do not ask for it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    taints: Option<Vec<Value>> = None,
-    kubelet_extra_args: Vec<Arg> = Vec::new(),
-});
-
-section!(
-    /// All that makes a host what it is.
-    Host {
-        cluster: Cluster = Cluster::default(),
-        /// A `KubeletConfiguration`, as far as it differs from ours.
-        kubelet: Value = json!({"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}),
-        local: Local = Local::default(),
-        /// In a cluster of two IP families, the host's address of the second.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        second_address: Option<IpAddr> = None,
-        is_control_plane: bool = false,
-        has_resolved: bool = false,
-    }
-);
-
-section!(
-    /// A `JoinConfiguration`.
-    Joining {
-        api_version: String = API_VERSION.into(),
-        kind: String = "JoinConfiguration".into(),
-        discovery: Discovery = Discovery::default(),
-        control_plane: Option<ControlPlane> = None,
-        node_registration: Registration = Registration::default(),
-    }
-);
-
-section!(Discovery { bootstrap_token: ByToken = ByToken::default(), tls_bootstrap_token: Option<String> = None });
-
-section!(ByToken {
-    api_server_endpoint: Option<String> = None,
-    token: Option<String> = None,
-    ca_cert_hashes: Vec<String> = Vec::new(),
-    #[serde(rename = "unsafeSkipCAVerification")]
-    unsafe_skip_ca_verification: bool = false,
-});
-
-section!(ControlPlane {
-    #[serde(rename = "localAPIEndpoint")]
-    endpoint: Endpoint = Endpoint::default(),
-    certificate_key: Option<String> = None,
-});
-
 /// The addresses of the API servers, by the names of their nodes.
 pub type Servers = BTreeMap<String, SocketAddr>;
 
 impl Host {
-    /// Takes the documents of a file in the place of its own; returns the one that only who joins has use for.
-    pub fn overlay(&mut self, path: &Path) -> anyhow::Result<Option<Joining>> {
-        self.overlay_text(&files::text(path)?).with_context(|| format!("invalid configuration file {}", path.display()))
-    }
-
-    fn overlay_text(&mut self, text: &str) -> anyhow::Result<Option<Joining>> {
-        let mut joining = None;
-        for document in documents(text) {
-            let any: Value = daemon::config::yaml(&document)?;
-            match (any["apiVersion"].as_str(), any["kind"].as_str()) {
-                (Some(API_VERSION), Some("ClusterConfiguration")) => self.cluster = daemon::config::yaml(&document)?,
-                (Some(API_VERSION), Some("InitConfiguration")) => self.local = daemon::config::yaml(&document)?,
-                (Some(API_VERSION), Some("JoinConfiguration")) => joining = Some(daemon::config::yaml(&document)?),
-                (_, Some("KubeletConfiguration")) => self.kubelet = any,
-                _ if any.is_null() => {}
-                _ => bail!(
-                    "expected InitConfiguration, JoinConfiguration or ClusterConfiguration of {API_VERSION}, or a KubeletConfiguration"
-                ),
-            }
-        }
-        Ok(joining)
-    }
-
     /// As it runs now.
     pub fn installed() -> anyhow::Result<Option<Self>> {
         let text = files::read(&Path::new(paths::CURRENT).join("host.json"))?;
@@ -203,9 +71,18 @@ impl Host {
             service_subnet.all()[0]
         );
         ensure!(service_subnet.nth(10).is_some(), "serviceSubnet must have at least 10 addresses");
-        let is_long =
-            cluster.certificate_validity_period.parse().is_ok_and(|period: SignedDuration| period >= LEAST_VALIDITY);
-        ensure!(is_long, "certificateValidityPeriod must be a duration of at least 30s, such as 8760h");
+        let is_long = |period: &String| period.parse().is_ok_and(|period: SignedDuration| period >= LEAST_VALIDITY);
+        ensure!(
+            cluster.ca_certificate_validity_period.iter().chain([&cluster.certificate_validity_period]).all(is_long),
+            "each of certificateValidityPeriod and caCertificateValidityPeriod must be a duration of at least 30s, such as 8760h"
+        );
+        let is_known = matches!(self.proxy["mode"].as_str(), None | Some("" | "iptables" | "nftables"));
+        ensure!(is_known || cluster.proxy.is_off(), "the mode of a KubeProxyConfiguration is iptables or nftables");
+        cluster.etcd.external.iter().try_for_each(External::validate).context("etcd.external")?;
+        ensure!(
+            cluster.etcd.external.is_none() || cluster.etcd.local == Member::default(),
+            "etcd is either local or external"
+        );
         ensure!(
             self.server(&Servers::new()).parse::<http::Uri>().is_ok_and(|uri| uri.path() == "/"),
             "controlPlaneEndpoint is no host or host:port"
@@ -281,7 +158,7 @@ impl Host {
             |of: &Kubeconfig| self.is_control_plane || matches!(&*of.file, "kube-proxy.conf" | "kube-podnet.conf");
         kubeconfigs.extend(layout::kubeconfigs(&layout).into_iter().filter(is_needed));
         let mut certificates = vec![Certificate { path: "kubelet".into(), ca: Ca::Cluster, leaf: serving }];
-        certificates.extend(layout::certificates(&layout).into_iter().filter(|_| self.is_control_plane));
+        certificates.extend(self.control_plane_certificates());
         let others = servers.values().copied().filter(|_| self.cluster.control_plane_endpoint.is_empty()).collect();
         Wanted {
             dirs: dirs(),
@@ -310,27 +187,76 @@ impl Host {
         }
     }
 
-    /// As a file that `--config` takes.
-    pub fn yaml(&self) -> String {
-        format!("{:#}\n---\n{:#}\n---\n{:#}\n", json!(self.local), json!(self.cluster), self.kubelet)
+    /// Whether a member of the store runs here.
+    pub fn has_store(&self) -> bool {
+        self.is_control_plane && self.cluster.etcd.external.is_none()
+    }
+
+    /// Those whose keys the cluster has: the authority of a store that is elsewhere is somebody else's.
+    pub fn authorities(&self) -> Vec<Ca> {
+        Ca::ALL.into_iter().filter(|ca| *ca != Ca::Etcd || self.cluster.etcd.external.is_none()).collect()
+    }
+
+    pub fn authority_validity(&self) -> SignedDuration {
+        let given = self.cluster.ca_certificate_validity_period.as_ref();
+        given.and_then(|period| period.parse().ok()).unwrap_or(pki::authority::AUTHORITY_LIFETIME)
+    }
+
+    /// The files that all control planes have alike, a bundle before its key; below `/etc/kubernetes` unless absolute.
+    pub fn secrets(&self) -> Vec<String> {
+        let pairs =
+            self.authorities().into_iter().flat_map(|ca| ["crt", "key"].map(|end| format!("pki/{}.{end}", ca.path())));
+        let foreign = self.cluster.etcd.external.iter().flat_map(External::files).map(|(_, path)| path);
+        let foreign = foreign.chain(self.api_flag("encryption-provider-config"));
+        pairs
+            .chain(["pki/sa.pub", "pki/sa.key", "encryption.yaml"].into_iter().chain(foreign).map(str::to_owned))
+            .collect()
+    }
+
+    /// As the administrator has given it.
+    pub fn api_flag(&self, name: &str) -> Option<&str> {
+        self.cluster.api_server.extra_args.iter().rfind(|arg| arg.name == name).map(|arg| &*arg.value)
+    }
+
+    fn control_plane_certificates(&self) -> Vec<Certificate> {
+        let (mut all, store) = (layout::certificates(&self.layout()), &self.cluster.etcd.local);
+        all.retain(|one| self.is_control_plane && self.authorities().contains(&one.ca));
+        for one in &mut all {
+            match &*one.path {
+                "etcd/server" => one.leaf.names.extend_from_slice(&store.server_cert_sans),
+                "etcd/peer" => one.leaf.names.extend_from_slice(&store.peer_cert_sans),
+                _ => {}
+            }
+        }
+        all
+    }
+}
+
+impl External {
+    /// Those that are given, by the API server's flags for them.
+    pub fn files(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let all =
+            [("etcd-cafile", &*self.ca_file), ("etcd-certfile", &self.cert_file), ("etcd-keyfile", &self.key_file)];
+        all.into_iter().filter(|(_, path)| !path.is_empty())
+    }
+
+    fn validate(&self) -> anyhow::Result<()> {
+        let all_are = |scheme| {
+            self.endpoints.iter().all(|url| url.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some(scheme)))
+        };
+        ensure!(
+            !self.endpoints.is_empty() && (all_are("https") || all_are("http")),
+            "endpoints must be URLs, all https or all http"
+        );
+        ensure!(all_are("http") == self.ca_file.is_empty(), "caFile and https go together");
+        ensure!(self.cert_file.is_empty() == self.key_file.is_empty(), "certFile and keyFile go together");
+        ensure!(self.files().all(|(_, path)| path.starts_with('/')), "paths must be absolute");
+        Ok(())
     }
 }
 
 pub fn dirs() -> Dirs {
     Dirs { certs: paths::PKI.into(), kubeconfigs: paths::ETC.into() }
-}
-
-/// The documents of a YAML file, each on the lines that it has there, so that errors name the right one.
-pub fn documents(text: &str) -> Vec<String> {
-    let mut all = vec![String::new()];
-    for (above, line) in text.lines().enumerate() {
-        match all.last_mut() {
-            Some(document) if line.trim_end() != "---" => document.extend([line, "\n"]),
-            _ => all.push("\n".repeat(above + 1)),
-        }
-    }
-    all.retain(|document| document.lines().any(|line| !line.trim().is_empty() && !line.starts_with('#')));
-    all
 }
 
 #[cfg(test)]
@@ -350,7 +276,7 @@ pub(crate) mod tests {
             let (mut host, head) =
                 (host(true), "---\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n");
             let said = host
-                .overlay_text(&format!("{head}{body}"))
+                .overlay_text(&format!("{head}{body}"), Purpose::Init)
                 .and_then(|_| host.validate())
                 .err()
                 .map(|e| format!("{e:#}"));
@@ -360,7 +286,12 @@ pub(crate) mod tests {
             );
         };
         check("controlPlaneEndpoint: api.example:443", "");
-        check("imageRepository: x", "line 4");
+        check("imageRepo: x", "line 4");
+        check("imageRepository: x\nkubernetesVersion: v1.36.2\netcd: {local: {dataDir: /var/lib/etcd}}", "");
+        check("kubernetesVersion: v1.35.0", "these programs are of");
+        check("etcd: {local: {dataDir: /fast}}", "etcd.local.dataDir");
+        check("apiServer: {extraVolumes: [{hostPath: /a, mountPath: /b}]}", "apiServer.extraVolumes");
+        check("etcd: {external: {endpoints: ['https://a:1']}}", "caFile");
         check("networking: {podSubnet: 10.0.0.0/8}", "overlap");
         check("networking: {podSubnet: 192.0.0.0/16}", "is within");
         check("networking: {serviceSubnet: 10.96.0.0/30}", "at least 10");
@@ -376,7 +307,7 @@ pub(crate) mod tests {
     #[test]
     fn what_is_printed_is_taken_again() {
         let mut read = Host { is_control_plane: true, ..Host::default() };
-        read.overlay_text(&host(true).yaml()).expect("its own words");
+        read.overlay_text(&host(true).yaml(), Purpose::Init).expect("its own words");
         assert_eq!(read, host(true));
     }
 

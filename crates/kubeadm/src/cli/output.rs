@@ -1,0 +1,45 @@
+//! Tables for people, JSON and YAML for programs.
+
+use jiff::SignedDuration;
+use serde_json::Value;
+
+pub const API_VERSION: &str = "output.kubeadm.k8s.io/v1alpha3";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    Text,
+    Json,
+    Yaml,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Output {
+    /// How to print it
+    #[arg(long, short, default_value = "text")]
+    output: Format,
+}
+
+impl Output {
+    pub fn print(&self, objects: &[Value], text: impl FnOnce() -> String) {
+        match self.output {
+            Format::Text => print!("{}", text()),
+            Format::Json => objects.iter().for_each(|object| println!("{object:#}")),
+            Format::Yaml => print!("{}", Vec::from_iter(objects.iter().map(crate::config::yaml)).join("---\n")),
+        }
+    }
+}
+
+pub fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0) + 3);
+    let line =
+        |row: &[String; N]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect::<String>();
+    rows.iter().map(|row| format!("{}\n", line(row).trim_end())).collect()
+}
+
+/// In its largest unit.
+pub fn left(time: SignedDuration) -> String {
+    let units = [(365 * 86_400, 'y'), (86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
+    let unit = units.into_iter().find(|(seconds, _)| time.as_secs() >= *seconds);
+    unit.map_or_else(|| "<invalid>".to_owned(), |(seconds, unit)| format!("{}{unit}", time.as_secs() / seconds))
+}

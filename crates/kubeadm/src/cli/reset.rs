@@ -1,0 +1,93 @@
+//! `reset`.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::Args;
+
+use super::{Steps, carry_out, phase, set};
+use crate::config::{Host, Purpose};
+use crate::members::Members;
+use crate::plan::Plan;
+use crate::shared::Shared;
+use crate::{backup, files, paths, step};
+
+#[derive(Debug, Args)]
+pub struct Reset {
+    /// To carry out a single phase
+    #[arg(value_name = "phase NAME")]
+    words: Vec<String>,
+    /// Do not ask
+    #[arg(long, short)]
+    force: bool,
+    /// A ResetConfiguration of kubeadm.k8s.io/v1beta4
+    #[arg(long)]
+    config: Option<PathBuf>,
+    /// The runtime whose pods are removed [default: the node's]
+    #[arg(long)]
+    cri_socket: Option<String>,
+    /// So anyway: all of /etc/kubernetes goes, and nothing is checked
+    #[arg(long, hide = true)]
+    cleanup_tmp_dir: bool,
+    #[arg(long, hide = true)]
+    ignore_preflight_errors: Vec<String>,
+    #[command(flatten)]
+    steps: Steps,
+}
+
+impl Reset {
+    pub fn run(self) -> anyhow::Result<()> {
+        let run = self.steps.complete(Host::default().overlay(self.config.as_deref(), Purpose::Reset)?);
+        let (phase, mut host) = (phase(&self.words)?, Host::installed().ok().flatten().unwrap_or_default());
+        set(&mut host.local.node_registration.cri_socket, &self.cri_socket.or(run.resetting.cri_socket.clone()));
+        let (is_last, is_cleanup) =
+            (is_last(&host), phase.as_deref().is_some_and(|phase| phase.starts_with("cleanup-node")));
+        ensure!(
+            !is_cleanup || !host.has_store() || has_left(&host),
+            "that would remove the data of a member of the store: run the phase remove-etcd-member first, or all of `kubeadm reset`"
+        );
+        if (phase.is_none() || is_cleanup) && !(self.force || run.resetting.force || run.dry_run) {
+            confirm(if host.has_store() && is_last {
+                "The whole cluster"
+            } else {
+                "All that this host has of its cluster"
+            })?;
+        }
+        let has_last_keys = is_last && !host.has_store() && std::path::Path::new(paths::ENCRYPTION).exists();
+        carry_out(
+            Plan::reset(&host, is_last, (host.is_control_plane && has_last_keys).then(|| backup::place("keys"))),
+            phase.as_deref(),
+            &run,
+            &host,
+        )?;
+        if is_last && !files::is_empty(paths::SNAPSHOTS) {
+            println!("Backups, with all keys, are still in {}", paths::SNAPSHOTS);
+        }
+        if !host.is_control_plane && !host.name().is_empty() && !run.dry_run {
+            println!("A node may not delete itself: kubectl delete node {}", host.name());
+        }
+        Ok(())
+    }
+}
+
+/// One whose join was interrupted may vote without having been announced.
+fn is_last(host: &Host) -> bool {
+    let members = host.has_store().then(|| Members::of(host).and_then(|mut store| store.list()).ok()).flatten();
+    let voters = members.iter().flatten().filter(|member| !member.is_learner()).count();
+    voters <= 1 && Shared::known().unwrap_or_default().servers.keys().all(|name| name == host.name())
+}
+
+fn has_left(host: &Host) -> bool {
+    step::others(host.name())
+        .and_then(|mut store| store.list())
+        .is_ok_and(|all| all.iter().all(|member| member.name() != host.name()))
+}
+
+fn confirm(loss: &str) -> anyhow::Result<()> {
+    print!("{loss} will be gone. Are you sure you want to proceed? [y/N]: ");
+    std::io::stdout().flush()?;
+    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "aborted reset operation");
+    Ok(())
+}

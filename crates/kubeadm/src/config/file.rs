@@ -1,0 +1,206 @@
+//! Reads and writes what `--config` takes.
+
+use std::path::Path;
+
+use anyhow::{Context, bail};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::{API_VERSION, Cluster, Host, Purpose, Run, foreign};
+use crate::files;
+
+const OLD_VERSION: &str = "kubeadm.k8s.io/v1beta3";
+const FLAGS: [&str; 5] = [
+    "/apiServer/extraArgs",
+    "/controllerManager/extraArgs",
+    "/scheduler/extraArgs",
+    "/etcd/local/extraArgs",
+    "/nodeRegistration/kubeletExtraArgs",
+];
+
+impl Host {
+    /// Takes the documents of a file, if there is one, in the place of its own.
+    pub fn overlay(&mut self, path: Option<&Path>, purpose: Purpose) -> anyhow::Result<Run> {
+        let Some(path) = path else { return Ok(Run::default()) };
+        self.overlay_text(&files::text(path)?, purpose)
+            .with_context(|| format!("invalid configuration file {}", path.display()))
+    }
+
+    pub(super) fn overlay_text(&mut self, text: &str, purpose: Purpose) -> anyhow::Result<Run> {
+        let (mut run, mut joining, mut resetting) = (Run::default(), None, Default::default());
+        for document in migrate(text)? {
+            let any: Value = parse(&document)?;
+            let kind = any["kind"].as_str().unwrap_or_default();
+            match (any["apiVersion"] == API_VERSION, kind) {
+                (true, "ClusterConfiguration") => self.cluster = typed::<Cluster>(&document)?.after(&self.cluster),
+                (true, "InitConfiguration") => self.local = typed(&document)?,
+                (true, "JoinConfiguration") => joining = Some(typed(&document)?),
+                (true, "ResetConfiguration") => resetting = typed(&document)?,
+                (false, "KubeletConfiguration") => self.kubelet = any.clone(),
+                (false, "KubeProxyConfiguration") => self.proxy = any.clone(),
+                _ if any.is_null() => {}
+                _ => bail!(
+                    "expected InitConfiguration, JoinConfiguration, ResetConfiguration or ClusterConfiguration of {API_VERSION}, \
+                     a KubeletConfiguration or a KubeProxyConfiguration"
+                ),
+            }
+            if any["apiVersion"] == API_VERSION {
+                foreign::judge(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            }
+            if kind == purpose.kind() {
+                run = typed(&document)?;
+            }
+        }
+        Ok(Run { joining, resetting, ..run })
+    }
+
+    /// As a file that `--config` takes.
+    pub fn yaml(&self) -> String {
+        let all = [json!(self.local), json!(self.cluster), self.kubelet.clone(), self.proxy.clone()];
+        Vec::from_iter(all.iter().filter(|document| !document.is_null()).map(yaml)).join("---\n")
+    }
+}
+
+impl Cluster {
+    /// An add-on that was skipped at `init` stays off unless a file says that it is not.
+    fn after(mut self, before: &Self) -> Self {
+        for (new, old) in
+            [(&mut self.dns, &before.dns), (&mut self.proxy, &before.proxy), (&mut self.podnet, &before.podnet)]
+        {
+            new.disabled = new.disabled.or(old.disabled).filter(|is_off| *is_off);
+        }
+        self
+    }
+}
+
+/// The lines around a fault are not shown: they may have a token.
+fn parse<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
+    daemon::config::yaml(document).map_err(|error| anyhow::anyhow!("{}", error.without_snippet()))
+}
+
+/// As Go reads it, for which what is empty is not set. A fault is told with its line in the file.
+fn typed<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
+    let (given, mut pruned): (Value, Value) = (parse(document)?, parse(document)?);
+    prune(&mut pruned);
+    if pruned == given {
+        return parse(document);
+    }
+    let what = |error: &anyhow::Error| error.to_string().split(" at line").next().unwrap_or_default().to_owned();
+    parse(&yaml(&pruned)).map_err(|error| {
+        parse::<T>(document)
+            .err()
+            .filter(|placed| what(placed) == what(&error))
+            .unwrap_or_else(|| anyhow::anyhow!(what(&error)))
+    })
+}
+
+fn prune(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(prune),
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null() && value != "");
+            fields.get_mut("ttl").filter(|ttl| *ttl == "0").into_iter().for_each(|ttl| *ttl = "0s".into());
+            fields.values_mut().for_each(prune);
+        }
+        _ => {}
+    }
+}
+
+impl Purpose {
+    fn kind(self) -> &'static str {
+        match self {
+            Self::Init => "InitConfiguration",
+            Self::Join => "JoinConfiguration",
+            Self::Reset => "ResetConfiguration",
+        }
+    }
+}
+
+pub fn yaml(value: &Value) -> String {
+    serde_saphyr::to_string(value).expect("JSON can be said in YAML")
+}
+
+/// The documents of a file; those of v1beta3 are written anew, as v1beta4.
+pub fn migrate(text: &str) -> anyhow::Result<Vec<String>> {
+    let mut all = documents(text);
+    let mut values: Vec<Value> = all.iter().map(|document| parse(document)).collect::<Result<_, _>>()?;
+    let take = |value: &mut Value, section: &str, field: &str| value.get_mut(section)?.as_object_mut()?.remove(field);
+    let health = values.iter_mut().find_map(|value| take(value, "apiServer", "timeoutForControlPlane"));
+    for (document, mut old) in all.iter_mut().zip(values).filter(|(_, value)| value["apiVersion"] == OLD_VERSION) {
+        old["apiVersion"] = API_VERSION.into();
+        for path in FLAGS {
+            if let Some(flags) = old.pointer_mut(path)
+                && let Some(by_name) = flags.as_object()
+            {
+                *flags = by_name.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
+            }
+        }
+        if let Some(timeout) = take(&mut old, "discovery", "timeout") {
+            old["timeouts"] = json!({"discovery": timeout});
+        } else if health.is_some() && old["kind"] == "InitConfiguration" {
+            old["timeouts"] = json!({"controlPlaneComponentHealthCheck": health});
+        }
+        *document = yaml(&old);
+    }
+    Ok(all)
+}
+
+/// The documents of a YAML file, each on the lines that it has there, so that errors name the right one.
+pub fn documents(text: &str) -> Vec<String> {
+    let mut all = vec![String::new()];
+    for (above, line) in text.lines().enumerate() {
+        match all.last_mut() {
+            Some(document) if line.split(" #").next().map(str::trim_end) != Some("---") => {
+                document.extend([line, "\n"])
+            }
+            _ => all.push("\n".repeat(above + 1)),
+        }
+    }
+    all.retain(|document| document.lines().any(|line| !line.trim().is_empty() && !line.starts_with('#')));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: &str = "{apiVersion: kubeadm.k8s.io/v1beta3, kind: InitConfiguration, certificateKey: sesame, skipPhases: [a],
+  bootstrapTokens: [{token: sesame, ttl: 1h0m0s}], nodeRegistration: {ignorePreflightErrors: [Swap]}}
+---
+{apiVersion: kubeadm.k8s.io/v1beta3, kind: ClusterConfiguration, apiServer: {timeoutForControlPlane: 4m0s, extraArgs: {v: '2'}}}
+---
+{apiVersion: kubeadm.k8s.io/v1beta4, kind: ResetConfiguration, skipPhases: [b]}";
+
+    #[test]
+    fn the_old_version_is_read_and_what_is_for_one_run_is_not_kept() {
+        let mut host = Host::default();
+        let run = host.overlay_text(OLD, Purpose::Init).expect("valid");
+        assert_eq!(json!(host.cluster.api_server.extra_args), json!([{"name": "v", "value": "2"}]));
+        assert_eq!(
+            [run.timeouts.control_plane_component_health_check, run.bootstrap_tokens[0].ttl].map(|d| d.as_mins()),
+            [4, 60]
+        );
+        assert_eq!([run.skip_phases, run.node_registration.ignore_preflight_errors].concat(), ["a", "Swap"]);
+        assert!(!json!(host).to_string().contains("sesame"));
+    }
+
+    #[test]
+    fn what_is_empty_or_unsaid_changes_nothing_and_a_fault_tells_no_secret() {
+        let (mut host, head) =
+            (Host::default(), "--- # one\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration");
+        host.cluster.proxy.disabled = Some(true);
+        let before = host.clone();
+        host.overlay_text(
+            &format!("{head}\ncontrolPlaneEndpoint:\nnetworking: {{podSubnet: '', dnsDomain: ''}}"),
+            Purpose::Init,
+        )
+        .expect("valid");
+        assert_eq!(host, before);
+        let said = host
+            .overlay_text(&format!("{head}\ntypo: 1\nclusterName: sesame\ndns:"), Purpose::Init)
+            .err()
+            .expect("refused")
+            .to_string();
+        assert!(said.contains("line 4") && !said.contains("sesame"), "{said}");
+    }
+}

@@ -1,0 +1,90 @@
+//! Upstream's fields that have nothing to set here, where the control plane is not made of pods. A value that asks for what
+//! is so anyway is taken, one whose lack does no harm with a warning, and any other is refused with its mend.
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+
+use crate::paths;
+use crate::rest::each;
+
+/// A warning, if there is any.
+type Judge = fn(&Value) -> anyhow::Result<Option<&'static str>>;
+
+const FIELDS: [(&str, Judge); 15] = [
+    ("kubernetesVersion", |value| check_version(value.as_str().unwrap_or_default()).map(|()| None)),
+    ("imageRepository", image),
+    ("dns.imageTag", image),
+    ("etcd.local.imageTag", image),
+    ("certificatesDir", |value| only(value, paths::PKI)),
+    ("caCertPath", |value| only(value, paths::CA)),
+    ("encryptionAlgorithm", algorithm),
+    ("etcd.local.dataDir", data),
+    ("apiServer.extraVolumes", volumes),
+    ("controllerManager.extraVolumes", volumes),
+    ("scheduler.extraVolumes", volumes),
+    ("featureGates", gates),
+    ("patches.directory", |_| bail!("there are no pods to patch: give extraArgs, or a drop-in for the unit")),
+    ("timeouts.tlsBootstrap", |_| Ok(Some("a node waits 30s for each certificate"))),
+    ("timeouts.upgradeManifests", |_| Ok(Some("there are no manifests"))),
+];
+
+/// The warnings.
+pub fn judge(document: &Value) -> anyhow::Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for (path, judge) in FIELDS {
+        let value = path.split('.').fold(document, |within, field| &within[field]);
+        if !value.is_null() && value != "" {
+            warnings.extend(judge(value).context(path)?.map(|why| format!("{path} has no effect: {why}")));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Any patch release of ours, or a label that leaves the choice to kubeadm.
+pub fn check_version(asked: &str) -> anyhow::Result<()> {
+    let minor = |version: &str| version.trim_start_matches('v').split('.').take(2).collect::<Vec<_>>().join(".");
+    let version = asked.trim_start_matches("stable-").trim_start_matches("latest-");
+    let fits = matches!(version, "stable" | "latest" | "1") || minor(version) == minor(daemon::VERSION);
+    ensure!(fits, "{asked:?} is asked for, but these programs are of {}: install another package", daemon::VERSION);
+    Ok(())
+}
+
+fn image(_: &Value) -> anyhow::Result<Option<&'static str>> {
+    Ok(Some("the daemons are the package's programs, and the sandbox's image is the runtime's choice"))
+}
+
+fn only(value: &Value, fixed: &str) -> anyhow::Result<Option<&'static str>> {
+    ensure!(
+        value.as_str().is_some_and(|path| path.trim_end_matches('/') == fixed),
+        "the units are confined to {fixed}"
+    );
+    Ok(None)
+}
+
+fn algorithm(value: &Value) -> anyhow::Result<Option<&'static str>> {
+    match value.as_str() {
+        Some("ECDSA-P256") => Ok(None),
+        Some("RSA-2048") => Ok(Some("new keys are ECDSA-P256")),
+        _ => bail!("new keys are ECDSA-P256; authorities that are in {} beforehand are kept", paths::PKI),
+    }
+}
+
+fn data(value: &Value) -> anyhow::Result<Option<&'static str>> {
+    match value.as_str() {
+        Some(paths::STORE) => Ok(None),
+        Some("/var/lib/etcd") => Ok(Some("the data is in /var/lib/kube-store")),
+        _ => bail!("mount that directory at {}", paths::STORE),
+    }
+}
+
+fn volumes(value: &Value) -> anyhow::Result<Option<&'static str>> {
+    let are_in_place = each(value).all(|volume| volume["hostPath"] == volume["mountPath"]);
+    ensure!(are_in_place, "the daemon sees the host's files: name them by their hostPath, in its flags as well");
+    let writes = each(value).any(|volume| volume["readOnly"] != true);
+    Ok(writes.then_some("the daemon reads the host's files, and needs ReadWritePaths= in a drop-in to write them"))
+}
+
+fn gates(value: &Value) -> anyhow::Result<Option<&'static str>> {
+    ensure!(value["RootlessControlPlane"] != true, "the units run as root, with hardly any capability");
+    Ok(value.as_object().is_some_and(|gates| !gates.is_empty()).then_some("this kubeadm has none"))
+}

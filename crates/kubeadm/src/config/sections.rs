@@ -1,0 +1,246 @@
+//! The documents of `kubeadm.k8s.io/v1beta4`. A field that upstream does not have is an error that names it.
+//!
+//! What is added to [`Host`] is not written while it has its default: older releases read that record, too.
+
+use std::net::IpAddr;
+
+use jiff::SignedDuration;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::API_VERSION;
+use crate::subnets::Subnets;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Has every field's default, and takes no other field. Those `besides` are read into [`Run`], or judged by `foreign`.
+macro_rules! section {
+    ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty = $default:expr),* $(,)? } $(besides $($other:ident),*)?) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+        #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+        pub struct $name { $($(#[$meta])* pub $field: $type,)* $($(#[serde(skip_serializing)] pub $other: IgnoredAny,)*)? }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self { $($field: $default,)* $($($other: IgnoredAny,)*)? }
+            }
+        }
+    };
+}
+
+section!(Cluster {
+    api_version: String = API_VERSION.into(),
+    kind: String = "ClusterConfiguration".into(),
+    cluster_name: String = "kubernetes".into(),
+    /// A balancer in front of the API servers. Without one, every daemon knows them all.
+    control_plane_endpoint: String = String::new(),
+    certificate_validity_period: String = "8760h".into(),
+    networking: Networking = Networking::default(),
+    api_server: ApiServer = ApiServer::default(),
+    controller_manager: Component = Component::default(),
+    scheduler: Component = Component::default(),
+    etcd: Etcd = Etcd::default(),
+    #[serde(skip_serializing_if = "is_default")]
+    ca_certificate_validity_period: Option<String> = None,
+    #[serde(skip_serializing_if = "is_default")]
+    dns: Addon = Addon::default(),
+    #[serde(skip_serializing_if = "is_default")]
+    proxy: Addon = Addon::default(),
+    /// Ours alone: without it another CNI plugin has to make the pods' network.
+    #[serde(skip_serializing_if = "is_default")]
+    podnet: Addon = Addon::default(),
+} besides kubernetes_version, image_repository, certificates_dir, encryption_algorithm, feature_gates);
+
+section!(Addon { disabled: Option<bool> = None } besides image_repository, image_tag);
+
+impl Addon {
+    pub fn is_off(&self) -> bool {
+        self.disabled == Some(true)
+    }
+}
+
+section!(Networking {
+    service_subnet: Subnets = "10.96.0.0/12".parse().expect("a network"),
+    pod_subnet: Subnets = "10.244.0.0/16".parse().expect("a network"),
+    dns_domain: String = "cluster.local".into(),
+});
+
+section!(ApiServer {
+    #[serde(rename = "certSANs")]
+    cert_sans: Vec<String> = Vec::new(),
+    extra_args: Vec<Arg> = Vec::new(),
+    #[serde(skip_serializing_if = "is_default")]
+    extra_envs: Vec<Arg> = Vec::new(),
+} besides extra_volumes);
+
+section!(Component {
+    extra_args: Vec<Arg> = Vec::new(),
+    #[serde(skip_serializing_if = "is_default")]
+    extra_envs: Vec<Arg> = Vec::new(),
+} besides extra_volumes);
+
+section!(Etcd {
+    #[serde(skip_serializing_if = "is_default")]
+    local: Member = Member::default(),
+    #[serde(skip_serializing_if = "is_default")]
+    external: Option<External> = None,
+});
+
+section!(Member {
+    extra_args: Vec<Arg> = Vec::new(),
+    #[serde(skip_serializing_if = "is_default")]
+    extra_envs: Vec<Arg> = Vec::new(),
+    #[serde(rename = "serverCertSANs", skip_serializing_if = "is_default")]
+    server_cert_sans: Vec<String> = Vec::new(),
+    #[serde(rename = "peerCertSANs", skip_serializing_if = "is_default")]
+    peer_cert_sans: Vec<String> = Vec::new(),
+} besides data_dir, image_repository, image_tag);
+
+section!(External {
+    endpoints: Vec<String> = Vec::new(),
+    ca_file: String = String::new(),
+    cert_file: String = String::new(),
+    key_file: String = String::new(),
+});
+
+section!(Arg { name: String = String::new(), value: String = String::new() });
+
+section!(
+    /// An `InitConfiguration`.
+    Local {
+        api_version: String = API_VERSION.into(),
+        kind: String = "InitConfiguration".into(),
+        #[serde(rename = "localAPIEndpoint")]
+        endpoint: Endpoint = Endpoint::default(),
+        node_registration: Registration = Registration::default(),
+    } besides bootstrap_tokens, certificate_key, dry_run, skip_phases, timeouts, patches
+);
+
+section!(Endpoint { advertise_address: IpAddr = [0; 4].into(), bind_port: u16 = 6443 });
+
+section!(Registration {
+    name: String = String::new(),
+    cri_socket: String = "unix:///run/containerd/containerd.sock".into(),
+    /// When not given, a control plane takes no pods that do not ask for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    taints: Option<Vec<Value>> = None,
+    kubelet_extra_args: Vec<Arg> = Vec::new(),
+} besides ignore_preflight_errors, image_pull_policy, image_pull_serial);
+
+section!(
+    /// All that makes a host what it is.
+    Host {
+        cluster: Cluster = Cluster::default(),
+        /// A `KubeletConfiguration`, as far as it differs from ours.
+        kubelet: Value = json!({"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}),
+        /// A `KubeProxyConfiguration`, if one is given.
+        #[serde(skip_serializing_if = "is_default")]
+        proxy: Value = Value::Null,
+        local: Local = Local::default(),
+        /// In a cluster of two IP families, the host's address of the second.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        second_address: Option<IpAddr> = None,
+        is_control_plane: bool = false,
+        has_resolved: bool = false,
+    }
+);
+
+section!(
+    /// A `JoinConfiguration`.
+    Joining {
+        api_version: String = API_VERSION.into(),
+        kind: String = "JoinConfiguration".into(),
+        discovery: Discovery = Discovery::default(),
+        control_plane: Option<ControlPlane> = None,
+        node_registration: Registration = Registration::default(),
+    } besides ca_cert_path, dry_run, skip_phases, timeouts, patches
+);
+
+section!(Discovery {
+    bootstrap_token: ByToken = ByToken::default(),
+    #[serde(skip_serializing_if = "is_default")]
+    file: Option<ByFile> = None,
+    tls_bootstrap_token: Option<String> = None,
+});
+
+section!(ByFile { kube_config_path: String = String::new() });
+
+section!(ByToken {
+    api_server_endpoint: Option<String> = None,
+    token: Option<String> = None,
+    ca_cert_hashes: Vec<String> = Vec::new(),
+    #[serde(rename = "unsafeSkipCAVerification")]
+    unsafe_skip_ca_verification: bool = false,
+});
+
+section!(ControlPlane {
+    #[serde(rename = "localAPIEndpoint")]
+    endpoint: Endpoint = Endpoint::default(),
+    certificate_key: Option<String> = None,
+});
+
+section!(
+    /// A `ResetConfiguration`.
+    Resetting {
+        api_version: String = API_VERSION.into(),
+        kind: String = "ResetConfiguration".into(),
+        force: bool = false,
+        cri_socket: Option<String> = None,
+    } besides certificates_dir, cleanup_tmp_dir, dry_run, ignore_preflight_errors, skip_phases, timeouts, unmount_flags
+);
+
+section!(BootstrapToken {
+    token: Option<String> = None,
+    description: String = String::new(),
+    /// Zero is for ever.
+    ttl: SignedDuration = SignedDuration::from_hours(24),
+    expires: Option<jiff::Timestamp> = None,
+    usages: Vec<String> = vec!["signing".into(), "authentication".into()],
+    groups: Option<Vec<String>> = None,
+});
+
+section!(Timeouts {
+    control_plane_component_health_check: SignedDuration = SignedDuration::from_mins(2),
+    kubelet_health_check: SignedDuration = SignedDuration::from_mins(2),
+    /// Enough for the cluster to get over an election.
+    #[serde(rename = "kubernetesAPICall")]
+    api_call: SignedDuration = SignedDuration::from_mins(2),
+    #[serde(rename = "etcdAPICall")]
+    store_call: SignedDuration = SignedDuration::from_mins(2),
+    /// A token that was only just made has not signed `cluster-info` yet.
+    discovery: SignedDuration = SignedDuration::from_secs(20),
+} besides tls_bootstrap, upgrade_manifests);
+
+/// What a document says about one run of a command. It has secrets, and is not kept.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Run {
+    pub bootstrap_tokens: Vec<BootstrapToken>,
+    pub certificate_key: Option<String>,
+    pub dry_run: bool,
+    pub skip_phases: Vec<String>,
+    pub timeouts: Timeouts,
+    pub node_registration: Lenience,
+    #[serde(skip)]
+    pub joining: Option<Joining>,
+    #[serde(skip)]
+    pub resetting: Resetting,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Lenience {
+    pub ignore_preflight_errors: Vec<String>,
+}
+
+/// The documents of which a command reads one; a file may have all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Init,
+    Join,
+    Reset,
+}
