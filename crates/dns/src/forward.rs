@@ -3,6 +3,7 @@
 //! Every question goes out with a random id from a fresh socket, whose port the kernel picks at random; what comes back
 //! counts only if id and question match.
 
+use std::collections::HashMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use hickory_proto::ProtoError;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{LowerName, Name, RecordType};
 use hickory_proto::serialize::binary::DecodeError;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -19,6 +21,8 @@ use crate::cache::Cache;
 
 /// One server's time to answer, before the next is asked.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// For how long one that did not is asked after the others.
+const DISTRUST: Duration = Duration::from_secs(60);
 /// Questions under way at once; more are refused.
 const MAX_CONCURRENT: usize = 1000;
 /// Fits into any path without fragments.
@@ -57,6 +61,8 @@ pub struct Forwarder {
     /// Domains that have servers of their own.
     stubs: Vec<(Name, SocketAddr)>,
     slots: Semaphore,
+    /// When each last failed to answer.
+    failures: Mutex<HashMap<SocketAddr, Instant>>,
     cache: Cache,
     pub hits: Counter,
     pub misses: Counter,
@@ -68,6 +74,7 @@ impl Forwarder {
             servers,
             stubs: Vec::new(),
             slots: Semaphore::new(MAX_CONCURRENT),
+            failures: Mutex::default(),
             cache: Cache::default(),
             hits: Counter::default(),
             misses: Counter::default(),
@@ -96,8 +103,13 @@ impl Forwarder {
         self.misses.inc();
         let _slot = self.slots.try_acquire().map_err(|_| Error::Busy)?;
         let mut result = Err(Error::NoServer);
-        for server in &self.servers_for(name) {
+        let mut servers = self.servers_for(name);
+        servers.sort_by_cached_key(|server| {
+            self.failures.lock().get(server).copied().filter(|at| at.elapsed() < DISTRUST)
+        });
+        for server in &servers {
             result = ask_server(*server, name, record_type).await;
+            self.failures.lock().extend(result.is_err().then(|| (*server, Instant::now())));
             match &result {
                 Ok(message) => {
                     self.cache.put(key, message, Instant::now());

@@ -1,11 +1,12 @@
 //! One question in, one answer out.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use hickory_proto::op::{Edns, Header, HeaderCounts, Message, MessageType, Metadata, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, LowerName, Name, Record, RecordType};
+use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 use hickory_server::net::runtime::Time;
 use hickory_server::net::xfer::Protocol;
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
@@ -23,6 +24,9 @@ const MAX_ALIASES: usize = 8;
 /// What a client over UDP gets at most, however much it offers to take: more would travel in fragments.
 const UDP_PAYLOAD: u16 = 1232;
 const UDP_PAYLOAD_MIN: u16 = 512;
+const EDNS_BYTES: usize = 11;
+/// With all of the question but the text of its name.
+const HEADER_BYTES: usize = 18;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -31,8 +35,6 @@ pub struct Handler {
     forwarder: Arc<Forwarder>,
     /// Before the first full list, a name that is not known may well exist.
     synced: Arc<AtomicBool>,
-    /// Turns the order of addresses with every answer, so that clients that take the first spread.
-    turn: Arc<AtomicUsize>,
     metrics: Metrics,
 }
 
@@ -71,7 +73,7 @@ impl Handler {
         synced: Arc<AtomicBool>,
         metrics: Metrics,
     ) -> Self {
-        Self { index, forwarder, synced, turn: Arc::default(), metrics }
+        Self { index, forwarder, synced, metrics }
     }
 
     async fn reply(&self, request: &Request) -> (Reply, RecordType) {
@@ -167,7 +169,13 @@ impl Handler {
         if let Some(edns) = &edns {
             builder.edns(edns);
         }
-        let sections = self.sections(reply, record_type);
+        let mut sections = self.sections(reply, record_type);
+        if let Ok(info) = request.request_info()
+            && info.protocol == Protocol::Udp
+        {
+            let room = usize::from(edns.as_ref().map_or(UDP_PAYLOAD_MIN, Edns::max_payload));
+            metadata.truncation = sections.cut(info.query.name(), room - if edns.is_some() { EDNS_BYTES } else { 0 });
+        }
         let none: [&Record; 0] = [];
         let response = builder.build(metadata, sections.answers, sections.authorities, none, sections.additionals);
         to.send_response(response).await.unwrap_or_else(|error| {
@@ -181,7 +189,8 @@ impl Handler {
         match &reply.body {
             Body::Entry(entry) => {
                 sections.answers.extend(entry.records.iter().filter(|record| wanted(record, record_type)));
-                let turn = self.turn.fetch_add(1, Ordering::Relaxed) % sections.answers.len().max(1);
+                // So that clients that take the first spread.
+                let turn = rand::random_range(..sections.answers.len().max(1));
                 sections.answers.rotate_left(turn);
                 if record_type == RecordType::SRV {
                     sections.additionals.extend(&entry.glue);
@@ -205,6 +214,26 @@ struct Sections<'a> {
     answers: Vec<&'a Record>,
     authorities: Vec<&'a Record>,
     additionals: Vec<&'a Record>,
+}
+
+impl Sections<'_> {
+    /// Keeps what fits into so many bytes; true if that is not all that was asked for. The library would cut by itself, but sends
+    /// the beginning of the first record that does not fit along.
+    fn cut(&mut self, asked: &Name, room: usize) -> bool {
+        let needed = self.answers.len() + self.authorities.len();
+        if needed + self.additionals.len() > 1 {
+            let (mut bytes, room) = (Vec::new(), room.saturating_sub(HEADER_BYTES + asked.len()));
+            let (mut encoder, mut fits) = (BinEncoder::new(&mut bytes), true);
+            encoder.set_max_size(u16::try_from(room).unwrap_or(u16::MAX));
+            for section in [&mut self.answers, &mut self.authorities, &mut self.additionals] {
+                section.retain(|record| {
+                    fits = fits && record.emit(&mut encoder).is_ok();
+                    fits
+                });
+            }
+        }
+        self.answers.len() + self.authorities.len() < needed
+    }
 }
 
 fn wanted(record: &Record, record_type: RecordType) -> bool {

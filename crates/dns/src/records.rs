@@ -43,7 +43,7 @@ pub struct ServiceRecords {
     pub reverse: Vec<(IpAddr, Name)>,
 }
 
-/// An endpoint's address and host label, with the named ports it offers.
+/// An endpoint's address and host label, with the ports it offers.
 type Endpoints = BTreeMap<(IpAddr, String), BTreeSet<(String, String, u16)>>;
 
 /// Derives the names. `zone` is the cluster's domain.
@@ -102,7 +102,7 @@ fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
     let mut endpoints = Endpoints::new();
     for slice in slices {
         let port = |port: &k8s_openapi::api::discovery::v1::EndpointPort| {
-            let name = port.name.clone().filter(|name| !name.is_empty())?;
+            let name = port.name.clone().unwrap_or_default();
             let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
             Some((name, protocol, u16::try_from(port.port?).ok()?))
         };
@@ -170,14 +170,15 @@ impl Names {
         for ip in endpoints.keys().map(|(ip, _)| *ip).collect::<BTreeSet<_>>() {
             self.address(base, ip);
         }
-        let mut ports: BTreeMap<(&str, &str), Vec<Target>> = BTreeMap::new();
+        let mut ports: BTreeMap<_, BTreeMap<(Name, u16), Vec<IpAddr>>> = BTreeMap::new();
         for ((ip, host), offered) in endpoints {
             let Some(target) = child(base, host) else { continue };
             for (port, protocol, number) in offered {
-                ports.entry((port, protocol)).or_default().push((target.clone(), *number, vec![*ip]));
+                ports.entry((port, protocol)).or_default().entry((target.clone(), *number)).or_default().push(*ip);
             }
         }
         for ((port, protocol), targets) in ports {
+            let targets: Vec<Target> = targets.into_iter().map(|((name, number), ips)| (name, number, ips)).collect();
             self.service_port(base, &targets);
             if let Some(name) = port_name(base, port, protocol) {
                 self.service_port(&name, &targets);

@@ -11,14 +11,15 @@ use proxyrules::Mode;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::conntrack::Conntrack;
+
 const API_VERSION: &str = "kubeproxy.config.k8s.io/v1alpha1";
 const KIND: &str = "KubeProxyConfiguration";
 
 /// Fields of upstream's configuration that change nothing here; named so that a file written for upstream loads.
-const IGNORED: [&str; 13] = [
+const IGNORED: [&str; 12] = [
     "bindAddressHardFail",
     "configSyncPeriod",
-    "conntrack",
     "enableProfiling",
     "featureGates",
     "ipvs",
@@ -72,6 +73,15 @@ pub struct Flags {
     /// "primary" (nftables)
     #[arg(long, value_delimiter = ',')]
     pub nodeport_addresses: Option<Vec<String>>,
+    /// Connections that the kernel may track for each processor; 0 leaves its limit alone [default: 32768]
+    #[arg(long)]
+    pub conntrack_max_per_core: Option<u32>,
+    /// The node's primary address, instead of that of its Node
+    #[arg(long)]
+    pub bind_address: Option<String>,
+    /// How traffic of pods is told from other: ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix
+    #[arg(long)]
+    pub detect_local_mode: Option<String>,
     /// Remove the rules of both modes and exit
     #[arg(long, action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub cleanup: bool,
@@ -88,6 +98,7 @@ struct File {
     client: ClientConnection,
     #[serde(rename = "clusterCIDR")]
     cluster_cidr: String,
+    conntrack: Conntrack,
     detect_local_mode: String,
     detect_local: DetectLocal,
     healthz_bind_address: Option<String>,
@@ -151,6 +162,7 @@ pub struct Config {
     pub localhost_node_ports: bool,
     pub min_sync_period: Duration,
     pub sync_period: Duration,
+    pub conntrack: Conntrack,
 }
 
 impl Config {
@@ -168,7 +180,7 @@ impl Config {
             duration(flag.as_deref().unwrap_or(field), default).with_context(|| format!("{}.{name}", mode.as_str()))
         };
         let address = |flag: &Option<String>, field: &Option<String>, port| {
-            bind_address(flag.as_ref().or(field.as_ref()).map(String::as_str), port)
+            bind_address(flag.as_ref().or(field.as_ref().filter(|said| !said.is_empty())).map(String::as_str), port)
         };
         let bit = section.masquerade_bit.unwrap_or(14);
         ensure!(bit < 32, "{}.masqueradeBit must be within [0, 31]", mode.as_str());
@@ -176,9 +188,16 @@ impl Config {
             mode,
             kubeconfig,
             node_name: node_name(flags.hostname_override.as_deref().unwrap_or(&file.hostname_override))?,
-            bind_address: bind_ip(&file.bind_address)?,
+            bind_address: bind_ip(flags.bind_address.as_ref().unwrap_or(&file.bind_address))?,
+            conntrack: Conntrack {
+                max_per_core: flags.conntrack_max_per_core.or(file.conntrack.max_per_core),
+                ..file.conntrack
+            },
             cluster_cidrs: cidrs(flags.cluster_cidr.as_deref().unwrap_or(&file.cluster_cidr))?,
-            detect_local: detect_local(&file.detect_local_mode, file.detect_local)?,
+            detect_local: detect_local(
+                flags.detect_local_mode.as_ref().unwrap_or(&file.detect_local_mode),
+                file.detect_local,
+            )?,
             node_port_addresses: node_port_addresses(&flags.nodeport_addresses, file.node_port_addresses, mode)?,
             healthz_address: address(&flags.healthz_bind_address, &file.healthz_bind_address, "0.0.0.0:10256")
                 .context("healthzBindAddress")?,
@@ -354,7 +373,7 @@ mod tests {
         assert_eq!(config.min_sync_period, Duration::from_millis(500));
         assert_eq!(config.sync_period, Duration::from_secs(30));
         assert_eq!(config.masquerade_bit, 3);
-        assert_eq!(config.metrics_address, None);
+        assert_eq!(config.metrics_address, "127.0.0.1:10249".parse().ok(), "kubeadm writes that for the default");
         assert_eq!(config.healthz_address, "127.0.0.1:10256".parse().ok());
         assert_eq!(config.cluster_cidrs, ["10.1.0.0/16".parse::<IpNet>().expect("a network")]);
     }

@@ -66,6 +66,7 @@ impl ProxyHealth {
         let mut body = serde_json::json!({
             "lastUpdated": updated.map(|at| at.to_string()).unwrap_or_default(),
             "currentTime": now.to_string(),
+            "healthy": healthy,
         });
         if check_node {
             body["nodeEligible"] = state.eligible.into();

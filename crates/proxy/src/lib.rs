@@ -6,6 +6,7 @@
 
 pub mod cleanup;
 pub mod config;
+mod conntrack;
 pub mod health;
 pub mod http;
 pub mod kernel;

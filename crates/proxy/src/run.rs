@@ -30,6 +30,7 @@ type Proxiers = Arc<[Arc<Proxier>]>;
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
     let abilities = abilities(config.mode).await?;
     let client = client::connect(&config.kubeconfig, "kube-proxy")?;
+    config.conntrack.apply().await;
     let side = daemon::health::Health::new();
     let metrics = side.metrics().register(Metrics::register);
     let proxy_health = Arc::new(ProxyHealth::new(config.sync_period * 2));

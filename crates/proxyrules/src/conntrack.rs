@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
+use crate::endpoint::Endpoint;
 use crate::names::Protocol;
 use crate::service::ServicePort;
-use crate::topology::Categorized;
 
 /// Entries to delete.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ pub struct StaleFlow {
     pub destination: Option<IpAddr>,
     pub port: u16,
     /// Where the entry translates to; None for all entries.
-    pub endpoint: Option<IpAddr>,
+    pub endpoint: Option<SocketAddr>,
     /// The client's end; None for all clients.
     pub client: Option<SocketAddr>,
 }
@@ -29,14 +29,14 @@ impl StaleFlow {
         if let Some(ip) = self.destination {
             args.extend(["--orig-dst".into(), ip.to_string()]);
         }
-        if let Some(ip) = self.endpoint {
-            args.extend(["--dst-nat".into(), ip.to_string()]);
+        if let Some(to) = self.endpoint {
+            args.extend(["--dst-nat".into(), to.ip().to_string(), "--reply-port-src".into(), to.port().to_string()]);
         }
         if let Some(client) = self.client {
             let (ip, port) = (client.ip().to_string(), client.port().to_string());
             args.extend(["--orig-src".into(), ip, "--orig-port-src".into(), port]);
         }
-        if self.destination.or(self.endpoint).is_some_and(|ip| ip.is_ipv6()) {
+        if self.destination.or(self.endpoint.map(|to| to.ip())).is_some_and(|ip| ip.is_ipv6()) {
             args.extend(["-f".into(), "ipv6".into()]);
         }
         args
@@ -47,11 +47,12 @@ impl StaleFlow {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct UdpPort {
     destinations: BTreeSet<(Option<IpAddr>, u16)>,
-    endpoints: BTreeSet<IpAddr>,
+    endpoints: BTreeSet<SocketAddr>,
 }
 
 impl UdpPort {
-    pub fn of(service: &ServicePort, used: &Categorized<'_>) -> Option<Self> {
+    /// One that is being ended keeps its flows for as long as it serves.
+    pub fn of(service: &ServicePort, endpoints: &[Endpoint]) -> Option<Self> {
         if service.protocol != Protocol::Udp {
             return None;
         }
@@ -60,14 +61,18 @@ impl UdpPort {
         let node_port = (service.node_port != 0).then_some((None, service.node_port));
         Some(Self {
             destinations: vips.chain(node_port).collect(),
-            endpoints: used.reachable.iter().map(|endpoint| endpoint.address.ip()).collect(),
+            endpoints: endpoints
+                .iter()
+                .filter(|it| it.ready || (it.serving && it.terminating))
+                .map(|it| it.address)
+                .collect(),
         })
     }
 }
 
 /// Flows made stale by the step from `before` to `after`, both of one Service.
 pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTreeSet<StaleFlow>) {
-    let endpoints_of = |ports: &[UdpPort], destination| -> BTreeSet<IpAddr> {
+    let endpoints_of = |ports: &[UdpPort], destination| -> BTreeSet<SocketAddr> {
         let serving = ports.iter().filter(|port| port.destinations.contains(destination));
         serving.flat_map(|port| port.endpoints.iter().copied()).collect()
     };
@@ -89,7 +94,7 @@ pub(crate) fn stale_entries<'a>(
     ports: impl Iterator<Item = &'a UdpPort>,
     node_ips: &BTreeSet<IpAddr>,
 ) -> Vec<StaleFlow> {
-    let mut endpoints: HashMap<(Option<IpAddr>, u16), BTreeSet<IpAddr>> = HashMap::new();
+    let mut endpoints: HashMap<(Option<IpAddr>, u16), BTreeSet<SocketAddr>> = HashMap::new();
     for port in ports {
         for destination in &port.destinations {
             endpoints.entry(*destination).or_default().extend(&port.endpoints);
@@ -108,7 +113,7 @@ pub(crate) fn stale_entries<'a>(
 struct Entry {
     client: SocketAddr,
     destination: SocketAddr,
-    replier: IpAddr,
+    replier: SocketAddr,
 }
 
 impl Entry {
@@ -120,7 +125,7 @@ impl Entry {
         Some(Self {
             client: SocketAddr::new(sources.next()?.parse().ok()?, fields("sport").next()?.parse().ok()?),
             destination: SocketAddr::new(fields("dst").next()?.parse().ok()?, fields("dport").next()?.parse().ok()?),
-            replier: sources.next()?.parse().ok()?,
+            replier: SocketAddr::new(sources.next()?.parse().ok()?, fields("sport").nth(1)?.parse().ok()?),
         })
     }
 

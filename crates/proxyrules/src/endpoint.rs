@@ -84,7 +84,7 @@ fn endpoint(endpoint: &ApiEndpoint, port: u16, family: Family, node_name: &str) 
         local: endpoint.node_name.as_deref() == Some(node_name),
         remote: endpoint.node_name.as_deref().is_some_and(|name| name != node_name),
         ready,
-        serving: conditions.and_then(|c| c.serving).unwrap_or(ready),
+        serving: conditions.and_then(|c| c.serving).unwrap_or(true),
         terminating: conditions.and_then(|c| c.terminating).unwrap_or(false),
         for_nodes: hints.and_then(|h| h.for_nodes.as_ref()).into_iter().flatten().map(|n| n.name.clone()).collect(),
         for_zones: hints.and_then(|h| h.for_zones.as_ref()).into_iter().flatten().map(|z| z.name.clone()).collect(),

@@ -229,7 +229,7 @@ impl Model {
         for (service, endpoints) in ports.iter().zip(&endpoints) {
             let used = categorize(endpoints, service, &self.config.node_name, self.config.zone.as_deref());
             let health_check_node_port = if decided.is_empty() { service.health_check_node_port } else { 0 };
-            rendered.udp.extend(UdpPort::of(service, &used));
+            rendered.udp.extend(UdpPort::of(service, endpoints));
             rendered.stats.count(service, &used, endpoints);
             if health_check_node_port != 0 {
                 let local: BTreeSet<_> = used.local.iter().filter(|ep| ep.ready).map(|ep| ep.address.ip()).collect();

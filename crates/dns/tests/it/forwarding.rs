@@ -108,3 +108,14 @@ async fn the_next_server_is_asked_when_one_is_dead() {
     let alone = start(vec![dead]).await;
     assert_eq!(summary(&alone.ask("example.com.", RecordType::A).await), "SERVFAIL:  | ");
 }
+
+#[tokio::test]
+async fn a_silent_server_is_not_asked_first_again() {
+    let (silent, upstream) =
+        (UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port"), upstream(true).await);
+    let server = start(vec![silent.local_addr().expect("bound"), upstream.address]).await;
+    for name in ["a.example.", "b.example."] {
+        server.ask(name, RecordType::A).await;
+    }
+    assert_eq!(std::iter::from_fn(|| silent.try_recv(&mut [0; 512]).ok()).count(), 1);
+}

@@ -153,7 +153,8 @@ async fn a_long_answer_is_cut_over_udp_and_whole_over_tcp() {
 async fn the_first_address_changes_from_answer_to_answer() {
     let server = shop().await;
     let mut first = std::collections::BTreeSet::new();
-    for _ in 0..2 {
+    for _ in 0..64 {
+        server.ask("db.shop.svc.cluster.local.", RecordType::SRV).await;
         first.insert(server.ask("db.shop.svc.cluster.local.", A).await.answers[0].data.to_string());
     }
     assert_eq!(first.len(), 2);

@@ -95,7 +95,10 @@ pub async fn exchange(server: SocketAddr, question: &Message) -> Message {
     socket.send_to(&question.to_vec().expect("encodes"), server).await.expect("sent");
     let mut buffer = [0; 4096];
     let length = tokio::time::timeout(DEADLINE, socket.recv(&mut buffer)).await.expect("in time").expect("received");
-    Message::from_vec(&buffer[..length]).expect("decodes")
+    let mut rest = hickory_proto::serialize::binary::BinDecoder::new(&buffer[..length]);
+    let answer = hickory_proto::serialize::binary::BinDecodable::read(&mut rest).expect("decodes");
+    assert!(rest.is_empty(), "something trails the answer");
+    answer
 }
 
 pub async fn ask_tcp(server: SocketAddr, name: &str, record_type: RecordType) -> Message {

@@ -37,8 +37,8 @@ fn flows_to_removed_endpoints_go() {
         &["10.1.0.1", "10.1.0.2"],
         &["10.1.0.2"],
         &[
-            "-D -p udp --orig-port-dst 30053 --dst-nat 10.1.0.1",
-            "-D -p udp --orig-port-dst 53 --orig-dst 172.30.0.10 --dst-nat 10.1.0.1",
+            "-D -p udp --orig-port-dst 30053 --dst-nat 10.1.0.1 --reply-port-src 80",
+            "-D -p udp --orig-port-dst 53 --orig-dst 172.30.0.10 --dst-nat 10.1.0.1 --reply-port-src 80",
         ],
     );
     check(
@@ -71,4 +71,16 @@ fn a_restarted_proxy_finds_flows_that_went_stale_meanwhile() {
         &entry("192.168.0.2", 30053, "10.1.0.7"),
         &["-D -p udp --orig-port-dst 30053 --orig-dst 192.168.0.2 --orig-src 10.9.0.9 --orig-port-src 4000"],
     );
+}
+
+#[test]
+fn a_flow_stays_with_who_still_serves_and_leaves_a_port_that_has_changed() {
+    let (mut model, mut slice) = (synced(&["10.1.0.1"]), endpoints(&["10.1.0.1", "10.1.0.2"]));
+    let draining = serde_json::from_value(json!({"ready": false, "terminating": true})).ok();
+    slice.endpoints.as_mut().expect("two")[0].conditions = draining;
+    model.apply_slice(&slice);
+    assert_eq!(model.sync().stale_flows, []);
+    slice.ports.as_mut().expect("one")[0].port = Some(81);
+    model.apply_slice(&slice);
+    assert_eq!(model.sync().stale_flows.len(), 4);
 }
