@@ -1,7 +1,8 @@
 //! The calls the kubelet makes, one thin method each.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -17,6 +18,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
 /// A pull has no useful bound of its own; this one only catches a hung runtime.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Ten years. A pod may ask for any, but gRPC cannot say every time, nor Go count it.
+const MAX_WAIT_SECONDS: i64 = 10 * 365 * 86_400;
 /// Lists of a full node exceed gRPC's default of 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 
@@ -93,12 +96,18 @@ pub fn socket_path(endpoint: &str) -> Result<PathBuf> {
     if path.starts_with('/') { Ok(PathBuf::from(path)) } else { Err(Error::Endpoint(endpoint.to_owned())) }
 }
 
+/// Hears of every call when it has ended.
+pub trait Observer: Send + Sync {
+    fn called(&self, call: &'static str, took: Duration, has_failed: bool);
+}
+
 /// Cheap to clone; all clones share one HTTP/2 connection.
 #[derive(Clone)]
 pub struct Client {
     channel: Channel,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
+    observer: Option<Arc<dyn Observer>>,
 }
 
 /// A connection to a socket, dialed when it is first used and again after a failure.
@@ -117,15 +126,7 @@ macro_rules! calls {
             let mut request = Request::new(message);
             request.set_timeout($timeout);
             let mut service = self.$field.clone();
-            // Boxed: the generated futures are large, and callers hold several.
-            match tokio::time::timeout($timeout, Box::pin(service.$name(request))).await {
-                Ok(Ok(response)) => Ok(response.into_inner()),
-                Ok(Err(status)) => Err(rpc_error(stringify!($name), status)),
-                Err(_) => Err(rpc_error(
-                    stringify!($name),
-                    tonic::Status::deadline_exceeded("context deadline exceeded"),
-                )),
-            }
+            self.call(stringify!($name), $timeout, Box::pin(service.$name(request))).await
         } )*
     };
 }
@@ -143,7 +144,27 @@ impl Client {
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES),
             images: ImageServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES),
             channel,
+            observer: None,
         })
+    }
+
+    #[must_use]
+    pub fn observed_by(self, observer: impl Observer + 'static) -> Client {
+        Client { observer: Some(Arc::new(observer)), ..self }
+    }
+
+    /// `asked` is boxed: the generated futures are large, and callers hold several.
+    async fn call<T>(
+        &self,
+        name: &'static str,
+        limit: Duration,
+        asked: impl Future<Output = tonic::Result<tonic::Response<T>>> + Unpin,
+    ) -> Result<T> {
+        let (began, answer) = (Instant::now(), tokio::time::timeout(limit, asked).await);
+        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
+        let has_failed = answer.as_ref().is_err_and(|status| status.code() != Code::NotFound);
+        self.observer.iter().for_each(|observer| observer.called(name, began.elapsed(), has_failed));
+        answer.map(tonic::Response::into_inner).map_err(|status| rpc_error(name, status))
     }
 
     /// The connection, for the runtime's other services on the same socket.
@@ -182,24 +203,25 @@ impl Client {
 
     /// Sends the stop signal and kills after `grace_seconds`; returns when the container is gone.
     pub async fn stop_container(&self, container_id: &str, grace_seconds: i64) -> Result<()> {
+        let grace_seconds = grace_seconds.min(MAX_WAIT_SECONDS);
         let limit = CALL_TIMEOUT + Duration::from_secs(grace_seconds.max(0).unsigned_abs());
         let mut request =
             Request::new(StopContainerRequest { container_id: container_id.to_owned(), timeout: grace_seconds });
         request.set_timeout(limit);
         let mut service = self.runtime.clone();
-        Box::pin(service.stop_container(request)).await.map_err(|status| rpc_error("stop_container", status))?;
-        Ok(())
+        self.call("stop_container", limit, Box::pin(service.stop_container(request))).await.map(drop)
     }
 
     /// Runs a command to its end; a zero `timeout` means none of the caller's own.
     pub async fn exec_sync(&self, container_id: &str, cmd: Vec<String>, timeout: Duration) -> Result<ExecSyncResponse> {
+        let timeout = timeout.min(Duration::from_secs(MAX_WAIT_SECONDS.unsigned_abs()));
         let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
         let mut request =
             Request::new(ExecSyncRequest { container_id: container_id.to_owned(), cmd, timeout: seconds });
-        request.set_timeout(if timeout.is_zero() { CALL_TIMEOUT } else { timeout + CALL_TIMEOUT });
+        let limit = timeout + CALL_TIMEOUT;
+        request.set_timeout(limit);
         let mut service = self.runtime.clone();
-        let answer = Box::pin(service.exec_sync(request)).await;
-        answer.map(tonic::Response::into_inner).map_err(|status| rpc_error("exec_sync", status))
+        self.call("exec_sync", limit, Box::pin(service.exec_sync(request))).await
     }
 }
 

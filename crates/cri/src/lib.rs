@@ -13,4 +13,4 @@ pub mod v1 {
     tonic::include_proto!("runtime.v1");
 }
 
-pub use client::{Client, Error, Result, lazy_channel, rpc_error};
+pub use client::{Client, Error, Observer, Result, lazy_channel, rpc_error};

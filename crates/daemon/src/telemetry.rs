@@ -41,10 +41,13 @@ impl Output {
     }
 }
 
+/// A name counts for all targets that begin with it: `kube` would silence the kubelet.
 fn filter(verbosity: u8) -> &'static str {
     match verbosity {
-        0 | 1 => "info,raft=warn,hyper=warn,h2=warn,kube=warn,kube_client=warn,hickory_server=warn",
-        2 | 3 => "debug,raft=info,hyper=info,h2=info,hyper_util=info,rustls=info,tower=info,kube=info",
+        0 | 1 => "info,raft=warn,hyper=warn,h2=warn,kube_client=warn,kube_runtime=warn,hickory_server=warn",
+        2 | 3 => {
+            "debug,raft=info,hyper=info,h2=info,hyper_util=info,rustls=info,tower=info,kube_client=info,kube_runtime=info"
+        }
         4 | 5 => "debug",
         _ => "trace",
     }

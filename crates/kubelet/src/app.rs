@@ -20,7 +20,8 @@ use crate::config::Settings;
 use crate::context::Context;
 use crate::events::Events;
 use crate::images::Images;
-use crate::node::{capacity, evictor, image_gc, kernel, lease, register, shutdown};
+use crate::node::certificates::{self, Role};
+use crate::node::{capacity, evictor, identity, image_gc, kernel, lease, register, shutdown};
 use crate::objects::Objects;
 use crate::plugins::device_plugin;
 use crate::plugins::watcher::Watcher;
@@ -46,10 +47,12 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         kernel::check()?;
     }
     let machine = capacity::machine(&settings)?;
-    let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?;
+    let health = Health::new();
+    let metrics = health.metrics().register(crate::metrics::Metrics::new);
+    let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
     let milli = |name: &str| machine.enforced.get(name).map_or(0, podsync::quantity::milli);
     let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
-    let api = settings.kubeconfig.as_deref().map(|path| client::connect(path, "kubelet")).transpose()?;
+    let api = identity::connect(&settings).await?;
     let recorder = api.clone().map(|api| Recorder::new(api, "kubelet", Some(&settings.node_name)));
     let events = Events::new(recorder);
     let objects = Objects::new(api.clone());
@@ -65,7 +68,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         Informer::builder(services, watcher::Config::default()).start(token.clone())
     });
     let ctx = Arc::new(Context {
-        images: Images::new(cri.clone(), events.clone(), objects.clone(), config.serialize_image_pulls),
+        images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings),
         tokens: Tokens::new(api.clone()),
         node: Default::default(),
         plugins: Default::default(),
@@ -79,19 +82,19 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         cri,
         api,
         events,
+        metrics,
         cgroups,
         objects,
         services,
         machine,
     });
     let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx)?);
-    Ok(App { plugins, ctx, pods: Arc::default(), health: Health::new(), api_listener, health_listener, tls })
+    Ok(App { plugins, ctx, pods: Arc::default(), health, api_listener, health_listener, tls })
 }
 
 impl App {
     pub async fn run(self, token: CancellationToken) {
         let tasks = TaskTracker::new();
-        self.health.live("ping", || Ok(()));
         if let Some(listener) = self.health_listener {
             tasks.spawn(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
         }
@@ -152,6 +155,10 @@ async fn start_plugins(
             while changes.changed().await.is_ok() {
                 ctx.node.report();
                 pods.mark_waiting();
+                pods.all()
+                    .iter()
+                    .filter(|entry| !podsync::devices::needs(&entry.desired().pod).is_empty())
+                    .for_each(|entry| entry.wake());
             }
         },
     );
@@ -188,8 +195,8 @@ fn start_api(
     let name = ctx.settings.node_name.clone();
     let registrar = register::Registrar::new(ctx.clone(), client.clone());
     tasks.spawn(registrar.run(token.clone()));
-    if ctx.settings.config.server_tls_bootstrap {
-        tasks.spawn(token.clone().run_until_cancelled_owned(server::renewal::run(ctx.clone(), client.clone())));
+    for role in [Role::Server, Role::Client].into_iter().filter(|role| role.is_renewed(&ctx.settings)) {
+        tasks.spawn(token.clone().run_until_cancelled_owned(certificates::run(ctx.clone(), client.clone(), role)));
     }
     tasks.spawn(lease::run(ctx.clone(), client.clone(), token.clone()));
     let (watched, waiting) = (Arc::downgrade(ctx), pods.clone());
@@ -201,8 +208,7 @@ fn start_api(
         .start(token.clone());
     let (ctx, pods) = (ctx.clone(), pods.clone());
     let mine = watcher::Config::default().fields(&format!("spec.nodeName={name}"));
-    let trim = |pod: &mut Pod| pod.metadata.managed_fields = None;
-    let informer = Informer::builder(Api::all(client), mine).trim(trim);
+    let informer = Informer::builder(Api::all(client), mine).trim(podsync::pod::take_from_api);
     Some(informer.on_change(move |change| pods.apply(&ctx, change)).start(token.clone()))
 }
 

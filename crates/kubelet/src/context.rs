@@ -26,6 +26,7 @@ pub struct Context {
     /// Absent when the kubelet runs static pods only.
     pub api: Option<kube::Client>,
     pub events: Events,
+    pub metrics: crate::metrics::Metrics,
     pub cgroups: Cgroups,
     pub images: Images,
     pub objects: Objects,
@@ -59,6 +60,13 @@ pub struct Machine {
 
 impl Context {
     pub fn host_ips(&self) -> Vec<String> {
-        self.machine.ips.iter().map(IpAddr::to_string).collect()
+        let node = self.settings.has_cloud.then(|| self.node.get()).flatten();
+        let told = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+        let told: Vec<String> = told.filter(|one| one.type_ == "InternalIP").map(|one| one.address.clone()).collect();
+        if told.is_empty() {
+            self.machine.ips.iter().map(IpAddr::to_string).collect()
+        } else {
+            podsync::status::one_per_family(&told)
+        }
     }
 }

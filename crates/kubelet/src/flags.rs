@@ -10,9 +10,27 @@ pub struct Flags {
     /// Path to a KubeletConfiguration (kubelet.config.k8s.io/v1beta1) in YAML
     #[arg(long)]
     pub config: Option<PathBuf>,
+    /// A directory whose files *.conf are laid over that, in the order of their names
+    #[arg(long)]
+    pub config_dir: Option<PathBuf>,
     /// Path to a kubeconfig; without one the kubelet runs static pods only
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
+    /// With which the node asks for its certificate, if --kubeconfig has none that holds; that file is written then
+    #[arg(long, requires = "kubeconfig")]
+    pub bootstrap_kubeconfig: Option<PathBuf>,
+    /// Where the certificates are kept that the kubelet makes or asks for [default: pki in --root-dir]
+    #[arg(long)]
+    pub cert_dir: Option<PathBuf>,
+    /// `external`: a cloud's controller completes the node
+    #[arg(long, default_value = "", value_parser = ["", "external"])]
+    pub cloud_provider: String,
+    /// A CredentialProviderConfig, or a directory of them: programs that know passwords of registries
+    #[arg(long, requires = "image_credential_provider_bin_dir")]
+    pub image_credential_provider_config: Option<PathBuf>,
+    /// Where those programs are
+    #[arg(long)]
+    pub image_credential_provider_bin_dir: Option<PathBuf>,
     /// The node's name, instead of the host's
     #[arg(long)]
     pub hostname_override: Option<String>,
@@ -28,12 +46,11 @@ pub struct Flags {
     /// Taints to register the node with: key=value:effect, comma separated
     #[arg(long, value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
-    /// Sysctls that pods may set besides the safe ones, comma separated: names, or patterns that end in *
-    #[arg(long, value_delimiter = ',')]
-    pub allowed_unsafe_sysctls: Vec<String>,
-    /// The runtime's socket
-    #[arg(long)]
-    pub container_runtime_endpoint: Option<String>,
+    /// Installers give these two; the runtime knows its sandbox's image, and its own use is not measured
+    #[arg(long, hide = true, alias = "runtime-cgroups")]
+    pub pod_infra_container_image: Option<String>,
+    #[command(flatten)]
+    pub fields: crate::config::Overrides,
     #[command(flatten)]
     pub log: daemon::LogArgs,
 }

@@ -13,6 +13,7 @@ pub mod devices;
 pub mod events;
 pub mod flags;
 pub mod images;
+pub mod metrics;
 pub mod node;
 pub mod objects;
 pub mod plugins;

@@ -11,8 +11,9 @@ const WORKER_THREADS: usize = 2;
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    daemon::telemetry::init(&flags.log);
-    match run(&flags) {
+    let settings = Settings::load(&flags);
+    daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
+    match settings.and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");
@@ -21,12 +22,18 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(flags: &Flags) -> anyhow::Result<()> {
-    let settings = Settings::load(flags)?;
+fn run(settings: Settings) -> anyhow::Result<()> {
+    settings.idle.iter().for_each(|field| tracing::warn!(field, "this field of the configuration has no effect"));
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", settings.config.oom_score_adj.to_string()) {
+        tracing::info!(%error, "cannot set oomScoreAdj");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build()?;
     let ran = runtime.block_on(async {
         let token = daemon::shutdown::token()?;
-        kubelet::app::build(settings, &token).await?.run(token).await;
+        // A node may wait long for its first certificate.
+        if let Some(app) = token.run_until_cancelled(Box::pin(kubelet::app::build(settings, &token))).await {
+            app?.run(token).await;
+        }
         Ok(())
     });
     // A thread may hang on a volume whose server is away.

@@ -73,7 +73,7 @@ impl Objects {
             + Sync
             + 'static,
     {
-        let Some(client) = &self.api else { return Ok(None) };
+        let Some(client) = self.api.as_ref().filter(|_| is_name(&key.name)) else { return Ok(None) };
         let known = table.lock().get(&key).map(|watched| watched.informer.clone());
         // That it has none is an answer, too: a watch tells when there is one, and marks the pods that lack it.
         if let Some(informer) = known.filter(Informer::is_synced) {
@@ -111,6 +111,11 @@ impl Objects {
         sweep(&self.config_maps, |key| used(&(Kind::ConfigMap, key.clone())));
         sweep(&self.secrets, |key| used(&(Kind::Secret, key.clone())));
     }
+}
+
+/// A pod may name anything, which would go into a URL as it is.
+pub fn is_name(text: &str) -> bool {
+    api::names::dns_1123_subdomain(text).is_empty()
 }
 
 fn sweep<K>(table: &Table<K>, used: impl Fn(&Key) -> bool) {

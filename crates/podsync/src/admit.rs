@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use scheduling::taints::{self, Effect};
@@ -24,6 +24,9 @@ pub fn admit<'a>(
     node: Option<&Node>,
     sysctls: &[String],
 ) -> Result<(), Reason> {
+    if pod.spec.as_ref().and_then(|spec| spec.os.as_ref()).is_some_and(|os| os.name != "linux") {
+        return Err(Reason::new("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"));
+    }
     sysctl::admit(pod, sysctls)?;
     fits(pod, running.clone(), allocatable)?;
     let wants = PodInfo::new(pod);
@@ -35,6 +38,31 @@ pub fn admit<'a>(
         return Err(failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
     }
     Ok(())
+}
+
+/// Whom a newcomer must fit beside: those that were taken, and of those that wait with it the older ones, as far as they `fit`.
+pub fn ahead_of<'a>(
+    pod: &Pod,
+    mut taken: Vec<&'a Pod>,
+    mut waiting: Vec<&'a Pod>,
+    fit: impl Fn(&Pod, &[&Pod]) -> bool,
+) -> Vec<&'a Pod> {
+    let turn = |pod: &Pod| (pod.metadata.creation_timestamp.clone(), spec::full_name(pod));
+    waiting.retain(|other| turn(other) < turn(pod));
+    waiting.sort_by_cached_key(|other| turn(other));
+    for other in waiting {
+        taken.extend(fit(other, &taken).then_some(other));
+    }
+    taken
+}
+
+/// Whether a volume's affinity is to this node.
+pub fn reaches(node: &Node, required: &NodeSelector) -> bool {
+    let info = NodeInfo::new(node);
+    required
+        .node_selector_terms
+        .iter()
+        .any(|term| scheduling::selector::NodeTerm::new(term).matches(&info.name, &info.labels))
 }
 
 /// The reason of a pod that has made room for a critical one.
@@ -71,11 +99,12 @@ pub(crate) fn fits<'a>(
     if count + 1 > max_pods {
         return Err(out_of("pods", 1, count, max_pods));
     }
-    for name in COUNTED {
-        let Some(total) = allocatable.get(name).map(quantity::milli) else { continue };
+    let huge = resources::names(pod).into_iter().filter(|name| name.starts_with(resources::HUGE_PAGES));
+    for name in COUNTED.into_iter().filter(|name| allocatable.contains_key(*name)).chain(huge) {
+        let total = allocatable.get(name).map_or(0, quantity::milli);
         let wanted = resources::pod_request_milli(pod, name);
-        let used: i64 = running.clone().map(|p| resources::pod_request_milli(p, name)).sum();
-        if wanted > 0 && used + wanted > total {
+        let used = resources::requested_milli(running.clone(), name);
+        if wanted > 0 && used.saturating_add(wanted) > total {
             // CPU is told in thousandths, the rest in whole units.
             let unit = if name == "cpu" { 1 } else { 1000 };
             return Err(out_of(name, wanted / unit, used / unit, total / unit));
@@ -223,5 +252,35 @@ mod tests {
         let allocatable = [("cpu".to_owned(), Quantity("1".into()))].into();
         assert_eq!(victims(&high, &[&low], &allocatable), [&low]);
         assert!(victims(&low, &[&low], &allocatable).is_empty());
+    }
+
+    #[test]
+    fn another_system_and_pages_that_the_node_lacks() {
+        let reason = |spec| {
+            admit(&crate::testing::pod_of(spec), [].into_iter(), &BTreeMap::new(), None, &[])
+                .expect_err("refused")
+                .reason
+        };
+        assert_eq!(reason(serde_json::json!({"os": {"name": "windows"}})), "PodOSNotSupported");
+        assert_eq!(
+            reason(serde_json::json!({"containers": [{"resources": {"limits": {"hugepages-2Mi": "2Mi"}}}]})),
+            "OutOfhugepages-2Mi"
+        );
+    }
+
+    #[test]
+    fn who_will_be_refused_takes_no_room_however_much_it_asks_for() {
+        let room = BTreeMap::from([("memory".to_owned(), Quantity("3Mi".into()))]);
+        let [a, b, c, d] = [("a", "1Mi"), ("b", "7Ei"), ("c", "1Mi"), ("d", "1Mi")].map(|(name, memory)| {
+            let mut pod = crate::testing::pod_of(
+                serde_json::json!({"containers": [{"resources": {"requests": {"memory": memory}}}]}),
+            );
+            pod.metadata.name = Some(name.into());
+            pod
+        });
+        assert_eq!(
+            ahead_of(&c, Vec::new(), vec![&d, &b, &a], |pod, beside| fits(pod, beside.iter().copied(), &room).is_ok()),
+            [&a]
+        );
     }
 }

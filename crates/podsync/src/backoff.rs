@@ -1,9 +1,11 @@
-//! Doubling back-off per key, forgotten after twice its ceiling of good behaviour.
+//! Doubling back-off per key, forgotten after ten minutes of good behaviour.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+
+const FORGOTTEN: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
@@ -31,10 +33,15 @@ fn add(instant: Timestamp, duration: Duration) -> Timestamp {
 }
 
 impl Backoff {
-    /// A live entry: one whose last trouble is no further back than twice the ceiling.
+    pub fn up_to(ceiling: Duration) -> Backoff {
+        let usual = Backoff::default();
+        Backoff { initial: usual.initial.min(ceiling), ceiling, ..usual }
+    }
+
+    /// A live entry: one whose last trouble is no further back than [`FORGOTTEN`].
     fn entry(&self, key: &str, event: Timestamp) -> Option<&Entry> {
         let entry = self.entries.get(key)?;
-        (event <= add(entry.updated, self.ceiling * 2)).then_some(entry)
+        (event <= add(entry.updated, FORGOTTEN)).then_some(entry)
     }
 
     /// When a retry is due, if it must wait: counted from `event`, the moment of the failure.

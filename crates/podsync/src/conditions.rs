@@ -44,7 +44,10 @@ pub fn all(
         condition(old, "Ready", ready, generation, now),
         condition(old, "ContainersReady", containers, generation, now),
     ];
-    let scheduled = old.iter().find(|c| c.type_ == "PodScheduled").cloned();
+    let scheduled = old
+        .iter()
+        .find(|c| c.type_ == "PodScheduled")
+        .map(|c| PodCondition { observed_generation: generation, ..c.clone() });
     conditions.push(scheduled.unwrap_or_else(|| condition(old, "PodScheduled", Verdict::yes(), generation, now)));
     conditions
 }
@@ -112,6 +115,11 @@ fn find<'a>(statuses: &'a [ContainerStatus], name: &str) -> Option<&'a Container
     statuses.iter().find(|s| s.name == name)
 }
 
+pub(crate) fn was_initialized(pod: &Pod) -> bool {
+    let mut old = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    pod::init_containers(pod).is_empty() || old.any(|c| c.type_ == "Initialized" && c.status == "True")
+}
+
 fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> Verdict {
     let incomplete: Vec<&str> = pod::init_containers(pod)
         .iter()
@@ -122,10 +130,10 @@ fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> Verdict {
         })
         .map(|spec| spec.name.as_str())
         .collect();
-    if phase == Phase::Succeeded && incomplete.is_empty() {
+    if phase == Phase::Succeeded {
         return Verdict { status: true, reason: "PodCompleted", message: String::new() };
     }
-    if incomplete.is_empty() || phase == Phase::Running || phase == Phase::Succeeded {
+    if incomplete.is_empty() || phase == Phase::Running || (phase == Phase::Failed && was_initialized(pod)) {
         return Verdict::yes();
     }
     Verdict::no("ContainersNotInitialized", format!("containers with incomplete status: {}", list(&incomplete)))

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, Volume};
 
 use crate::plan::Reason;
 use crate::victim::EVICTED;
@@ -34,9 +34,13 @@ fn bounded(pod: &Pod) -> impl Iterator<Item = (&Volume, &str, i64)> {
     })
 }
 
+fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    pod::containers(pod).iter().chain(pod::init_containers(pod))
+}
+
 /// Whether there is anything to measure.
 pub fn has_any(pod: &Pod) -> bool {
-    bounded(pod).next().is_some() || pod::containers(pod).iter().any(|c| resources::limit(c, RESOURCE).is_some())
+    bounded(pod).next().is_some() || containers(pod).any(|c| resources::limit(c, RESOURCE).is_some())
 }
 
 /// Why the pod has to end, in upstream's words.
@@ -50,13 +54,13 @@ pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
     }
     let volumes: u64 = on_disk(pod).map(|(volume, _)| of(&usage.volumes, &volume.name)).sum();
     let all = volumes + usage.containers.values().sum::<u64>();
-    let whole = resources::pod_limit_milli(pod, RESOURCE) / 1000;
+    let whole = resources::of_containers(pod, |c| resources::limit(c, RESOURCE).map_or(0, quantity::value));
     if whole > 0 && above(all, whole) {
         let limit = quantity::binary(whole);
         let text = format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. ");
         return Some(Reason::new(EVICTED, text));
     }
-    pod::containers(pod).iter().find_map(|container| {
+    containers(pod).find_map(|container| {
         let limit = resources::limit(container, RESOURCE)?;
         let name = &container.name;
         let text = format!("Container {name} exceeded its local ephemeral storage limit {:?}. ", limit.0);

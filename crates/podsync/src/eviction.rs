@@ -174,6 +174,10 @@ impl Watch {
 }
 
 impl Signal {
+    pub fn name(self) -> &'static str {
+        NAMES.iter().find(|(_, signal)| *signal == self).map_or("", |(name, _)| name)
+    }
+
     fn pressure(self) -> Pressure {
         match self {
             Signal::MemoryAvailable => Pressure::Memory,

@@ -63,9 +63,14 @@ impl Memory {
     /// Notes that `start` is being carried out: its next crash waits longer.
     pub fn record_start(&mut self, start: &Start, now: Timestamp) {
         self.launching.insert(start.name.clone());
-        if let Some(crashed_at) = start.crashed_at {
+        if let Some(crashed_at) = start.crashed_at.filter(|_| !self.lacks_image(&start.name)) {
             self.crashes.next(&start.name, crashed_at, now);
         }
+    }
+
+    /// Its last try did not get as far as a crash.
+    pub fn lacks_image(&self, name: &str) -> bool {
+        !self.pulls.delay(name).is_zero() && self.failures.get(name).is_some_and(is_of_pull)
     }
 
     pub fn record_started(&mut self, name: &str) {
@@ -77,7 +82,7 @@ impl Memory {
     /// A failed pull is tried again after a back-off, any other failure after a short pause.
     pub fn record_failure(&mut self, name: &str, reason: Reason, now: Timestamp) {
         self.launching.remove(name);
-        if matches!(reason.reason.as_str(), "ErrImagePull" | "RegistryUnavailable") {
+        if is_of_pull(&reason) {
             self.pulls.next(name, now, now);
         } else {
             self.retry_at = Some(now + RETRY);
@@ -116,4 +121,8 @@ impl Memory {
         self.stopped.retain(|id| runtime.sandboxes.iter().any(|s| s.id == *id));
         self.displaced.extend(displaced);
     }
+}
+
+fn is_of_pull(failure: &Reason) -> bool {
+    matches!(failure.reason.as_str(), "ErrImagePull" | "RegistryUnavailable")
 }

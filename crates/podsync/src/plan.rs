@@ -239,9 +239,18 @@ fn start(input: &Input, spec: &Spec) -> Start {
     let displaced = latest.and_then(|c| input.memory.displaced.get(&c.id).copied());
     Start {
         name: spec.name.clone(),
-        restart_count: latest.map_or(0, |c| c.restart_count + 1),
+        restart_count: latest.map_or_else(|| reported_runs(input.pod, &spec.name), |c| c.restart_count + 1),
         crashed_at: displaced.unwrap_or_else(|| last_exit(input, &spec.name)),
     }
+}
+
+/// Of a container that the runtime knows no more, or not yet.
+fn reported_runs(pod: &Pod, name: &str) -> u32 {
+    let lists = pod.status.iter().flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+    let said = lists.flatten().flatten().find(|said| said.name == name);
+    let ran =
+        said.filter(|said| said.container_id.is_some() || said.last_state.iter().any(|last| last.terminated.is_some()));
+    ran.map_or(0, |said| said.restart_count.unsigned_abs() + 1)
 }
 
 fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
@@ -261,7 +270,8 @@ fn is_held_back(input: &Input, plan: &mut Plan, start: &Start) -> bool {
     if memory.launching.contains(name) {
         return false;
     }
-    let crash = start.crashed_at.and_then(|at| memory.crashes.until(name, at, input.now));
+    let crash =
+        start.crashed_at.filter(|_| !memory.lacks_image(name)).and_then(|at| memory.crashes.until(name, at, input.now));
     if let Some(until) = crash {
         let (delay, full) = (duration::go(memory.crashes.delay(name)), pod::full_name(input.pod));
         let message = format!("back-off {delay} restarting failed container={name} pod={full}");
@@ -421,7 +431,7 @@ pub(crate) fn is_started(input: &Input, spec: &Spec, container: &Container) -> b
 fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Container) {
     let name = &spec.name;
     let probed = input.probes.get(&container.id).copied().unwrap_or_default();
-    let is_changed = container.hash != pod::container_hash(spec);
+    let is_changed = !pod::has_hash(spec, &container.hash);
     let (probe, message) = if is_changed {
         (None, format!("Container {name} definition changed"))
     } else if probed.startup == Some(Outcome::Failure) {

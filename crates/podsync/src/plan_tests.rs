@@ -423,3 +423,15 @@ fn another_image_is_started_whatever_the_policy() {
     killed.memory.restarting.extend(restarting);
     check(killed, "start a#1");
 }
+
+#[test]
+fn a_count_outlives_its_container_and_a_failed_pull_is_no_crash() {
+    let mut pruned = case(with_policy("Always"));
+    let said = json!({"containerStatuses": [{"name": "a", "restartCount": 2, "containerID": "x"}]});
+    pruned.pod.status = serde_json::from_value(said).ok();
+    check(pruned, "start a#3");
+    let mut changed = case(with_policy("Always")).with(vec![exited("a", 0, 0, 99)]);
+    changed.memory.record_start(&Start { name: "a".into(), restart_count: 1, crashed_at: Some(at(99)) }, at(99));
+    changed.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(99));
+    check(changed, "a: ImagePullBackOff");
+}

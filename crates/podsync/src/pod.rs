@@ -122,13 +122,54 @@ pub fn is_static(pod: &Pod) -> bool {
     source.is_some_and(|source| source == "file")
 }
 
+/// Anybody may annotate a pod as static, and would have it taken for critical.
+pub fn take_from_api(pod: &mut Pod) {
+    pod.metadata.managed_fields = None;
+    if !is_mirror(pod) {
+        pod.metadata.annotations.get_or_insert_default().insert(crate::labels::CONFIG_SOURCE.into(), "api".into());
+    }
+}
+
 pub fn is_mirror(pod: &Pod) -> bool {
     pod.metadata.annotations.as_ref().is_some_and(|a| a.contains_key(crate::labels::CONFIG_MIRROR))
 }
 
-/// FNV-1a over what makes a running container another one: its name and image.
+/// What makes a running container another one: its name and image.
+fn identity(container: &Container) -> String {
+    serde_json::json!({"image": container.image, "name": container.name}).to_string()
+}
+
+/// FNV-1a.
+fn hash(text: &str) -> String {
+    format!("{:x}", text.bytes().fold(0x811c_9dc5u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
+}
+
+/// Of those bytes as Go prints them, so that this kubelet and upstream's leave each other's containers running.
 pub fn container_hash(container: &Container) -> String {
-    let text = serde_json::json!({"name": container.name, "image": container.image}).to_string();
-    let hash = text.bytes().fold(0x811c_9dc5u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    format!("{hash:x}")
+    hash(&format!("([]uint8)[{}]", Vec::from_iter(identity(container).bytes().map(|byte| byte.to_string())).join(" ")))
+}
+
+/// Earlier releases hashed the bytes themselves.
+pub fn has_hash(container: &Container, found: &str) -> bool {
+    found == container_hash(container) || found == hash(&identity(container))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_pod_of_the_api_is_static() {
+        let mut pod = Pod::default();
+        pod.metadata.annotations = Some([(crate::labels::CONFIG_SOURCE.into(), "file".into())].into());
+        take_from_api(&mut pod);
+        assert!(!is_static(&pod));
+    }
+
+    #[test]
+    fn the_hash_is_upstreams() {
+        let container = Container { name: "c".into(), image: Some("busybox:1.36".into()), ..Container::default() };
+        assert_eq!(container_hash(&container), "142437a3");
+        assert!(has_hash(&container, &hash(r#"{"image":"busybox:1.36","name":"c"}"#)) && !has_hash(&container, "0"));
+    }
 }

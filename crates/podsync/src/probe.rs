@@ -57,6 +57,12 @@ pub struct Timing {
 }
 
 impl Timing {
+    /// The age from which a failure may cost a container its life. Upstream's probes keep a beat that begins just before the
+    /// container does, and thresholds have been tuned to that: this is the first beat after the delay.
+    pub fn first_beat(&self) -> Duration {
+        Duration::from_secs((self.initial_delay.as_secs() / self.period.as_secs() + 1) * self.period.as_secs())
+    }
+
     pub fn of(probe: &Probe) -> Timing {
         let number = |value: Option<i32>, default: u32| {
             value.and_then(|v| u32::try_from(v).ok()).filter(|v| *v > 0).unwrap_or(default)

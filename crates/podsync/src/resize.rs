@@ -44,7 +44,7 @@ fn of(spec: &Spec) -> ResourceRequirements {
     spec.resources.clone().unwrap_or_default()
 }
 
-fn given(resources: &ResourceRequirements) -> Limits {
+pub fn given(resources: &ResourceRequirements) -> Limits {
     container_limits(&Spec { resources: Some(resources.clone()), ..Spec::default() })
 }
 
@@ -62,11 +62,11 @@ pub fn due(spec: &Spec, container: &Container) -> Option<Resize> {
 /// Whether the container's policy wants a restart for what changes.
 pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
     let Some(resize) = due(spec, container) else { return false };
-    let before = container.resources.as_ref().map(given).unwrap_or_default();
-    let changes = |name: &str| match name {
-        "memory" => before.memory_bytes != resize.limits.memory_bytes,
-        _ => (before.cpu_shares, before.cpu_quota) != (resize.limits.cpu_shares, resize.limits.cpu_quota),
+    let amounts = |of: &ResourceRequirements, name| {
+        [&of.requests, &of.limits].map(|list| quantity::get(list.as_ref(), name).map(quantity::milli))
     };
+    let changes =
+        |name| container.resources.iter().any(|before| amounts(before, name) != amounts(&resize.resources, name));
     let policies = spec.resize_policy.iter().flatten();
     policies.into_iter().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
 }
@@ -84,21 +84,27 @@ pub fn is_asked(pod: &Pod, runtime: &PodRuntime) -> bool {
     other || spec.containers.iter().chain(spec.init_containers.iter().flatten()).any(|c| differs(c, runtime))
 }
 
-/// The pod with the resources that it has, and why it cannot have those it asks for; `None` when it can.
-pub fn refused<'a>(
-    pod: &Pod,
-    runtime: &PodRuntime,
-    others: impl Iterator<Item = &'a Pod> + Clone,
-    allocatable: &BTreeMap<String, Quantity>,
-) -> Option<(Pod, Reason)> {
+/// The pod with the resources that it has.
+pub fn as_given(pod: &Pod, runtime: &PodRuntime) -> Pod {
     let mut kept = pod.clone();
-    let spec = kept.spec.as_mut()?;
+    let spec = kept.spec.get_or_insert_default();
     spec.resources = pod.status.as_ref().and_then(|s| s.resources.clone());
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         if let Some(given) = runtime.latest(&container.name).and_then(|c| c.resources.clone()) {
             container.resources = Some(given);
         }
     }
+    kept
+}
+
+/// That, and why it cannot have those it asks for; `None` when it can.
+pub fn refused<'a>(
+    pod: &Pod,
+    runtime: &PodRuntime,
+    others: impl Iterator<Item = &'a Pod> + Clone,
+    allocatable: &BTreeMap<String, Quantity>,
+) -> Option<(Pod, Reason)> {
+    let kept = as_given(pod, runtime);
     let grown = |name: &&str| pod_request_milli(pod, name) > pod_request_milli(&kept, name);
     let grown: Vec<&str> = ["cpu", "memory"].into_iter().filter(grown).collect();
     let reason = grown.iter().find_map(|name| {

@@ -9,6 +9,8 @@ use crate::pod::{containers, init_containers, is_sidecar};
 use crate::qos::{self, Qos};
 use crate::quantity;
 
+/// Before the size of a page, in the name of a resource.
+pub const HUGE_PAGES: &str = "hugepages-";
 pub const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
 /// The CFS period in microseconds.
@@ -25,11 +27,11 @@ pub struct Limits {
 }
 
 pub fn cpu_shares(milli_cpu: i64) -> i64 {
-    (milli_cpu * 1024 / 1000).clamp(MIN_SHARES, MAX_SHARES)
+    (milli_cpu.saturating_mul(1024) / 1000).clamp(MIN_SHARES, MAX_SHARES)
 }
 
 fn cpu_quota(milli_cpu: i64) -> i64 {
-    if milli_cpu == 0 { 0 } else { (milli_cpu * CPU_PERIOD / 1000).max(MIN_QUOTA) }
+    if milli_cpu == 0 { 0 } else { (milli_cpu.saturating_mul(CPU_PERIOD) / 1000).max(MIN_QUOTA) }
 }
 
 /// cgroup v2's `cpu.weight` for v1 shares.
@@ -64,7 +66,7 @@ pub fn container_limits(container: &Container) -> Limits {
 /// What the pod says of itself as a whole, where it does (KEP-2837).
 fn whole<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
     let said = pod.spec.as_ref().and_then(|s| s.resources.as_ref());
-    let said = said.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with("hugepages-"));
+    let said = said.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES));
     let of = |list: Option<&'a BTreeMap<String, Quantity>>| quantity::get(list, name);
     (of(said.and_then(|r| r.requests.as_ref())), of(said.and_then(|r| r.limits.as_ref())))
 }
@@ -84,18 +86,18 @@ pub fn inherit(pod: &mut Pod) {
 }
 
 /// The larger of what runs together and of each init stage, in thousandths.
-fn of_containers(pod: &Pod, one: impl Fn(&Container) -> i64) -> i64 {
-    let mut sidecars = 0;
+pub(crate) fn of_containers(pod: &Pod, one: impl Fn(&Container) -> i64) -> i64 {
+    let mut sidecars = 0i64;
     let mut peak = 0;
     for init in init_containers(pod) {
         if is_sidecar(init) {
-            sidecars += one(init);
+            sidecars = sidecars.saturating_add(one(init));
             peak = peak.max(sidecars);
         } else {
-            peak = peak.max(sidecars + one(init));
+            peak = peak.max(sidecars.saturating_add(one(init)));
         }
     }
-    let running: i64 = containers(pod).iter().map(&one).sum::<i64>() + sidecars;
+    let running: i64 = containers(pod).iter().map(&one).fold(sidecars, i64::saturating_add);
     peak.max(running)
 }
 
@@ -106,7 +108,12 @@ fn overhead(pod: &Pod, name: &str) -> i64 {
 /// What the scheduler and the node count for this pod, in thousandths of the resource's unit.
 pub fn pod_request_milli(pod: &Pod, name: &str) -> i64 {
     let containers = || of_containers(pod, |c| asked(c, name).0.map_or(0, quantity::milli));
-    whole(pod, name).0.map_or_else(containers, quantity::milli) + overhead(pod, name)
+    whole(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
+}
+
+/// The same of several. A pod may ask for any amount.
+pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i64 {
+    pods.map(|pod| pod_request_milli(pod, name)).fold(0, i64::saturating_add)
 }
 
 /// What the node gave to a pod that says something of itself as a whole.
@@ -126,9 +133,9 @@ pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
     let of = |c: &Container| asked(c, name).1.map_or(0, quantity::milli);
     let own = whole(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
     match own {
-        Some(limit) => limit + overhead(pod, name),
+        Some(limit) => limit.saturating_add(overhead(pod, name)),
         None if containers(pod).iter().chain(init_containers(pod)).any(|c| of(c) == 0) => 0,
-        None => of_containers(pod, of) + overhead(pod, name),
+        None => of_containers(pod, of).saturating_add(overhead(pod, name)),
     }
 }
 
@@ -165,19 +172,22 @@ fn memory_request(container: &Container) -> i64 {
 fn unclaimed_memory(pod: &Pod) -> i64 {
     let Some(all) = whole(pod, "memory").0.map(quantity::value) else { return 0 };
     let running = || containers(pod).iter().chain(init_containers(pod).iter().filter(|c| is_sidecar(c)));
-    let claimed: i64 = running().map(memory_request).sum();
+    let claimed: i64 = running().map(memory_request).fold(0, i64::saturating_add);
     (all - claimed).max(0) / i64::try_from(running().count()).unwrap_or(1).max(1)
 }
 
 /// Who the kernel kills first when the node is out of memory.
 pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -> i64 {
-    let critical = pod.spec.as_ref().and_then(|s| s.priority).is_some_and(|p| p >= 2_000_000_000);
+    let critical = pod.spec.as_ref().is_some_and(|s| s.priority_class_name.as_deref() == Some("system-node-critical"));
     match qos::class(pod) {
         _ if critical => -997,
         Qos::Guaranteed => -997,
         Qos::BestEffort => 1000,
         Qos::Burstable => {
-            let request = memory_request(container) + unclaimed_memory(pod);
+            // A sidecar does not go before all whom it serves.
+            let serves = init_containers(pod).iter().any(|init| init.name == container.name && is_sidecar(init));
+            let least = containers(pod).iter().filter(|_| serves).map(memory_request).min().unwrap_or(0);
+            let request = memory_request(container).max(least).saturating_add(unclaimed_memory(pod));
             let share = (1000 * i128::from(request)) / i128::from(node_memory_bytes.max(1));
             let score = 1000 - i64::try_from(share).unwrap_or(1000);
             // Never as safe as Guaranteed, never as exposed as BestEffort.
@@ -188,11 +198,44 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -
 
 /// A container's limit as the downward API reports it: the node's allocatable when unlimited.
 pub fn effective_limit(container: &Container, name: &str, allocatable: &BTreeMap<String, Quantity>) -> Quantity {
-    asked(container, name).1.or_else(|| allocatable.get(name)).cloned().unwrap_or_else(|| Quantity("0".into()))
+    limit(container, name)
+        .filter(|limit| quantity::milli(limit) > 0)
+        .or_else(|| allocatable.get(name))
+        .cloned()
+        .unwrap_or_else(|| Quantity("0".into()))
 }
 
 pub fn effective_request(container: &Container, name: &str) -> Quantity {
-    asked(container, name).0.cloned().unwrap_or_else(|| Quantity("0".into()))
+    quantity::get(container.resources.as_ref().and_then(|r| r.requests.as_ref()), name)
+        .cloned()
+        .unwrap_or_else(|| Quantity("0".into()))
+}
+
+/// For each size of page that the node has, as cgroups name it, the bytes that a container may take.
+pub fn huge_page_limits(pod: &Pod, container: &Container, capacity: &BTreeMap<String, Quantity>) -> Vec<(String, u64)> {
+    let of = |name: &String| {
+        let bytes = limit(container, name).or(whole(pod, name).1).map_or(0, quantity::value);
+        Some((name.strip_prefix(HUGE_PAGES)?.replace('i', "B"), bytes.unsigned_abs()))
+    };
+    capacity.keys().filter_map(of).collect()
+}
+
+/// All resources that something of the pod asks for.
+pub fn names(pod: &Pod) -> std::collections::BTreeSet<&str> {
+    let of_containers = containers(pod).iter().chain(init_containers(pod)).map(|container| &container.resources);
+    let all = of_containers.chain(pod.spec.as_ref().map(|spec| &spec.resources)).flatten();
+    all.flat_map(|of| of.requests.iter().chain(&of.limits)).flat_map(BTreeMap::keys).map(String::as_str).collect()
+}
+
+/// In bytes, for a volume on the medium `HugePages` or `HugePages-SIZE`.
+pub fn page_size(pod: &Pod, medium: &str) -> Result<i64, String> {
+    let bytes = |size: &str| quantity::value(&Quantity(size.to_owned()));
+    let asked: Vec<i64> = names(pod).into_iter().filter_map(|name| name.strip_prefix(HUGE_PAGES)).map(bytes).collect();
+    match (medium.strip_prefix("HugePages-").map(bytes), &asked[..]) {
+        (Some(size), _) if asked.contains(&size) => Ok(size),
+        (None, [only]) => Ok(*only),
+        _ => Err(format!("medium {medium}: the pod must ask for huge pages, of one size or of the one that is named")),
+    }
 }
 
 #[cfg(test)]

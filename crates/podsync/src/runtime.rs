@@ -96,6 +96,11 @@ impl PodRuntime {
         (only && newest.ready && (host_network || !newest.ips.is_empty())).then_some(newest)
     }
 
+    /// A container or a sandbox.
+    pub fn has(&self, id: &str) -> bool {
+        self.containers.iter().any(|c| c.id == id) || self.sandboxes.iter().any(|s| s.id == id)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.sandboxes.is_empty() && self.containers.is_empty()
     }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{
     Container as Spec, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting,
-    ContainerStatus, HostIP, Pod, PodIP, PodStatus,
+    ContainerStatus, HostIP, Pod, PodIP, PodStatus, VolumeMount, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -35,7 +35,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     }
     let view = View { input, plan };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
-    let main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
+    let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
+    main.sort_by(|a, b| a.name.cmp(&b.name));
     let mut ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
     ephemeral.iter_mut().for_each(|status| status.ready = false);
     let failed = match input.stage {
@@ -143,7 +144,7 @@ fn overall(
 }
 
 /// The API takes no more; a network plugin may give more.
-fn one_per_family(ips: &[String]) -> Vec<String> {
+pub fn one_per_family(ips: &[String]) -> Vec<String> {
     let other = ips.iter().find(|ip| ip.contains(':') != ips[0].contains(':'));
     ips.first().into_iter().chain(other).cloned().collect()
 }
@@ -182,10 +183,12 @@ impl View<'_> {
     }
 
     fn status(&self, spec: &Spec, old: Option<&ContainerStatus>) -> ContainerStatus {
-        match self.input.runtime.latest(&spec.name) {
+        let status = match self.input.runtime.latest(&spec.name) {
             Some(container) => self.of_instance(spec, container, old),
             None => self.of_none(spec, old),
-        }
+        };
+        let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(mounted).collect());
+        ContainerStatus { volume_mounts, ..status }
     }
 
     /// The runtime knows no instance: never made, or lost.
@@ -196,17 +199,19 @@ impl View<'_> {
         }
         let was_running =
             old.filter(|s| s.state.as_ref().is_some_and(|state| state.running.is_some()) && s.container_id.is_some());
-        let lost = was_running.map(|s| ContainerState {
+        let ending = matches!(self.input.stage, Stage::Terminate { .. });
+        let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
+        let is_too_late = ending && self.plan.finished && is_main && conditions::was_initialized(self.input.pod);
+        let lost = (was_running.is_some() || is_too_late).then(|| ContainerState {
             terminated: Some(ContainerStateTerminated {
                 exit_code: 137,
                 reason: Some("ContainerStatusUnknown".into()),
                 message: Some("The container could not be located when the pod was terminated".into()),
-                container_id: s.container_id.clone(),
+                container_id: was_running.and_then(|s| s.container_id.clone()),
                 ..ContainerStateTerminated::default()
             }),
             ..ContainerState::default()
         });
-        let ending = matches!(self.input.stage, Stage::Terminate { .. });
         let (state, last_state) = match lost {
             Some(lost) if ending => (lost, None),
             lost => (self.waiting(spec), lost.or_else(|| old.and_then(|s| s.last_state.clone()))),
@@ -322,6 +327,20 @@ impl View<'_> {
 
     fn waiting(&self, spec: &Spec) -> ContainerState {
         waiting(self.wait_reason(spec, true).unwrap_or_else(|| self.default_reason()))
+    }
+}
+
+/// Whether `IfPossible` was possible is not known here, and stays unsaid.
+fn mounted(mount: &VolumeMount) -> VolumeMountStatus {
+    let read_only = mount.read_only.filter(|is| *is);
+    let recursive = read_only.map(|_| mount.recursive_read_only.clone().unwrap_or_else(|| "Disabled".into()));
+    let (name, mount_path) = (mount.name.clone(), mount.mount_path.clone());
+    VolumeMountStatus {
+        name,
+        mount_path,
+        read_only,
+        recursive_read_only: recursive.filter(|how| how != "IfPossible"),
+        ..Default::default()
     }
 }
 

@@ -204,3 +204,11 @@ fn a_container_that_is_given_another_image_returns_though_it_is_never_restarted(
     assert_eq!(status["phase"], "Running");
     assert!(status["containerStatuses"][0]["state"]["waiting"].is_object(), "{status}");
 }
+
+#[test]
+fn containers_are_told_by_name_and_none_waits_in_a_pod_that_has_ended() {
+    let mut late = case(json!({"containers": [{"name": "z"}, {"name": "a"}]}), vec![]);
+    late.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "")) };
+    (late.sandbox_ready, late.memory.stopped) = (false, ["sb".into()].into());
+    assert!(words(&late.status()).starts_with("Failed; a=exit 137 z=exit 137;"), "{}", words(&late.status()));
+}

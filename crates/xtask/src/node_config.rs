@@ -125,6 +125,7 @@ containerRuntimeEndpoint: unix://{dir}/containerd/containerd.sock
 cgroupDriver: cgroupfs
 cgroupRoot: /{cgroup}
 podLogsDir: {dir}/pod-logs
+containerLogLinksDir: {dir}/container-logs
 staticPodPath: {dir}/manifests
 failSwapOn: false
 {EVICTION}",

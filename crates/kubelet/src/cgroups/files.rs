@@ -49,6 +49,17 @@ impl Hierarchy {
         leaves_room(&self.dir("memory", path), limit)
     }
 
+    /// The root of the unified hierarchy has no such file: this process's own group tells.
+    pub fn counts_swap(&self) -> bool {
+        if !matches!(self, Self::Unified) {
+            return self.dir("memory", "memory.memsw.limit_in_bytes").exists();
+        }
+        let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        own.lines()
+            .filter_map(|line| line.strip_prefix("0::"))
+            .any(|path| self.dir("", path).join("memory.swap.max").exists())
+    }
+
     pub fn pids(&self, path: &str) -> u64 {
         let text = std::fs::read_to_string(self.dir("pids", path).join("pids.current"));
         text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
@@ -93,7 +104,7 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
     let mut dir = root.to_owned();
     for part in path.split('/').filter(|part| !part.is_empty()) {
         // A controller must be handed down at every level before a child can use it.
-        for controller in ["+cpu", "+memory", "+pids", "+cpuset", "+io"] {
+        for controller in ["+cpu", "+memory", "+pids", "+cpuset", "+io", "+hugetlb"] {
             let _ = std::fs::write(dir.join("cgroup.subtree_control"), controller);
         }
         dir.push(part);

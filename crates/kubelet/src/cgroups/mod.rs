@@ -45,6 +45,8 @@ pub struct Cgroups {
     /// `cgroupRoot`, without a slash at its end.
     root: String,
     per_qos: bool,
+    has_quotas: bool,
+    kills_singly: bool,
     pod_pids: Option<i64>,
     /// Of all pods together.
     allocatable: Limits,
@@ -63,6 +65,8 @@ impl Cgroups {
             cri,
             root: config.cgroup_root.trim_end_matches('/').to_owned(),
             per_qos: config.cgroups_per_qos,
+            has_quotas: config.cpu_cfs_quota,
+            kills_singly: config.single_process_oom_kill,
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
             driver: Mutex::new(config.cgroup_driver),
@@ -85,6 +89,27 @@ impl Cgroups {
         format!("{}/pod{}", self.class(class), podsync::pod::uid(pod))
     }
 
+    fn enforced(&self, limits: Limits) -> Limits {
+        if self.has_quotas { limits } else { Limits { cpu_quota: 0, cpu_period: 0, ..limits } }
+    }
+
+    /// What the runtime is told of a container. It gets no swap, and is killed as a whole where the kernel can do that.
+    pub fn for_runtime(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
+        let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.enforced(limits);
+        let (is_unified, counts_swap) = (matches!(self.hierarchy, Hierarchy::Unified), self.hierarchy.counts_swap());
+        let unified = [("memory.oom.group", "1", !self.kills_singly), ("memory.swap.max", "0", counts_swap)];
+        let unified = unified.into_iter().filter(|(.., is_due)| is_unified && *is_due);
+        cri::v1::LinuxContainerResources {
+            cpu_shares,
+            cpu_quota,
+            cpu_period,
+            memory_limit_in_bytes: memory_bytes,
+            memory_swap_limit_in_bytes: if counts_swap { memory_bytes } else { 0 },
+            unified: unified.map(|(file, value, _)| (file.to_owned(), value.to_owned())).collect(),
+            ..Default::default()
+        }
+    }
+
     /// The path a sandbox is told as its parent.
     pub fn parent(&self, pod: &Pod) -> String {
         self.driver.lock().path(&if self.per_qos { self.of(pod) } else { self.root.clone() })
@@ -99,7 +124,7 @@ impl Cgroups {
     /// It counts from the next [`Cgroups::settle`] on.
     pub fn weigh(&self, pods: &[Arc<Pod>]) {
         let burstable = pods.iter().filter(|pod| qos::class(pod) == Qos::Burstable);
-        let shares = resources::cpu_shares(burstable.map(|pod| resources::pod_request_milli(pod, "cpu")).sum());
+        let shares = resources::cpu_shares(resources::requested_milli(burstable.map(AsRef::as_ref), "cpu"));
         self.burstable_shares.store(shares, Ordering::Relaxed);
     }
 
@@ -141,7 +166,7 @@ impl Cgroups {
     /// Or changes its limits.
     pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
         self.settle().await?;
-        let (group, limits) = (self.of(pod), resources::pod_limits(pod));
+        let (group, limits) = (self.of(pod), self.enforced(resources::pod_limits(pod)));
         // systemd does not tell when the kernel refuses.
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
             self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;

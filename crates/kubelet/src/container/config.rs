@@ -37,7 +37,7 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
     let expand = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| environment.expand(text)).collect();
     let (command, args) = (expand(&container.command), expand(&container.args));
     let mounts = mounts(ctx, wanted, &environment).await?;
-    let limits = resources::container_limits(container);
+    let huge = resources::huge_page_limits(pod, container, &ctx.machine.capacity);
     let mut config = ContainerConfig {
         metadata: Some(ContainerMetadata { name: container.name.clone(), attempt: wanted.restart_count }),
         image: Some(ImageSpec {
@@ -57,12 +57,12 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
         tty: container.tty == Some(true),
         linux: Some(LinuxContainerConfig {
             resources: Some(LinuxContainerResources {
-                cpu_shares: limits.cpu_shares,
-                cpu_quota: limits.cpu_quota,
-                cpu_period: limits.cpu_period,
-                memory_limit_in_bytes: limits.memory_bytes,
+                hugepage_limits: huge
+                    .into_iter()
+                    .map(|(page_size, limit)| cri::v1::HugepageLimit { page_size, limit })
+                    .collect(),
                 oom_score_adj: resources::oom_score_adj(pod, container, ctx.machine.memory_bytes),
-                ..LinuxContainerResources::default()
+                ..ctx.cgroups.for_runtime(resources::container_limits(container))
             }),
             security_context: Some(security::container(
                 pod,

@@ -67,7 +67,9 @@ pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> DnsConfig
         for option in extra.options.unwrap_or_default() {
             let Some(name) = option.name else { continue };
             dns.options.retain(|old| old.split(':').next() != Some(name.as_str()));
-            dns.options.push(option.value.map_or(name.clone(), |value| format!("{name}:{value}")));
+            dns.options.push(
+                option.value.filter(|value| !value.is_empty()).map_or(name.clone(), |value| format!("{name}:{value}")),
+            );
         }
     }
     dns.servers.truncate(MAX_NAMESERVERS);

@@ -22,8 +22,19 @@ fn subscript<'a>(path: &'a str, field: &str) -> Option<&'a str> {
 
 /// One `key="value"` line each, values quoted as Go does.
 fn lines(map: Option<&BTreeMap<String, String>>) -> String {
-    let quoted = |(key, value): (&String, &String)| format!("{key}={value:?}");
+    let quoted =
+        |(key, value): (&String, &String)| format!("{key}=\"{}\"", value.chars().map(escaped).collect::<String>());
     map.into_iter().flatten().map(quoted).collect::<Vec<_>>().join("\n")
+}
+
+fn escaped(c: char) -> String {
+    match c {
+        '"' | '\\' => format!("\\{c}"),
+        '\x07'..='\r' => format!("\\{}", char::from(b"abtnvfr"[c as usize - 7])),
+        _ if c.is_ascii_control() => format!("\\x{:02x}", c as u32),
+        _ if c.is_control() || (c.is_whitespace() && c != ' ') => format!("\\u{:04x}", c as u32),
+        _ => c.into(),
+    }
 }
 
 pub fn field(pod: &Pod, path: &str, facts: &Facts) -> Result<String, String> {
@@ -97,5 +108,10 @@ mod tests {
             resource(&pod, "c", &selector, &facts).expect("a value")
         };
         assert_eq!((limit("1Mi").as_str(), limit("0").as_str()), ("64", "67108864"));
+    }
+
+    #[test]
+    fn values_are_quoted_so_that_go_reads_them() {
+        assert_eq!(lines(Some(&[("k".into(), "\x1b\n\"'e\u{301}".into())].into())), "k=\"\\x1b\\n\\\"'e\u{301}\"");
     }
 }

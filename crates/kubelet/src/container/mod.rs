@@ -7,6 +7,7 @@ pub mod env;
 mod env_file;
 pub mod hosts;
 pub mod isolation;
+pub mod log_links;
 pub mod sandbox;
 pub mod security;
 pub mod services;

@@ -74,15 +74,29 @@ fn linux(ctx: &Context, pod: &Pod) -> LinuxPodSandboxConfig {
     }
 }
 
+fn hostname(ctx: &Context, pod: &Pod) -> String {
+    let (name, domain) = hosts::hostname(pod, &ctx.settings.config.cluster_domain);
+    let as_fqdn = pod.spec.as_ref().and_then(|s| s.set_hostname_as_fqdn) == Some(true);
+    match domain.filter(|_| as_fqdn) {
+        _ if spec::host_network(pod) => String::new(),
+        Some(domain) => format!("{name}.{domain}"),
+        None => name,
+    }
+}
+
+/// The kernel would only say that it is invalid.
+pub fn check_hostname(ctx: &Context, pod: &Pod) -> Result<(), String> {
+    match hostname(ctx, pod) {
+        name if name.len() > 64 => {
+            Err(format!("FQDN {name} is too long (64 characters is the max, {} characters requested)", name.len()))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub fn config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
     let settings = &ctx.settings.config;
     let resolv = std::fs::read_to_string(&settings.resolv_conf).unwrap_or_default();
-    let (name, domain) = hosts::hostname(pod, &settings.cluster_domain);
-    let as_fqdn = pod.spec.as_ref().and_then(|s| s.set_hostname_as_fqdn) == Some(true);
-    let hostname = match domain.filter(|_| as_fqdn) {
-        Some(domain) => format!("{name}.{domain}"),
-        None => name,
-    };
     PodSandboxConfig {
         metadata: Some(PodSandboxMetadata {
             name: spec::name(pod).into(),
@@ -90,7 +104,7 @@ pub fn config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
             namespace: spec::namespace(pod).into(),
             attempt,
         }),
-        hostname: if spec::host_network(pod) { String::new() } else { hostname },
+        hostname: hostname(ctx, pod),
         log_directory: log_dir(ctx, pod).to_string_lossy().into_owned(),
         dns_config: Some(dns::config(pod, settings, &resolv)),
         port_mappings: ports(pod),

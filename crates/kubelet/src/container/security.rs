@@ -142,7 +142,7 @@ pub fn container(
 ) -> LinuxContainerSecurityContext {
     let (own, all) = (container.security_context.clone().unwrap_or_default(), pod_context(pod));
     let user = own.run_as_user.or(all.run_as_user);
-    let (uid, username) = match user.or(image.uid) {
+    let (uid, username) = match user.or(image.uid).or(image.username.is_empty().then_some(0)) {
         Some(uid) => (id(Some(uid)), String::new()),
         None => (None, image.username.clone()),
     };

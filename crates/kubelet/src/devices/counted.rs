@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cri::v1::{CdiDevice, ContainerConfig, Device, KeyValue, Mount};
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, ResourceHealth, ResourceStatus};
 use podsync::devices::{Need, choose, needs};
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,25 @@ impl Record for Grants {
 fn granted(ctx: &Context, pod: &Pod) -> Option<Vec<Grant>> {
     let grants: Grants = records::read(&ctx.settings.pod_dir(spec::uid(pod)), NAME)?;
     (grants.boot == *BOOT).then_some(grants.all)
+}
+
+/// Adds to each container's status what the plugins say of its devices (KEP-4680).
+pub fn tell_health(ctx: &Context, pod: &Pod, status: &mut PodStatus) {
+    let grants = if needs(pod).is_empty() { None } else { granted(ctx, pod) };
+    let told = |grant: &Grant| {
+        let known =
+            ctx.plugins.devices.get(&grant.resource).filter(|resource| resource.plugin.is_some()).unwrap_or_default();
+        let one = |id: &String| {
+            let health =
+                known.devices.get(id).map_or("Unknown", |is_well| if *is_well { "Healthy" } else { "Unhealthy" });
+            ResourceHealth { resource_id: id.clone(), health: Some(health.into()), ..Default::default() }
+        };
+        ResourceStatus { name: grant.resource.clone(), resources: Some(grant.ids.iter().map(one).collect()) }
+    };
+    for container in status.container_statuses.iter_mut().chain(&mut status.init_container_statuses).flatten() {
+        let own = Vec::from_iter(grants.iter().flatten().filter(|grant| grant.container == container.name).map(told));
+        container.allocated_resources_status = Some(own).filter(|own| !own.is_empty());
+    }
 }
 
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::NodeSystemInfo;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::Signal;
 use podsync::quantity;
+use podsync::resources::HUGE_PAGES;
 
 use crate::config::Settings;
 use crate::context::Machine;
@@ -28,21 +29,28 @@ fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
 }
 
 pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
-    let cpus = std::thread::available_parallelism().context("cannot count the CPUs")?.get();
+    // Not those that this process may use: it is often kept to a few.
+    let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
+    ensure!(cpus > 0, "cannot count the CPUs");
+    let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
     let memory_bytes = memory_bytes()?;
-    let capacity: List = [
+    let mut capacity: List = [
         ("cpu", quantity::from_milli(i64::try_from(cpus).unwrap_or(i64::MAX) * 1000)),
         ("memory", quantity::from_bytes(memory_bytes)),
         ("ephemeral-storage", quantity::from_bytes(disk_bytes(settings)?)),
-        ("pods", Quantity(settings.config.max_pods.to_string())),
-        ("hugepages-1Gi", Quantity("0".into())),
-        ("hugepages-2Mi", Quantity("0".into())),
+        ("pods", Quantity(by_cores.min(settings.config.max_pods as usize).to_string())),
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into();
+    capacity.extend(huge_pages());
+    capacity.retain(|name, _| name != "ephemeral-storage" || settings.config.local_storage_capacity_isolation);
     let enforced = enforced(&capacity, settings)?;
     let allocatable = allocatable(&enforced, &capacity, settings)?;
-    let ips = if settings.node_ips.is_empty() { vec![default_ip()?] } else { settings.node_ips.clone() };
+    let ips = match settings.node_ips[..] {
+        [] => vec![default_ip(false).or_else(|_| default_ip(true))?],
+        [any] if any.is_unspecified() => vec![default_ip(any.is_ipv6())?],
+        _ => settings.node_ips.clone(),
+    };
     Ok(Machine { ips, capacity, enforced, allocatable, memory_bytes })
 }
 
@@ -69,7 +77,10 @@ fn allocatable(enforced: &List, capacity: &List, settings: &Settings) -> anyhow:
         let whole = capacity.get(name).map_or(0, |total| quantity::value(total).unsigned_abs());
         i64::try_from(settings.eviction.kept(signal, whole)).unwrap_or(i64::MAX).saturating_mul(1000)
     };
-    less(enforced, kept, "kubeReserved, systemReserved and evictionHard")
+    let huge: i64 =
+        capacity.iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)).map(|(_, all)| quantity::milli(all)).sum();
+    let kept = |name: &str| kept(name).saturating_add(if name == "memory" { huge } else { 0 });
+    less(enforced, kept, "kubeReserved, systemReserved, evictionHard and huge pages")
 }
 
 fn less(list: &List, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<List> {
@@ -88,11 +99,17 @@ fn less(list: &List, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<
     Ok(left)
 }
 
-/// The address the default route would leave from; connecting a datagram socket sends nothing.
-fn default_ip() -> anyhow::Result<IpAddr> {
-    let socket = std::net::UdpSocket::bind("0.0.0.0:0")?;
-    let routed = socket.connect("192.0.2.1:9").and_then(|()| socket.local_addr());
-    Ok(routed.context("cannot find the node's address: set --node-ip")?.ip())
+fn default_ip(is_ipv6: bool) -> anyhow::Result<IpAddr> {
+    daemon::flags::own_address(is_ipv6, None).context("cannot find the node's address: set --node-ip")
+}
+
+/// Of each size that the kernel has, the bytes that are set aside.
+fn huge_pages() -> impl Iterator<Item = (String, Quantity)> {
+    std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten().filter_map(|size| {
+        let kib: i64 = size.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
+        let pages: i64 = first_line(size.path().join("nr_hugepages").to_str()?).parse().ok()?;
+        Some((format!("{HUGE_PAGES}{}", quantity::binary(kib << 10)), quantity::from_bytes(pages * (kib << 10))))
+    })
 }
 
 fn first_line(path: &str) -> String {

@@ -34,7 +34,9 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
             if !pods.sources_are_ready() {
                 continue;
             }
-            hold_to_limits(&ctx, &pods).await;
+            if ctx.settings.config.local_storage_capacity_isolation {
+                hold_to_limits(&ctx, &pods).await;
+            }
             if let (_, Some(crossed)) = pressure::look(&ctx).await {
                 relieve(&ctx, &pods, crossed).await;
             }
@@ -60,6 +62,9 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
             volumes: sizes_in(ctx.settings.pod_dir(uid).join("volumes/kubernetes.io~empty-dir")).await,
             containers: sizes_in(sandbox::log_dir(ctx, &pod)).await,
         };
+        // No container has such a name: it counts for the pod alone.
+        let hosts = ctx.settings.pod_dir(uid).join("etc-hosts").metadata();
+        usage.containers.insert("/etc/hosts".to_owned(), hosts.map_or(0, |found| found.len()));
         for container in stats.get(uid).into_iter().flat_map(|usage| &usage.containers) {
             *usage.containers.entry(container.name.clone()).or_default() += container.disk;
         }
@@ -97,6 +102,7 @@ async fn evict(ctx: &Context, pods: &Pods, crossed: &Crossed, pod: &Pod, usage: 
     let most = ctx.settings.config.eviction_max_pod_grace_period;
     let grace = if crossed.soft { spec::grace_period(pod).min(most).max(0) } else { HARD_GRACE_SECONDS };
     ctx.events.pod(pod, Type::Warning, &reason.reason, &reason.message);
+    ctx.metrics.evicted(crossed.signal.name());
     entry.evict(reason, grace);
     let ended = async {
         while pods.get(&entry.uid).is_some_and(|entry| entry.view().runtime.any_running()) {

@@ -10,7 +10,7 @@ use cri::v1::{
 };
 use daemon::CancellationToken;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeSpec, ObjectReference};
+use k8s_openapi::api::core::v1::{Node, NodeSpec, ObjectReference, Taint};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
 
@@ -20,6 +20,8 @@ use crate::node::status::{self, Observed};
 use crate::node::{capacity, pressure};
 
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
+const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 const RETRY: Duration = Duration::from_secs(1);
 /// While the node is not Ready its status is looked at more often.
 const UNREADY: Duration = Duration::from_millis(500);
@@ -102,7 +104,9 @@ impl Registrar {
             seen.not_ready.push("node is shutting down".to_owned());
         }
         let port = self.ctx.settings.config.port;
-        let new = status::build(&self.ctx.machine, &name, port, Some(&node), &seen, Timestamp::now());
+        let mut new = status::build(&self.ctx.machine, &name, port, Some(&node), &seen, Timestamp::now());
+        let has_some = node.status.iter().flat_map(|status| &status.addresses).any(|all| !all.is_empty());
+        new.addresses.take_if(|_| self.ctx.settings.has_cloud && has_some);
         let ready = seen.runtime_version.is_some() && seen.not_ready.is_empty();
         let old = node.status.clone().unwrap_or_default();
         let due = self.reported.is_none_or(|at| at.elapsed() >= self.ctx.settings.config.node_status_report_frequency);
@@ -112,6 +116,7 @@ impl Registrar {
             self.ctx.node.learn(current.clone());
             self.reported = Some(Instant::now());
             status::pressure_events(&old, &new).into_iter().for_each(|reason| self.tell(&name, reason));
+            self.tell_reboot(&name, &old);
         }
         self.tell_schedulable(&name, &current);
         if ready != self.was_ready {
@@ -138,6 +143,18 @@ impl Registrar {
         self.ctx.events.node(&node_reference(name), Type::Normal, reason, &text);
     }
 
+    fn tell_reboot(&self, name: &str, old: &k8s_openapi::api::core::v1::NodeStatus) {
+        let boot = crate::records::BOOT.trim();
+        if old.node_info.as_ref().is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != boot) {
+            self.ctx.events.node(
+                &node_reference(name),
+                Type::Warning,
+                "Rebooted",
+                &format!("Node {name} has been rebooted, boot id: {boot}"),
+            );
+        }
+    }
+
     fn tell_schedulable(&mut self, name: &str, node: &Node) {
         let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default();
         if std::mem::replace(&mut self.was_cordoned, cordoned) != cordoned {
@@ -151,7 +168,7 @@ impl Registrar {
     }
 
     fn labels(&self) -> BTreeMap<String, String> {
-        let mut labels = self.ctx.settings.node_labels.clone();
+        let mut labels = BTreeMap::new();
         for prefix in ["kubernetes.io", "beta.kubernetes.io"] {
             labels.insert(format!("{prefix}/os"), "linux".into());
             labels.insert(format!("{prefix}/arch"), capacity::architecture().into());
@@ -160,13 +177,35 @@ impl Registrar {
         labels
     }
 
+    fn annotations(&self) -> BTreeMap<String, String> {
+        let is_provided =
+            self.ctx.settings.has_cloud && self.ctx.settings.node_ips.iter().any(|ip| !ip.is_unspecified());
+        let provided = Vec::from_iter(self.ctx.machine.ips.iter().map(ToString::to_string)).join(",");
+        [(ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned())]
+            .into_iter()
+            .chain(is_provided.then(|| (PROVIDED_IP.to_owned(), provided)))
+            .collect()
+    }
+
+    fn taints(&self) -> Vec<Taint> {
+        let waits = Taint {
+            key: UNINITIALIZED.into(),
+            value: Some("true".into()),
+            effect: "NoSchedule".into(),
+            time_added: None,
+        };
+        let given = &self.ctx.settings.taints;
+        let is_due = self.ctx.settings.has_cloud && given.iter().all(|taint| taint.key != UNINITIALIZED);
+        given.iter().cloned().chain(is_due.then_some(waits)).collect()
+    }
+
     async fn create(&self) -> kube::Result<Node> {
         let mut node = Node::default();
         node.metadata.name = Some(self.ctx.settings.node_name.clone());
-        node.metadata.labels = Some(self.labels());
-        node.metadata.annotations = Some([(ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned())].into());
+        node.metadata.labels = Some(self.labels().into_iter().chain(self.ctx.settings.node_labels.clone()).collect());
+        node.metadata.annotations = Some(self.annotations());
         node.spec = Some(NodeSpec {
-            taints: Some(self.ctx.settings.taints.clone()).filter(|t| !t.is_empty()),
+            taints: Some(self.taints()).filter(|t| !t.is_empty()),
             provider_id: self.ctx.settings.config.provider_id.clone(),
             ..NodeSpec::default()
         });
@@ -180,16 +219,19 @@ impl Registrar {
         Ok(node)
     }
 
-    /// A node object that was here before: our labels may have changed.
+    /// A node object that was here before: our labels may have changed. Those of `--node-labels` are the administrator's by now.
     async fn reconcile(&self, node: Node) -> kube::Result<Node> {
-        let labels = self.labels();
-        let old = node.metadata.labels.clone().unwrap_or_default();
-        let is_said = node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ATTACHED_BY_CONTROLLER));
-        if is_said && labels.iter().all(|(key, value)| old.get(key) == Some(value)) {
+        let (mut labels, annotations) = (self.labels(), self.annotations());
+        labels.retain(|key, _| !self.ctx.settings.node_labels.contains_key(key));
+        let has = |old: &Option<BTreeMap<String, String>>, (key, value)| {
+            old.as_ref().and_then(|old| old.get::<String>(key)) == Some(value)
+        };
+        if labels.iter().all(|one| has(&node.metadata.labels, one))
+            && annotations.iter().all(|one| has(&node.metadata.annotations, one))
+        {
             return Ok(node);
         }
-        let patch =
-            Patch::Merge(json!({"metadata": {"labels": labels, "annotations": {ATTACHED_BY_CONTROLLER: "true"}}}));
+        let patch = Patch::Merge(json!({"metadata": {"labels": labels, "annotations": annotations}}));
         self.api.patch(&self.ctx.settings.node_name, &PatchParams::default(), &patch).await
     }
 
@@ -247,6 +289,8 @@ impl Registrar {
         seen.not_ready.extend(self.ctx.cgroups.trouble().await);
         let images = self.ctx.cri.list_images(ListImagesRequest::default()).await;
         seen.images = images.map(|list| list.images).unwrap_or_default();
+        seen.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
+        seen.images.truncate(usize::try_from(self.ctx.settings.config.node_status_max_images).unwrap_or(usize::MAX));
         seen
     }
 }
@@ -264,7 +308,7 @@ fn not_ready(conditions: &[cri::v1::RuntimeCondition]) -> Vec<String> {
 fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi::api::core::v1::NodeStatus) -> bool {
     let mut base = new.clone();
     base.conditions.clone_from(&old.conditions);
-    base.addresses.clone_from(&old.addresses);
+    base.addresses = base.addresses.and(Some(old.addresses.clone().unwrap_or_default()));
     for (base, old) in [(&mut base.capacity, &old.capacity), (&mut base.allocatable, &old.allocatable)] {
         for (name, amount) in base.iter_mut().flatten() {
             // The server writes amounts in its own way: 1000 is 1k.
@@ -275,7 +319,7 @@ fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi:
         }
     }
     base.volumes_in_use = Some(old.volumes_in_use.clone().unwrap_or_default());
-    base.images.clone_from(&old.images);
+    base.images = Some(old.images.clone().unwrap_or_default());
     base.node_info.clone_from(&old.node_info);
     status::differs(&base, new)
 }

@@ -16,8 +16,6 @@ use podsync::eviction::Pressure;
 use crate::context::Machine;
 use crate::node::capacity;
 
-/// Upstream's `nodeStatusMaxImages`.
-const MAX_IMAGES: usize = 50;
 /// Names reported per image.
 const MAX_NAMES: usize = 5;
 /// Sorted. The API server refuses changes of pods that need any other.
@@ -31,6 +29,7 @@ pub struct Observed {
     pub runtime_version: Option<String>,
     /// Why the runtime, or its network, is not ready.
     pub not_ready: Vec<String>,
+    /// The largest.
     pub images: Vec<cri::v1::Image>,
     pub pressures: Vec<Pressure>,
     /// By resource: how many devices its plugin has, and how many of them are healthy.
@@ -110,17 +109,12 @@ fn address(type_: &str, address: &str) -> NodeAddress {
     NodeAddress { type_: type_.into(), address: address.into() }
 }
 
-/// Largest first, bounded, as upstream.
 fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
-    let mut sorted: Vec<&cri::v1::Image> = all.iter().collect();
-    sorted.sort_by_key(|image| std::cmp::Reverse(image.size));
     let names = |image: &cri::v1::Image| {
         let both = image.repo_digests.iter().chain(&image.repo_tags);
         both.take(MAX_NAMES).cloned().collect::<Vec<_>>()
     };
-    sorted
-        .into_iter()
-        .take(MAX_IMAGES)
+    all.iter()
         .map(|image| ContainerImage { names: Some(names(image)), size_bytes: i64::try_from(image.size).ok() })
         .collect()
 }

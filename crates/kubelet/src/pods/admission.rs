@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
-use podsync::admit::{PREEMPTING, admit, victims};
+use podsync::admit::{PREEMPTING, admit, ahead_of, victims};
 use podsync::{PodRuntime, Reason, pod as spec};
 
 use crate::context::Context;
@@ -16,17 +16,27 @@ use crate::pods::{Entry, Pods, housekeeping};
 pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> Result<Vec<Arc<Entry>>, Reason> {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     let over = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
-    if over || !runtime.sandboxes.is_empty() {
-        return Ok(Vec::new());
-    }
-    if spec::is_static(pod)
+    let is_new = !over && runtime.sandboxes.is_empty();
+    if is_new
+        && spec::is_static(pod)
         && let Err(error) = housekeeping::end_predecessors(ctx, pods, pod).await
     {
         tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
     }
+    let _one_at_a_time = pods.admitting.lock();
+    let verdict = if is_new { decide(ctx, pods, pod) } else { Ok(Vec::new()) };
+    pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
+    verdict
+}
+
+fn decide(ctx: &Context, pods: &Pods, pod: &Pod) -> Result<Vec<Arc<Entry>>, Reason> {
     let (others, node) = (pods.staying_beside(pod), ctx.node.get());
     let (allocatable, sysctls) = (&ctx.machine.allocatable, &ctx.settings.config.allowed_unsafe_sysctls);
-    let others = Vec::from_iter(others.iter().map(AsRef::as_ref));
+    let [taken, waiting] = others.each_ref().map(|all| Vec::from_iter(all.iter().map(AsRef::as_ref)));
+    let others = ahead_of(pod, taken, waiting, |other, beside| {
+        admit(other, beside.iter().copied(), allocatable, node.as_deref(), sysctls).is_ok()
+            || !victims(other, beside, allocatable).is_empty()
+    });
     let victims = victims(pod, &others, allocatable);
     let staying =
         others.iter().copied().filter(|other| victims.iter().all(|victim| spec::uid(victim) != spec::uid(other)));

@@ -53,6 +53,8 @@ pub struct Entry {
     /// Where its volumes are, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
     pub measured: Measurements,
+    /// Whether the node has taken it; `None` until that is decided.
+    pub is_admitted: Mutex<Option<bool>>,
     /// Why the node ends the pod, and how many seconds it has for that.
     eviction: Mutex<Option<(Reason, i64)>>,
     /// Pods that are to have its room, by their uids.
@@ -66,6 +68,7 @@ impl Entry {
         let view = View { status: pod.status.clone(), ..View::default() };
         Entry {
             uid: podsync::pod::uid(&pod).to_owned(),
+            is_admitted: Mutex::new(pod.status.as_ref().and_then(|said| said.start_time.as_ref()).map(|_| true)),
             desired: Mutex::new(Desired { pod, removed: false, mirror: None }),
             probes,
             probed: Mutex::default(),
@@ -121,6 +124,17 @@ impl Entry {
     pub fn holds_up(&self, heir: &Arc<Entry>) -> bool {
         self.heirs.lock().insert(heir.uid.clone(), Arc::downgrade(heir));
         self.view.lock().runtime.any_running()
+    }
+
+    /// [`Entry::pod`] by the room that it takes: what it has asked for in vain does not count.
+    pub fn sized(&self) -> Pod {
+        let pod = self.pod();
+        let waits = pod
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten())
+            .any(|c| c.type_ == "PodResizePending");
+        if waits { podsync::resize::as_given(&pod, &self.view.lock().runtime) } else { pod }
     }
 
     /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.

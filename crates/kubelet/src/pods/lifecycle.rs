@@ -28,7 +28,8 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
     tokio::select! {
         () = token.cancelled() => {}
         () = follow_events(ctx.clone(), pods.clone()) => {}
-        () = relist(ctx, pods) => {}
+        () = relist(ctx.clone(), pods.clone()) => {}
+        () = rotate::run(&ctx, &pods) => {}
     }
 }
 
@@ -60,19 +61,25 @@ async fn settle(ctx: Arc<Context>, pods: Arc<Pods>, event: Event) {
             Some((uid, true)) => return pods.wake(&uid),
             Some((uid, false)) if matches!(event, Event::OutOfMemory { .. }) => return pods.wake(&uid),
             Some(_) => tokio::time::sleep(pause).await,
-            None => return,
+            // Somebody has removed it.
+            None => {
+                return pods.all().iter().filter(|entry| entry.view().runtime.has(id)).for_each(|entry| entry.wake());
+            }
         }
         pause *= 2;
     }
     pods.wake_all();
 }
 
-/// The pod's uid and whether CRI reports the container or sandbox as ended.
+/// The pod's uid and whether CRI reports the container or sandbox as ended. One that is quick ends while it counts as created.
 async fn ended(ctx: &Context, id: &str) -> Option<(String, bool)> {
     let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
     if let Ok(answer) = ctx.cri.container_status(request).await {
         let status = answer.status?;
-        return Some((uid_of(&status.labels)?, status.state() != ContainerState::ContainerRunning));
+        return Some((
+            uid_of(&status.labels)?,
+            !matches!(status.state(), ContainerState::ContainerRunning | ContainerState::ContainerCreated),
+        ));
     }
     let request = PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
     let status = ctx.cri.pod_sandbox_status(request).await.ok()?.status?;
@@ -83,7 +90,10 @@ async fn relist(ctx: Arc<Context>, pods: Arc<Pods>) {
     let mut last = Snapshot::new();
     loop {
         tokio::time::sleep(RELIST).await;
-        let Ok(now) = snapshot(&ctx).await else { continue };
+        let began = std::time::Instant::now();
+        let now = snapshot(&ctx).await;
+        ctx.metrics.relists.observe(began.elapsed().as_secs_f64());
+        let Ok(now) = now else { continue };
         for (uid, state) in &now {
             if last.get(uid) != Some(state) {
                 pods.wake(uid);
@@ -93,7 +103,6 @@ async fn relist(ctx: Arc<Context>, pods: Arc<Pods>) {
             pods.wake(uid);
         }
         housekeeping::sweep(&ctx, &pods, now.keys()).await;
-        rotate::sweep(&ctx, &pods).await;
         volumes::claim::sweep(&ctx).await;
         crate::devices::cpus::confine(&ctx).await;
         ctx.cgroups.weigh(&pods.active_except(""));

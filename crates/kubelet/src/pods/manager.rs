@@ -33,6 +33,8 @@ pub struct Pods {
     table: Mutex<Table>,
     /// Held while static pods are started.
     starting: Mutex<()>,
+    /// Held while one is admitted or refused.
+    pub(super) admitting: Mutex<()>,
     /// Every source has said once which pods there are.
     sources_ready: AtomicBool,
 }
@@ -169,18 +171,15 @@ impl Pods {
 
     /// Pods that take up room on the node, but for one.
     pub fn active_except(&self, uid: &str) -> Vec<Arc<Pod>> {
-        self.active(|entry| entry.uid != uid)
+        self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
     }
 
     /// Those that a newcomer must fit beside. One that was deleted by force is still being stopped, but the scheduler has
     /// given its room away, and a pod that is refused has failed for good.
-    /// Of static pods that come together the first by name is taken: else each would be refused for the other.
-    pub fn staying_beside(&self, pod: &Pod) -> Vec<Arc<Pod>> {
-        self.active(|entry| {
-            let other = entry.desired();
-            let is_later = spec::is_static(pod) && spec::is_static(&other.pod) && key(&other.pod) > key(pod);
-            entry.uid != spec::uid(pod) && !other.removed && (!is_later || entry.view().runtime.any_running())
-        })
+    /// First those that were admitted, then those that are yet to be.
+    pub fn staying_beside(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
+        let stays = |entry: &Entry| entry.uid != spec::uid(pod) && !entry.desired().removed;
+        [Some(true), None].map(|verdict| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == verdict))
     }
 
     fn active(&self, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {
@@ -189,7 +188,7 @@ impl Pods {
             let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
             matches!(phase, Some("Succeeded" | "Failed"))
         };
-        others.map(|entry| Arc::new(entry.pod())).filter(|pod| !ended(pod)).collect()
+        others.map(|entry| Arc::new(entry.sized())).filter(|pod| !ended(pod)).collect()
     }
 
     pub fn wake(&self, uid: &str) {
@@ -223,7 +222,7 @@ impl Pods {
         }
     }
 
-    fn mark(&self, entry: &Entry) {
+    pub(super) fn mark(&self, entry: &Entry) {
         self.table.lock().stale.insert(entry.uid.clone());
         entry.wake();
     }

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read as _, Seek as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cri::v1::{
     ContainerFilter, ContainerState, ContainerStatus, ContainerStatusRequest, ListContainersRequest,
     ListPodSandboxRequest, PodSandbox, PodSandboxFilter, PodSandboxState, PodSandboxStatusRequest,
 };
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ResourceRequirements;
 use podsync::{Container, Exit, PodRuntime, Sandbox, State, labels};
 
 use crate::container::config::termination_file;
 use crate::context::Context;
+use crate::pods::resizer::Resized;
 use crate::server::logs::tail;
 
 /// Upstream's bounds on last words.
@@ -26,8 +26,6 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 pub struct Observer {
     exited: BTreeMap<String, Container>,
     addresses: BTreeMap<String, Vec<String>>,
-    /// What containers were given since they were made.
-    resized: BTreeMap<String, ResourceRequirements>,
 }
 
 pub fn timestamp(nanos: i64) -> Option<Timestamp> {
@@ -39,11 +37,6 @@ fn selector(uid: &str) -> HashMap<String, String> {
 }
 
 impl Observer {
-    /// After a restart of the kubelet it is found to be due again, which does no harm.
-    pub fn record_resized(&mut self, id: String, given: ResourceRequirements) {
-        self.resized.insert(id, given);
-    }
-
     pub async fn observe(&mut self, ctx: &Context, uid: &str) -> cri::Result<PodRuntime> {
         let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
         let sandboxes = ctx.cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) });
@@ -59,7 +52,6 @@ impl Observer {
         }
         let alive: Vec<&String> = containers.containers.iter().map(|c| &c.id).collect();
         self.exited.retain(|id, _| alive.contains(&id));
-        self.resized.retain(|id, _| alive.contains(&id));
         runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
         runtime.containers.sort_by_key(|c| std::cmp::Reverse((c.created_at, c.restart_count)));
         Ok(runtime)
@@ -96,10 +88,7 @@ impl Observer {
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),
         };
-        let mut container = status.map(|status| convert(ctx, uid, sandbox, status));
-        if let (Some(container), Some(given)) = (&mut container, self.resized.get(id)) {
-            container.resources = Some(given.clone());
-        }
+        let container = status.map(|status| convert(ctx, uid, sandbox, status));
         if let Some(container) = container.as_ref().filter(|c| c.exit().is_some()) {
             self.exited.insert(id.to_owned(), container.clone());
         }
@@ -139,9 +128,12 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
             finished_at: timestamp(status.finished_at),
         }),
     };
+    let resized = crate::records::read::<Resized>(&ctx.settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
     Container {
         hash: note(labels::CONTAINER_HASH),
-        resources: serde_json::from_str(&note(labels::CONTAINER_RESOURCES)).ok(),
+        resources: resized
+            .map(|to| to.resources)
+            .or_else(|| serde_json::from_str(&note(labels::CONTAINER_RESOURCES)).ok()),
         created_at: timestamp(status.created_at).unwrap_or_default(),
         image: status.image.map(|i| i.image).unwrap_or_default(),
         image_id: status.image_ref,
@@ -155,16 +147,17 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
 
 /// The termination message: from its file, or from the log's end if the container failed silently.
 fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &ContainerStatus) -> String {
-    let written = end_of(&termination_file(pod_dir, name, restart_count)).unwrap_or_default();
+    // Another kubelet may have named the file; it is the last of the mounts.
+    let mounted = status.mounts.last().map(|mount| PathBuf::from(&mount.host_path));
+    let mounted = mounted.filter(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
+    let written =
+        end_of(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
     let policy = status.annotations.get(labels::TERMINATION_MESSAGE_POLICY).map(String::as_str);
-    if !written.is_empty() {
-        return String::from_utf8_lossy(&written).into_owned();
-    }
-    let fall_back = policy == Some("FallbackToLogsOnError") && status.exit_code != 0;
-    if fall_back && !status.log_path.is_empty() {
-        return tail(Path::new(&status.log_path), MAX_LOG_MESSAGE_LINES, MAX_LOG_MESSAGE_BYTES);
-    }
-    status.message.clone()
+    let own = match written.is_empty() && policy == Some("FallbackToLogsOnError") && status.exit_code != 0 {
+        true => tail(Path::new(&status.log_path), MAX_LOG_MESSAGE_LINES, MAX_LOG_MESSAGE_BYTES),
+        false => String::from_utf8_lossy(&written).into_owned(),
+    };
+    Vec::from_iter([&*status.message, &own].into_iter().filter(|words| !words.is_empty())).join(": ")
 }
 
 /// A container can make the file as long as it likes, at no cost.

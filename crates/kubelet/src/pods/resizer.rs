@@ -3,14 +3,26 @@
 use std::time::Duration;
 
 use client::recorder::Type;
-use cri::v1::{ContainerStatsRequest, LinuxContainerResources, UpdateContainerResourcesRequest};
-use k8s_openapi::api::core::v1::Pod;
+use cri::v1::{ContainerStatsRequest, UpdateContainerResourcesRequest};
+use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use podsync::{Group, Resize};
 
 use crate::context::Context;
+use crate::records::{self, Record};
 
 /// After something could not be changed.
 const RETRY: Duration = Duration::from_secs(5);
+
+/// By a container's name: the runtime remembers only what an instance was made with.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct Resized {
+    pub id: String,
+    pub resources: ResourceRequirements,
+}
+
+impl Record for Resized {
+    const FOLDER: &str = "resized";
+}
 
 /// Those that could be changed, and what the pod's own group is like now, if it could. That bounds those of the
 /// containers: it grows before them and shrinks after them.
@@ -20,7 +32,9 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
     let mut done = Vec::new();
     let mut failed = false;
     for resize in resizes {
-        match one(ctx, &resize).await {
+        let record = Resized { id: resize.id.clone(), resources: resize.resources.clone() };
+        let dir = ctx.settings.pod_dir(podsync::pod::uid(pod));
+        match one(ctx, &resize).await.and_then(|()| records::write(&dir, &resize.name, &record)) {
             Ok(()) => {
                 let text = format!("Container {} was resized", resize.name);
                 ctx.events.container(pod, &resize.name, Type::Normal, "ResizeCompleted", &text);
@@ -48,13 +62,7 @@ async fn one(ctx: &Context, resize: &Resize) -> Result<(), String> {
     if resize.shrinks {
         leaves_room(ctx, resize).await?;
     }
-    let linux = LinuxContainerResources {
-        cpu_shares: resize.limits.cpu_shares,
-        cpu_quota: resize.limits.cpu_quota,
-        cpu_period: resize.limits.cpu_period,
-        memory_limit_in_bytes: resize.limits.memory_bytes,
-        ..LinuxContainerResources::default()
-    };
+    let linux = ctx.cgroups.for_runtime(resize.limits);
     let request = UpdateContainerResourcesRequest { container_id: resize.id.clone(), linux: Some(linux) };
     ctx.cri.update_container_resources(request).await.map(|_| ()).map_err(|error| error.to_string())
 }

@@ -14,10 +14,10 @@ use podsync::{Job, Reason, Start, pod as spec};
 use tokio::sync::mpsc;
 
 use crate::container::isolation::Isolation;
-use crate::container::{config, sandbox};
+use crate::container::{config, log_links, sandbox};
 use crate::context::Context;
 use crate::images;
-use crate::pods::hooks;
+use crate::pods::{hooks, killer};
 use crate::volumes::{self, Volumes};
 
 /// News for the worker while the job runs.
@@ -77,6 +77,7 @@ impl Starter {
             (Some(known), None) => known.clone(),
             (_, _) if self.cancel.is_cancelled() => return Ok(()),
             (_, attempt) => {
+                sandbox::check_hostname(&self.ctx, &self.pod).map_err(failed)?;
                 let handler = self.runtime_handler().await.map_err(failed)?;
                 let made = self.create_sandbox(attempt.unwrap_or(0), handler, &isolation).await;
                 let made = made.map_err(|e| failed(e.to_string()))?;
@@ -206,6 +207,7 @@ impl Launch<'_> {
         self.event(Type::Normal, "Created", &format!("Created container: {}", self.container.name));
         let started = ctx.cri.start_container(StartContainerRequest { container_id: id.clone() }).await;
         started.map_err(|e| self.fail("RunContainerError", e.message()))?;
+        log_links::ensure(ctx, pod, &self.container.name, &id, self.start.restart_count);
         self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
         self.starter.note(Note::Running).await;
         // Another pod may have been given processors while this container was being made.
@@ -234,9 +236,15 @@ impl Launch<'_> {
         tracing::error!(pod = spec::full_name(pod), container = self.container.name, error, "PostStartHook failed");
         // Who may read events need not know what a hook says: there may be secrets in it.
         self.event(Type::Warning, "FailedPostStartHook", "PostStartHook failed");
-        self.event(Type::Normal, "Killing", "FailedPostStartHook");
-        let grace = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds).unwrap_or(30);
-        let _ = ctx.cri.stop_container(id, grace).await;
+        let (id, name, grace_seconds) = (id.to_owned(), self.container.name.clone(), spec::grace_period(pod));
+        let kill = podsync::Kill {
+            id,
+            name,
+            message: "FailedPostStartHook".into(),
+            grace_seconds,
+            part: podsync::plan::Part::Whole,
+        };
+        let _ = Box::pin(killer::run(ctx, pod, &kill, ip)).await;
         Err(Reason::new("PostStartHookError", message))
     }
 

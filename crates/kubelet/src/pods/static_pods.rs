@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use daemon::CancellationToken;
 use daemon::watch_file::Watch;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 use podsync::labels;
 use sha2::{Digest, Sha256};
 
@@ -16,15 +16,22 @@ use crate::pods::Pods;
 
 /// While the directory cannot be watched.
 const RETRY: Duration = Duration::from_secs(5);
+/// Nothing tells when the file changes that a link leads to.
+const FOLLOW_LINKS: Duration = Duration::from_secs(20);
 
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, dir: PathBuf, token: CancellationToken) {
     let follow = async {
         loop {
-            let watch = std::fs::create_dir_all(&dir).and_then(|()| Watch::new([dir.as_path()]));
+            let is_file = dir.is_file()
+                || (!dir.exists() && dir.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json"));
+            let watched = dir.parent().filter(|_| is_file).unwrap_or(&dir);
+            let watch = std::fs::create_dir_all(watched).and_then(|()| Watch::new([watched]));
             match watch {
                 Ok(mut watch) => loop {
                     pods.apply_static(&ctx, read(&dir, &ctx.settings.node_name));
-                    if watch.changed().await.is_err() {
+                    let patience =
+                        if manifests(&dir).iter().any(|path| path.is_symlink()) { FOLLOW_LINKS } else { Duration::MAX };
+                    if let Ok(Err(_)) = tokio::time::timeout(patience, watch.changed()).await {
                         break;
                     }
                 },
@@ -36,13 +43,19 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, dir: PathBuf, token: Cancel
     tokio::select! { () = token.cancelled() => {}, () = follow => {} }
 }
 
-/// A file that cannot be read as a pod costs only itself.
-pub fn read(dir: &Path, node: &str) -> Vec<Pod> {
+/// `dir` may be a single one.
+fn manifests(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
+    paths.push(dir.to_owned());
     paths.retain(|path| path.is_file() && !path.file_name().is_some_and(|n| n.to_string_lossy().starts_with('.')));
     paths.sort();
+    paths
+}
+
+/// A file that cannot be read as a pod costs only itself.
+pub fn read(dir: &Path, node: &str) -> Vec<Pod> {
     let mut pods = Vec::new();
-    for path in paths {
+    for path in manifests(dir) {
         match std::fs::read_to_string(&path).map_err(Into::into).and_then(|text| parse(&text, &path, node)) {
             Ok(pod) => pods.push(pod),
             Err(error) => tracing::warn!(error = format!("{error:#}"), file = %path.display(), "not a static pod"),
@@ -55,8 +68,10 @@ pub fn read(dir: &Path, node: &str) -> Vec<Pod> {
 /// tolerant of whatever befalls the node.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod: Pod = daemon::config::yaml(text).context("cannot parse the manifest")?;
+    ensure!(super::housekeeping::references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("no spec")?;
     ensure!(!spec.containers.is_empty(), "no containers");
+    default(spec);
     spec.node_name = Some(node.to_owned());
     let all = k8s_openapi::api::core::v1::Toleration {
         operator: Some("Exists".into()),
@@ -66,6 +81,7 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     spec.tolerations.get_or_insert_default().push(all);
     let meta = &mut pod.metadata;
     let name = meta.name.as_deref().filter(|n| !n.is_empty()).context("no name")?;
+    ensure!(api::names::dns_1123_subdomain(name).is_empty(), "{name:?} is no name for a pod");
     meta.name = Some(format!("{name}-{node}"));
     meta.namespace.get_or_insert_with(|| "default".into());
     let hash = hex(&Sha256::digest(format!("{node}\n{}\n{text}", path.display())));
@@ -77,6 +93,21 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     meta.uid = Some(uid);
     pod.status = None;
     Ok(pod)
+}
+
+/// Those of the API server's defaults that the kubelet does not assume anyway.
+fn default(spec: &mut PodSpec) {
+    for volume in spec.volumes.iter_mut().flatten() {
+        if *volume == (Volume { name: volume.name.clone(), ..Volume::default() }) {
+            volume.empty_dir = Some(Default::default());
+        }
+    }
+    let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+    for resources in containers.filter_map(|container| container.resources.as_mut()) {
+        for (name, limit) in resources.limits.iter().flatten() {
+            resources.requests.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
+        }
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -97,7 +128,9 @@ mod tests {
         assert_eq!(pod.metadata.uid, again.metadata.uid, "the same file is the same pod after a restart");
         let changed = parse(&good.replace("image: i", "image: j"), Path::new("/m/web.yaml"), "n1").expect("a pod");
         assert_ne!(pod.metadata.uid, changed.metadata.uid);
-        for bad in ["metadata: {name: web}", "spec: {containers: []}\nmetadata: {name: w}", "]"] {
+        for bad in
+            ["metadata: {name: web}", "spec: {containers: []}\nmetadata: {name: w}", "]", &good.replace("web", "Web_")]
+        {
             assert!(parse(bad, Path::new("/m/x"), "n1").is_err(), "{bad}");
         }
     }

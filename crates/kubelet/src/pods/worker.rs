@@ -90,9 +90,11 @@ impl Worker {
     pub fn new(ctx: Arc<Context>, pods: Arc<Pods>, entry: Arc<Entry>) -> Worker {
         let (states, receiver) = watch::channel(None);
         tokio::spawn(publish::run(ctx.clone(), entry.clone(), receiver));
+        let crashes =
+            podsync::backoff::Backoff::up_to(ctx.settings.config.crash_loop_back_off.max_container_restart_period);
         Worker {
             probes: probes::Manager::new(ctx.clone(), entry.clone()),
-            memory: Memory::recalled(&entry.desired().pod),
+            memory: Memory { crashes, ..Memory::recalled(&entry.desired().pod) },
             ctx,
             pods,
             entry,
@@ -123,8 +125,15 @@ impl Worker {
     }
 
     pub async fn run(mut self) {
+        let (ctx, phase) = (self.ctx.clone(), |status: &Option<PodStatus>| status.as_ref()?.phase.clone());
+        let is_new = phase(&self.entry.desired().pod.status).is_none_or(|phase| phase == "Pending");
+        let mut seen = is_new.then(std::time::Instant::now);
         loop {
-            let wake_at = match self.step().await {
+            let next = ctx.metrics.step("sync", Box::pin(self.step())).await;
+            if let Some(seen) = seen.take_if(|_| phase(&self.states.borrow()).is_some_and(|phase| phase == "Running")) {
+                ctx.metrics.starts.observe(seen.elapsed().as_secs_f64());
+            }
+            let wake_at = match next {
                 Next::Gone => return,
                 Next::At(wake_at) => wake_at,
             };
@@ -186,8 +195,11 @@ impl Worker {
             }
             Some(Done::Resized(resizes, group)) => {
                 self.resizing = false;
+                // Files of the downward API may tell them.
+                if !resizes.is_empty() {
+                    self.pods.mark(&self.entry);
+                }
                 self.memory.group = group.or(self.memory.group.take());
-                resizes.into_iter().for_each(|r| self.observer.record_resized(r.id, r.resources));
             }
             // A kill that was replaced ends as an error here; the one that replaced it counts.
             Some(Done::Job) | None => {}
@@ -245,10 +257,11 @@ impl Worker {
         let verdicts = self.entry.probes.lock().clone();
         let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
         let mut plan = podsync::plan(&input);
-        let status = match &self.rejected {
+        let mut status = match &self.rejected {
             Some(why) => podsync::admit::rejected(&pod, why, now),
             None => podsync::status(&input, &plan, &self.ctx.host_ips()),
         };
+        crate::devices::counted::tell_health(&self.ctx, &pod, &mut status);
         self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.shown(&status));
         self.probes.sync(&pod, &runtime, &self.memory.launching, !plan.tears_down);
@@ -386,7 +399,7 @@ impl Worker {
         let starter = Starter { ctx, pod: pod.clone(), job, sandbox, volumes, instances, notes, cancel };
         self.memory.busy = true;
         self.job = Some(self.tasks.spawn(async move {
-            Box::pin(starter.run()).await;
+            starter.ctx.clone().metrics.step("create", Box::pin(starter.run())).await;
             Done::Job
         }));
     }

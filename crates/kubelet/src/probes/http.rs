@@ -16,10 +16,12 @@ use url::Url;
 use crate::probes::tls;
 
 /// Upstream reads no more of a probe's answer.
-const MAX_BODY: usize = 10 * 1024;
+pub const MAX_BODY: usize = 10 * 1024;
 
 /// The first one and those that follow a redirection.
 const MAX_REQUESTS: usize = 10;
+const ESCAPED: &percent_encoding::AsciiSet =
+    &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 pub const PROBE_AGENT: &str = "kube-probe/1.36";
 pub const HOOK_AGENT: &str = "kube-lifecycle/1.36";
 
@@ -39,7 +41,7 @@ pub fn port(container: &Container, port: &IntOrString) -> Result<u16, String> {
         }
     };
     let valid = number.and_then(|n| u16::try_from(n).ok()).filter(|n| *n > 0);
-    valid.ok_or_else(|| format!("couldn't find port: {port:?} in container {}", container.name))
+    valid.ok_or_else(|| format!("couldn't find port: {} in container {}", serde_json::json!(port), container.name))
 }
 
 fn authority(host: &str, port: u16) -> String {
@@ -84,11 +86,15 @@ impl Target {
     pub fn of(container: &Container, action: &HTTPGetAction, pod_ip: &str) -> Result<Target, String> {
         let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(pod_ip);
         let path = action.path.as_deref().filter(|p| !p.is_empty()).unwrap_or("/");
+        // Of a whole URL only path and query count.
+        let whole = Url::parse(path).ok().filter(Url::has_host);
+        let path = whole.as_ref().map_or(path, |url| &url[url::Position::BeforePath..url::Position::AfterQuery]);
+        let path = percent_encoding::utf8_percent_encode(path, ESCAPED).to_string();
         Ok(Target {
             https: action.scheme.as_deref().is_some_and(|s| s.eq_ignore_ascii_case("https")),
             host: host.to_owned(),
             port: port(container, &action.port)?,
-            path: if path.starts_with('/') { path.to_owned() } else { format!("/{path}") },
+            path: if path.starts_with('/') { path } else { format!("/{path}") },
         })
     }
 
@@ -186,15 +192,20 @@ async fn send<S>(stream: S, request: http::Request<Empty<Bytes>>) -> Result<(Ans
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
+    // As Go writes and reads: many a server that is probed is a few lines of shell.
+    let mut lenient = hyper::client::conn::http1::Builder::new();
+    lenient
+        .title_case_headers(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true);
+    let (mut sender, connection) = lenient.handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
     let driver = tokio::spawn(connection);
     let answer = async {
         let response = sender.send_request(request).await.map_err(|e| failure(&e))?;
         let status = response.status().as_u16();
         let location = response.headers().get(http::header::LOCATION).and_then(|l| l.to_str().ok());
         let location = location.map(ToOwned::to_owned);
-        Ok((Answer { status, body: text(response.into_body()).await }, location))
+        Ok((Answer { status, body: text(response.into_body()).await? }, location))
     };
     let answer = answer.await;
     driver.abort();
@@ -214,15 +225,17 @@ fn failure(error: &hyper::Error) -> String {
 }
 
 /// Read to the end where that is near, so the server sees no reset.
-async fn text(mut body: Incoming) -> String {
+async fn text(mut body: Incoming) -> Result<String, String> {
+    // Go does not mind when a body of no stated length ends without the farewell of TLS.
+    let has_length = hyper::body::Body::size_hint(&body).exact().is_some();
     let mut read = Vec::new();
     while read.len() < MAX_BODY
-        && let Some(Ok(frame)) = body.frame().await
+        && let Some(frame) = body.frame().await.filter(|frame| frame.is_ok() || has_length)
     {
-        read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        read.extend_from_slice(frame.map_err(|_| "unexpected EOF")?.data_ref().map_or(&[], |data| data));
     }
     read.truncate(MAX_BODY);
-    String::from_utf8_lossy(&read).into_owned()
+    Ok(String::from_utf8_lossy(&read).into_owned())
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ impl Task {
                 return;
             }
             if machine.due(started, self.started_at, Timestamp::now()) {
-                self.once(&mut machine, timing.timeout).await;
+                self.once(&mut machine, timing).await;
             } else if !started && self.kind != Kind::Startup {
                 // Look again soon after the startup probe's verdict rather than a period later.
                 ticks.reset_after(timing.period.min(Duration::from_secs(1)));
@@ -122,7 +122,8 @@ impl Task {
     async fn first_pause(&self, timing: Timing) {
         let age = Timestamp::now().duration_since(self.started_at);
         let age = Duration::try_from(age).unwrap_or_default();
-        let pause = match timing.initial_delay.checked_sub(age) {
+        let delay = if self.kind == Kind::Liveness { timing.first_beat() } else { timing.initial_delay };
+        let pause = match delay.checked_sub(age) {
             Some(rest) => rest,
             None if age > timing.period => timing.period.mul_f64(rand::random::<f64>()),
             None => Duration::ZERO,
@@ -135,7 +136,8 @@ impl Task {
             || self.entry.probes.lock().get(&self.id).is_some_and(|p| p.startup == Some(Outcome::Success))
     }
 
-    async fn once(&self, machine: &mut Machine, timeout: Duration) {
+    async fn once(&self, machine: &mut Machine, timing: Timing) {
+        let (timeout, age) = (timing.timeout, Timestamp::now().duration_since(self.started_at).unsigned_abs());
         let mut report = self.probe(timeout).await;
         for _ in 1..ATTEMPTS {
             if report.is_ok() {
@@ -144,6 +146,10 @@ impl Task {
             report = self.probe(timeout).await;
         }
         let (outcome, event) = judge(self.kind, report);
+        // It is asked that early only so that who is quick is not kept waiting.
+        if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_beat() {
+            return;
+        }
         let result =
             outcome.map_or("unknown", |outcome| if outcome == Outcome::Success { "successful" } else { "failed" });
         *self
@@ -223,9 +229,8 @@ fn judge_exec(answer: cri::Result<ExecSyncResponse>, command: &[String], timeout
     match answer {
         Ok(result) if result.exit_code == 0 => Ok(Report::Success),
         Ok(result) => {
-            let mut text = String::from_utf8_lossy(&result.stdout).into_owned();
-            text.push_str(&String::from_utf8_lossy(&result.stderr));
-            Ok(Report::Failure(text))
+            let said = Vec::from_iter(result.stdout.into_iter().chain(result.stderr).take(http::MAX_BODY));
+            Ok(Report::Failure(String::from_utf8_lossy(&said).into_owned()))
         }
         Err(error) if error.is_timeout() => {
             let (command, timeout) = (command.join(" "), podsync::duration::go(timeout));

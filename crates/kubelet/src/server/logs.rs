@@ -62,7 +62,7 @@ impl Options {
             (Some(_), Some(_)) => return Err(bad("at most one of `sinceTime` or `sinceSeconds` may be specified")),
             (Some(text), None) => Some(text.parse().map_err(|_| bad("unable to decode query: invalid sinceTime"))?),
             (None, Some(seconds)) if seconds < 1 => return Err(bad("sinceSeconds: must be greater than 0")),
-            (None, Some(seconds)) => Some(now - SignedDuration::from_secs(seconds)),
+            (None, Some(seconds)) => now.checked_sub(SignedDuration::from_secs(seconds)).ok(),
             (None, None) => None,
         };
         let stream = match query.get("stream") {
@@ -104,13 +104,13 @@ impl Filter {
         if self.options.stream.is_some_and(|wanted| wanted != line.stream) {
             return;
         }
-        let time = line.time.parse::<Timestamp>();
-        if self.options.since.is_some_and(|since| time.is_ok_and(|time| time < since)) {
+        let time = line.time.parse::<Timestamp>().ok();
+        if self.options.since.is_some_and(|since| time.is_some_and(|time| time < since)) {
             return;
         }
         let mut piece = Vec::with_capacity(line.content.len() + 40);
         if self.options.timestamps && !self.within_line {
-            piece.extend(line.time.as_bytes());
+            piece.extend(time.map_or_else(|| line.time.to_owned(), |time| format!("{time:.9}")).bytes());
             piece.push(b' ');
         }
         piece.extend(line.content);
@@ -278,30 +278,23 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
     let view = entry.view();
     let pod = spec::name(&entry.desired().pod).to_owned();
     let mut instances = view.runtime.containers.into_iter().filter(|c| c.name == name);
-    let waiting = || {
-        let statuses = view.status.as_ref().map(|s| {
-            [&s.init_container_statuses, &s.container_statuses, &s.ephemeral_container_statuses]
-                .into_iter()
-                .flatten()
-                .flatten()
-                .filter(|s| s.name == name)
-                .find_map(|s| s.state.as_ref()?.waiting.as_ref()?.reason.clone())
-        });
-        statuses.flatten().unwrap_or_else(|| "ContainerCreating".into())
-    };
+    let lists = view
+        .status
+        .iter()
+        .flat_map(|s| [&s.init_container_statuses, &s.container_statuses, &s.ephemeral_container_statuses]);
+    let said = lists.flatten().flatten().find(|said| said.name == name);
     if previous {
-        let running = instances.next().filter(|c| c.exit().is_none());
-        let ended = if running.is_some() { instances.find(|c| c.exit().is_some()) } else { None };
-        return ended
-            .or_else(|| {
-                entry.view().runtime.containers.into_iter().filter(|c| c.name == name).find(|c| c.exit().is_some())
-            })
-            .ok_or_else(|| format!("previous terminated container {name:?} in pod {pod:?} not found"));
+        let last = said.and_then(|said| said.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
+        let ended = instances.find(|c| last.is_some_and(|id| id.ends_with(&c.id)));
+        return ended.ok_or_else(|| format!("previous terminated container {name:?} in pod {pod:?} not found"));
     }
-    match instances.find(|c| c.is_running() || c.exit().is_some()) {
-        Some(found) => Ok(found),
-        None => Err(format!("container {name:?} in pod {pod:?} is waiting to start: {}", waiting())),
-    }
+    let why = match said.and_then(|said| said.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) {
+        Some("ErrImagePull") => "image can't be pulled",
+        Some("ImagePullBackOff") => "trying and failing to pull image",
+        other => other.unwrap_or("ContainerCreating"),
+    };
+    let found = instances.find(|c| c.is_running() || c.exit().is_some());
+    found.ok_or_else(|| format!("container {name:?} in pod {pod:?} is waiting to start: {why}"))
 }
 
 async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
@@ -392,7 +385,7 @@ mod tests {
         check(Options { limit: Some(5), ..Options::default() }, "one\nt");
         check(Options { stream: Some("stderr"), ..Options::default() }, "three\n");
         check(Options { since: "2026-01-01T00:00:03Z".parse().ok(), ..Options::default() }, "three\n");
-        let stamped = "2026-01-01T00:00:01Z one\n2026-01-01T00:00:02Z two\n2026-01-01T00:00:03Z three\n";
+        let stamped = "2026-01-01T00:00:01.000000000Z one\n2026-01-01T00:00:02.000000000Z two\n2026-01-01T00:00:03.000000000Z three\n";
         check(Options { timestamps: true, ..Options::default() }, stamped);
     }
 

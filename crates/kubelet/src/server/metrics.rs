@@ -6,8 +6,10 @@ use std::fmt::Write;
 
 use futures::{StreamExt as _, stream};
 use http::{Response, StatusCode};
+use podsync::resources::{CPU_PERIOD, Limits};
 use podsync::{State, pod as spec};
 
+use crate::node::certificates::Role;
 use crate::node::pressure;
 use crate::server::Server;
 use crate::server::body::{Body, json, page, text};
@@ -47,6 +49,22 @@ const THROTTLING: [Figure<Throttling>; 3] = [
     ("container_cpu_cfs_periods_total", "Periods in which it ran under its limit", |it| Some(it.periods)),
     ("container_cpu_cfs_throttled_periods_total", "Those in which it was held back", |it| Some(it.throttled_periods)),
     ("container_cpu_cfs_throttled_seconds_total", "For how long it was held back", |it| Some(it.seconds)),
+];
+
+/// From the runtime's record of what a container was given.
+const LIMITS: [Figure<Limits>; 4] = [
+    ("container_spec_cpu_shares", "Its weight", |it| Some(it.cpu_shares as f64)),
+    ("container_spec_cpu_period", "Microseconds", |_| Some(CPU_PERIOD as f64)),
+    ("container_spec_cpu_quota", "How many of them it may use", |it| (it.cpu_quota > 0).then_some(it.cpu_quota as f64)),
+    ("container_spec_memory_limit_bytes", "0 for none", |it| Some(it.memory_bytes as f64)),
+];
+
+/// From the files of its cgroup, by their names in either version.
+const MEMORY: [Figure<String>; 2] = [
+    ("container_memory_cache", "Files in memory, in bytes", |it| {
+        kernel::field(it, "total_cache").or(kernel::field(it, "file"))
+    }),
+    ("container_oom_events_total", "Processes killed for lack of memory", |it| kernel::field(it, "oom_kill")),
 ];
 
 const NETWORKS: [Figure<Interface>; 8] = [
@@ -148,12 +166,20 @@ fn resource(running: &[Running]) -> Page {
 /// Dashboards tell containers from their pods' groups by `image` and `name`. A network is its sandbox's.
 fn cadvisor(server: &Server, running: &[Running]) -> Page {
     let (mut page, ctx) = (Page::default(), &*server.ctx);
-    let labels = |pod, it: &Sample| {
-        format!("{},image={:?},name={:?}", of_container(pod, it), it.container.image, it.container.id)
+    let labels = |pod: &Running, it: &Sample| {
+        let (id, above) = (&it.container.id, ctx.cgroups.parent(&pod.pod));
+        format!("{},image={:?},name={id:?},id=\"{above}/{id}\"", of_container(pod, it), it.container.image)
     };
     page.table(&CONTAINERS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
     let throttled = containers(running).filter_map(|(pod, it)| Some((labels(pod, it), pod.throttling(ctx, it)?)));
     page.table(&THROTTLING, &Vec::from_iter(throttled));
+    let limits = containers(running)
+        .filter_map(|(pod, it)| Some((labels(pod, it), podsync::resize::given(it.container.resources.as_ref()?))));
+    page.table(&LIMITS, &Vec::from_iter(limits));
+    page.table(
+        &MEMORY,
+        &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), pod.memory_counters(ctx, it)))),
+    );
     let mut interfaces = Vec::new();
     for (pod, network) in running.iter().filter_map(|pod| Some((pod, pod.network(ctx)?))) {
         let id = pod.sandbox.as_ref().map_or("", |sandbox| &sandbox.id);
@@ -180,6 +206,16 @@ pub async fn own(server: &Server) -> Response<Body> {
     own.family("kubelet_node_name", "Always 1", [(format!("node={:?}", server.ctx.settings.node_name), 1.0)]);
     let pods = runtimes.iter().filter(|runtime| runtime.sandboxes.iter().any(|sandbox| sandbox.ready)).count();
     own.one("kubelet_running_pods", "Pods whose sandbox runs", pods as f64);
+    for (role, name) in [(Role::Server, "server"), (Role::Client, "client")] {
+        if let Some(facts) = role.facts(&server.ctx.settings).filter(|_| role.is_renewed(&server.ctx.settings)) {
+            let left = facts.not_after.duration_since(jiff::Timestamp::now()).as_secs();
+            own.one(
+                &format!("kubelet_certificate_manager_{name}_ttl_seconds"),
+                "Until the certificate expires",
+                left as f64,
+            );
+        }
+    }
     let mut states = BTreeMap::new();
     for container in runtimes.iter().flat_map(|runtime| &runtime.containers) {
         let state = match container.state {

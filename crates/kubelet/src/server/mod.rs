@@ -6,19 +6,21 @@ pub mod logs;
 pub mod metrics;
 pub mod node_logs;
 pub mod pods;
-pub mod renewal;
 pub mod request;
 pub mod rotate;
 pub mod streams;
 pub mod tls;
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
 use daemon::health::Health;
 use daemon::trust::{ClientTrust, Shown};
+use futures::FutureExt as _;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -26,6 +28,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 
 use crate::context::Context;
@@ -34,6 +37,8 @@ use auth::{Attributes, Authenticator, Certified};
 use body::{Body, text};
 
 const MAX_CONNECTIONS: usize = 1024;
+/// Of those on which nothing has been allowed yet; the oldest makes room.
+const MAX_STRANGERS: usize = 512;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Server {
@@ -53,6 +58,7 @@ impl Server {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let mut strangers = VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new();
         loop {
             let accepted =
                 tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
@@ -61,22 +67,29 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
+            strangers.retain(|(task, is_known)| !task.is_finished() && !is_known.load(Ordering::Relaxed));
+            strangers.drain(..strangers.len().saturating_sub(MAX_STRANGERS)).for_each(|(task, _)| task.abort());
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let (server, acceptor, clients) = (server.clone(), acceptor.clone(), tls.clients.clone());
-            tokio::spawn(async move {
-                server.serve(stream, acceptor, clients).await;
-                drop(slot);
-            });
+            let is_known = Arc::<AtomicBool>::default();
+            let served = server.serve(stream, acceptor, clients, is_known.clone());
+            strangers.push_back((tokio::spawn(served.map(|()| drop(slot))).abort_handle(), is_known));
         }
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream, acceptor: TlsAcceptor, clients: Option<Arc<ClientTrust>>) {
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        acceptor: TlsAcceptor,
+        clients: Option<Arc<ClientTrust>>,
+        is_known: Arc<AtomicBool>,
+    ) {
         let _ = stream.set_nodelay(true);
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
         let shown = clients.map(|trust| Arc::new(Shown::new(trust, stream.get_ref().1.peer_certificates())));
         let service = service_fn(move |request| {
-            let (server, shown) = (self.clone(), shown.clone());
-            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref()).await) }
+            let (server, shown, is_known) = (self.clone(), shown.clone(), is_known.clone());
+            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &is_known).await) }
         });
         // HTTP/1.1 only: upgrades are what this API is mostly for.
         let connection = hyper::server::conn::http1::Builder::new()
@@ -89,7 +102,7 @@ impl Server {
         }
     }
 
-    async fn handle(&self, request: Request<Incoming>, shown: Option<&Shown>) -> Response<Body> {
+    async fn handle(&self, request: Request<Incoming>, shown: Option<&Shown>, is_known: &AtomicBool) -> Response<Body> {
         let identity = match self.authenticator.authenticate(Certified::of(shown), request.headers()).await {
             Ok(identity) => identity,
             Err(response) => return response,
@@ -98,6 +111,7 @@ impl Server {
         if let Err(response) = self.authenticator.authorize(&identity, &attributes).await {
             return response;
         }
+        is_known.store(true, Ordering::Relaxed);
         self.route(request).await
     }
 
@@ -105,7 +119,16 @@ impl Server {
         let path = request.uri().path().to_owned();
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let config = &self.ctx.settings.config;
         match parts.as_slice() {
+            ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz", ..]
+                if !config.enable_debugging_handlers =>
+            {
+                text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.\n")
+            }
+            ["logs", ..] if !config.enable_system_log_handler => {
+                text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n")
+            }
             ["pods"] if read => pods::list(self),
             ["configz"] if read => body::json(&json!({"kubeletconfig": self.ctx.settings.config})),
             ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
@@ -120,7 +143,7 @@ impl Server {
             }
             ["metrics"] if read => Box::pin(metrics::own(self)).await,
             ["metrics", "probes"] if read => metrics::probes(self),
-            ["healthz" | "livez" | "readyz", ..] if read => {
+            ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] if read => {
                 match self.health.respond(&path, request.uri().query().unwrap_or_default()) {
                     Some((status, kind, page)) => body::page(status, kind, page),
                     None => text(StatusCode::NOT_FOUND, "404 page not found\n"),

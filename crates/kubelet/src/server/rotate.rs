@@ -7,17 +7,35 @@ use cri::v1::ReopenContainerLogRequest;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::container::sandbox;
+use crate::container::{log_links, sandbox};
 use crate::context::Context;
 use crate::pods::Pods;
 
+pub async fn run(ctx: &Context, pods: &Pods) {
+    loop {
+        tokio::time::sleep(ctx.settings.config.container_log_monitor_interval.max(std::time::Duration::from_secs(1)))
+            .await;
+        log_links::sweep(ctx);
+        sweep(ctx, pods).await;
+    }
+}
+
 /// One look at every running container's log.
-pub async fn sweep(ctx: &Context, pods: &Pods) {
+async fn sweep(ctx: &Context, pods: &Pods) {
     for entry in pods.all() {
-        let dir = sandbox::log_dir(ctx, &entry.desired().pod);
+        let pod = entry.desired().pod;
+        let dir = sandbox::log_dir(ctx, &pod);
         for container in entry.view().runtime.containers.iter().filter(|c| c.is_running()) {
             let path = dir.join(&container.name).join(format!("{}.log", container.restart_count));
-            let size = std::fs::metadata(&path).map_or(0, |m| m.len());
+            let Ok(size) = std::fs::metadata(&path).map(|found| found.len()) else {
+                // Somebody has removed it, and the runtime fills a file that nobody can read or rotate.
+                let _ = ctx
+                    .cri
+                    .reopen_container_log(ReopenContainerLogRequest { container_id: container.id.clone() })
+                    .await;
+                continue;
+            };
+            log_links::ensure(ctx, &pod, &container.name, &container.id, container.restart_count);
             if size < ctx.settings.log_max_bytes {
                 continue;
             }

@@ -110,7 +110,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
 }
 
 /// Both sides speak SPDY: nothing needs to be understood.
-async fn spdy(mut request: Request<Incoming>, url: &str) -> Result<Response<Body>, Refusal> {
+async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, Refusal> {
     let offered: Vec<String> = request
         .headers()
         .get_all(STREAM_PROTOCOL)
@@ -119,23 +119,19 @@ async fn spdy(mut request: Request<Incoming>, url: &str) -> Result<Response<Body
         .flat_map(|value| value.split(',').map(|p| p.trim().to_owned()))
         .collect();
     let offered: Vec<&str> = offered.iter().map(String::as_str).collect();
-    let runtime = upgrade::connect(url, &offered).await.map_err(bad_gateway)?;
-    let mut builder = Response::builder()
-        .status(StatusCode::SWITCHING_PROTOCOLS)
-        .header(header::CONNECTION, "Upgrade")
-        .header(header::UPGRADE, "SPDY/3.1");
-    if let Some(protocol) = &runtime.protocol {
-        builder = builder.header(STREAM_PROTOCOL, protocol);
-    }
-    let response =
-        builder.body(Body::default()).map_err(|e| refuse(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+    upgrade::connect(url, &offered).await.map(|runtime| pass(request, runtime)).map_err(bad_gateway)
+}
+
+fn pass(mut request: Request<Incoming>, runtime: upgrade::RuntimeStream) -> Response<Body> {
+    let mut response = Response::new(Body::default());
+    (*response.status_mut(), *response.headers_mut()) = (StatusCode::SWITCHING_PROTOCOLS, runtime.headers);
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         if let Ok(upgraded) = upgraded.await {
             daemon::join::join(TokioIo::new(upgraded), runtime.io).await;
         }
     });
-    Ok(response)
+    response
 }
 
 pub async fn port_forward(server: &Server, request: Request<Incoming>, parts: &[&str]) -> Response<Body> {
@@ -161,15 +157,25 @@ async fn try_port_forward(
     let sandbox = view.runtime.current_sandbox(host).map(|s| s.id.clone());
     let sandbox = sandbox
         .ok_or_else(|| refuse(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to find sandbox for pod {pod:?}")))?;
-    let url = server.ctx.cri.port_forward(PortForwardRequest { pod_sandbox_id: sandbox, port: Vec::new() }).await;
+    let lists = Query::of(request.uri()).all("port");
+    let port = lists
+        .iter()
+        .flat_map(|list| list.split(','))
+        .map(|port| port.parse::<u16>().map(i32::from))
+        .collect::<Result<_, _>>();
+    let port = port.map_err(|error| refuse(StatusCode::BAD_REQUEST, format!("unable to parse a port: {error}")))?;
+    let url = server.ctx.cri.port_forward(PortForwardRequest { pod_sandbox_id: sandbox, port }).await;
     let url = url.map_err(|e| refuse(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?.url;
     match upgrade::wanted(request.headers()) {
         Some(Wanted::Spdy) => return spdy(request, &url).await,
         Some(Wanted::WebSocket) => {}
         None => return Err(refuse(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
     }
-    upgrade::negotiate(request.headers(), &[TUNNEL])
-        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "no supported WebSocket subprotocol was offered"))?;
+    // Two channels for each port of the query, which the runtime speaks itself.
+    if upgrade::negotiate(request.headers(), &[TUNNEL]).is_none() {
+        let runtime = upgrade::connect_as(&url, request.headers()).await.map_err(bad_gateway)?;
+        return Ok(pass(request, runtime));
+    }
     let response = upgrade::accept_websocket(request.headers(), Some(TUNNEL))
         .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "not a WebSocket handshake"))?;
     let runtime = upgrade::connect(&url, &[PORT_FORWARD]).await.map_err(bad_gateway)?;

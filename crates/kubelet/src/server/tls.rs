@@ -1,15 +1,15 @@
 //! The serving certificate: configured, or one made for this node when there is none.
 
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use daemon::tls::{ClientAuth, ReloadingCert, server_config};
+use daemon::tls::{ClientAuth, ReloadingCert, server_config_under};
 use daemon::trust::ClientTrust;
 use jiff::Timestamp;
 
 use crate::config::Settings;
+use crate::node::certificates::{Role, replace};
 
 pub struct Tls {
     pub config: Arc<rustls::ServerConfig>,
@@ -30,38 +30,30 @@ pub fn config(settings: &Settings) -> anyhow::Result<Tls> {
     let ca = settings.config.authentication.x509.client_ca_file.as_deref();
     let clients = ca.map(ClientTrust::load).transpose()?;
     let asked = clients.as_ref().map_or(ClientAuth::None, ClientAuth::Requested);
-    Ok(Tls { config: Arc::new(server_config(cert, asked, &["http/1.1"])?), clients })
-}
-
-/// Certificate and key in one file, so that both are replaced at once.
-pub fn current(settings: &Settings) -> PathBuf {
-    settings.root_dir.join("pki/kubelet-server-current.pem")
-}
-
-pub fn replace(settings: &Settings, pem: &str) -> anyhow::Result<()> {
-    let (path, draft) = (current(settings), current(settings).with_extension("new"));
-    let written = std::fs::create_dir_all(settings.root_dir.join("pki")).and_then(|()| write_private(&draft, pem));
-    written.and_then(|()| std::fs::rename(&draft, &path)).with_context(|| format!("cannot write {}", path.display()))
+    Ok(Tls {
+        config: Arc::new(server_config_under(&settings.config.tls_policy()?, cert, asked, &["http/1.1"])?),
+        clients,
+    })
 }
 
 /// Until the cluster has issued one, the given certificate serves.
 fn bootstrapped(settings: &Settings, cert: &Path, key: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
     anyhow::ensure!(settings.kubeconfig.is_some(), "serverTLSBootstrap needs --kubeconfig");
-    if !current(settings).exists() {
+    if !Role::Server.file(settings).exists() {
         let read =
             |path: &Path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
-        replace(settings, &format!("{}\n{}", read(cert)?, read(key)?))?;
+        Role::Server.store(settings, &format!("{}\n{}", read(cert)?, read(key)?))?;
     }
-    Ok((current(settings), current(settings)))
+    Ok((Role::Server.file(settings), Role::Server.file(settings)))
 }
 
 fn own_certificate(settings: &Settings) -> anyhow::Result<(PathBuf, PathBuf)> {
-    let dir = settings.root_dir.join("pki");
+    let dir = &settings.cert_dir;
     let (cert, key) = (dir.join("kubelet.crt"), dir.join("kubelet.key"));
     if cert.exists() && key.exists() {
         return Ok((cert, key));
     }
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
     let now = Timestamp::now();
     let name = &settings.node_name;
     let authority = pki::Authority::load(&pki::Authority::create(&format!("{name}-ca"), now)?)?;
@@ -69,13 +61,6 @@ fn own_certificate(settings: &Settings) -> anyhow::Result<(PathBuf, PathBuf)> {
     names.extend(settings.node_ips.iter().map(ToString::to_string));
     let pair = authority.issue(&pki::Leaf::server(name, names), now)?;
     std::fs::write(&cert, &pair.cert_pem).with_context(|| format!("cannot write {}", cert.display()))?;
-    write_private(&key, &pair.key_pem).with_context(|| format!("cannot write {}", key.display()))?;
+    replace(&key, &pair.key_pem)?;
     Ok((cert, key))
-}
-
-fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
-    use std::io::Write;
-    let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
 }

@@ -82,11 +82,14 @@ pub fn below(dir: &Path) -> Used {
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };
     // Not even looked at: its server may be away.
     let mounted = crate::volumes::mounts_below(&dir).unwrap_or_default();
-    let mut open = vec![dir];
+    let (mut open, mut linked) = (vec![dir], std::collections::HashSet::new());
     while let Some(dir) = open.pop() {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| !mounted.contains(&entry.path())) {
             let Some(found) = entry.metadata().ok().filter(|found| found.dev() == top.dev()) else { continue };
+            if found.is_file() && found.nlink() > 1 && !linked.insert(found.ino()) {
+                continue;
+            }
             used = Used { bytes: used.bytes + found.blocks() * 512, inodes: used.inodes + 1 };
             open.extend(found.is_dir().then(|| entry.path()));
         }
@@ -103,6 +106,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::fs::create_dir(dir.path().join("a")).expect("writable");
         std::fs::write(dir.path().join("a/file"), vec![1; 100_000]).expect("writable");
+        std::fs::hard_link(dir.path().join("a/file"), dir.path().join("again")).expect("writable");
         let disk = Disk::of_directory(dir.path()).expect("it is there");
         assert!((100_000..1_000_000).contains(&disk.used_bytes) && disk.inodes_used == 2, "{disk:?}");
         assert!(disk.available_bytes < disk.capacity_bytes, "{disk:?}");

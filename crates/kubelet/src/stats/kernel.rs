@@ -75,8 +75,7 @@ pub struct Throttling {
 impl Throttling {
     /// From `cpu.stat` of either version of cgroups; `None` without a limit.
     pub fn parse(stat: &str) -> Option<Throttling> {
-        let field =
-            |name| stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
+        let field = |name| field(stat, name);
         Some(Throttling {
             periods: field("nr_periods").filter(|periods| *periods > 0.0)?,
             throttled_periods: field("nr_throttled")?,
@@ -85,6 +84,11 @@ impl Throttling {
                 .or_else(|| Some(field("throttled_time")? / 1e9))?,
         })
     }
+}
+
+/// Of a cgroup's file.
+pub fn field(lines: &str, name: &str) -> Option<f64> {
+    lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 /// For how many nanoseconds the host's processors have been busy, and since when it runs.

@@ -61,6 +61,14 @@ impl Running {
         Network::of(processes.lines().next()?)
     }
 
+    /// Lines of a name and a number.
+    pub fn memory_counters(&self, ctx: &Context, of: &Sample) -> String {
+        ["memory.stat", "memory.events", "memory.oom_control"]
+            .iter()
+            .filter_map(|file| ctx.cgroups.read(&self.pod, &of.container.id, "memory", file))
+            .collect()
+    }
+
     pub fn throttling(&self, ctx: &Context, of: &Sample) -> Option<Throttling> {
         Throttling::parse(&ctx.cgroups.read(&self.pod, &of.container.id, "cpu", "cpu.stat")?)
     }

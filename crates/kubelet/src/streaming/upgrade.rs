@@ -69,13 +69,25 @@ where
     let _ = tokio::time::timeout(LINGER, ending).await;
 }
 
-/// A connection to the runtime's streaming server, speaking SPDY, and the protocol it chose.
+/// A connection to the runtime's streaming server, and what it has answered.
 pub struct RuntimeStream {
     pub io: TokioIo<Upgraded>,
-    pub protocol: Option<String>,
+    pub headers: HeaderMap,
 }
 
+/// Speaking SPDY.
 pub async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStream> {
+    let request = Request::builder().method("POST").header(header::UPGRADE, "SPDY/3.1");
+    ask(url, protocols.iter().fold(request, |request, protocol| request.header(STREAM_PROTOCOL, *protocol))).await
+}
+
+/// With a client's own handshake of a WebSocket.
+pub async fn connect_as(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
+    let own = client.iter().filter(|(name, _)| *name == header::UPGRADE || name.as_str().starts_with("sec-websocket-"));
+    ask(url, own.fold(Request::builder(), |request, (name, value)| request.header(name, value))).await
+}
+
+async fn ask(url: &str, request: http::request::Builder) -> anyhow::Result<RuntimeStream> {
     use anyhow::Context;
     let uri: Uri = url.parse().context("the runtime's streaming URL")?;
     let authority = uri.authority().context("the runtime's streaming URL has no host")?;
@@ -85,22 +97,16 @@ pub async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStr
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection.with_upgrades());
     let path = uri.path_and_query().map_or("/", |p| p.as_str());
-    let mut request = Request::post(path)
-        .header(header::HOST, authority.as_str())
-        .header(header::CONNECTION, "Upgrade")
-        .header(header::UPGRADE, "SPDY/3.1");
-    for protocol in protocols {
-        request = request.header(STREAM_PROTOCOL, *protocol);
-    }
+    let request = request.uri(path).header(header::HOST, authority.as_str()).header(header::CONNECTION, "Upgrade");
     let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
     anyhow::ensure!(
         response.status() == StatusCode::SWITCHING_PROTOCOLS,
         "the runtime's streaming server answered {}",
         response.status()
     );
-    let protocol = response.headers().get(STREAM_PROTOCOL).and_then(|v| v.to_str().ok()).map(ToOwned::to_owned);
+    let headers = response.headers().clone();
     let upgraded = hyper::upgrade::on(response).await?;
-    Ok(RuntimeStream { io: TokioIo::new(upgraded), protocol })
+    Ok(RuntimeStream { io: TokioIo::new(upgraded), headers })
 }
 
 #[cfg(test)]

@@ -38,6 +38,12 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
         return Err("PVC is being deleted".to_owned());
     }
     let said = found.spec.clone().unwrap_or_default();
+    if let Some(required) = said.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref())
+        && csi::standing(volume, pod_dir).is_none()
+        && !ctx.node.get().is_some_and(|node| podsync::admit::reaches(&node, required))
+    {
+        return Err("NodeAffinity check failed: no matching NodeSelectorTerms".to_owned());
+    }
     if let Some(of_driver) = said.csi {
         return csi::setup(
             ctx,
@@ -57,7 +63,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
         if !path.is_dir() {
             return Err(format!("{} is no directory: format and mount a local disk first", path.display()));
         }
-        hand_over(&path, group.filter(|_| is_written)).await?;
+        hand_over(&path, group.filter(|_| is_written && !is_in_use(ctx, &path))).await?;
     }
     let link = place(pod_dir, "claim", volume);
     let remembered = link.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
@@ -68,11 +74,22 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
     Ok((standing(volume, pod_dir).ok_or_else(|| format!("{} is not there", path.display()))?, None))
 }
 
+/// By some pod, from under which its files are not to be given to another group.
+fn is_in_use(ctx: &Context, path: &Path) -> bool {
+    let within = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut links = within(ctx.settings.pods_dir()).flat_map(|pod| within(pod.join("volumes/kubernetes.io~claim")));
+    links.any(|link| link.read_link().is_ok_and(|to| to == path))
+}
+
 async fn bound(ctx: &Context, pod: &Pod, volume: &Volume) -> Result<(PersistentVolumeClaim, PersistentVolume)> {
     let client = ctx.api.clone().ok_or("a kubelet without an API server has no claims")?;
     let name = claim_of(pod, volume).unwrap_or_default();
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), spec::namespace(pod));
-    let claim = claims.get_opt(&name).await.map_err(|error| error.to_string())?;
+    let claim = if crate::objects::is_name(&name) {
+        claims.get_opt(&name).await.map_err(|error| error.to_string())?
+    } else {
+        None
+    };
     let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
     let owned = || claim.metadata.owner_references.iter().flatten().any(|owner| owner.uid == spec::uid(pod));
     if volume.ephemeral.is_some() && !owned() {
@@ -102,6 +119,10 @@ fn directory(ctx: &Context, volume: &PersistentVolume, fs_group: Option<i64>) ->
         note(&ctx.settings.root_dir, volume.metadata.name.as_deref().unwrap_or_default(), &source.path)?;
     }
     let path = host_path(source)?;
+    // One without a type need not be there: the runtime would make it.
+    if !path.exists() {
+        std::fs::create_dir_all(&path).map_err(describe(&path))?;
+    }
     if fresh {
         give(&path, fs_group)?;
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use client::Key;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
 use podsync::pod as spec;
 use podsync::resources::memory_volume_bytes;
 
@@ -126,7 +126,10 @@ async fn one(
     if let Some(source) = &volume.empty_dir {
         let path = place(dir, "empty-dir", volume);
         let meta = dir.join("plugins/kubernetes.io~empty-dir").join(&volume.name);
-        let memory_bytes = memory_volume_bytes(pod, source.size_limit.as_ref(), &ctx.machine.allocatable);
+        let memory_bytes = match &source.medium {
+            Some(huge) if huge.starts_with("HugePages") => Some(podsync::resources::page_size(pod, huge)?),
+            _ => memory_volume_bytes(pod, source.size_limit.as_ref(), &ctx.machine.allocatable),
+        };
         plain::empty_dir(source, &path, &meta, &plain::Fresh { fs_group, memory_bytes })?;
         return Ok(((path, false), None));
     }
@@ -154,10 +157,36 @@ async fn one(
     let path = place(dir, projection.plugin, volume);
     let payload = projection::payload(ctx, pod, &volume.name, &projection, facts).await?;
     if projection.in_memory {
-        plain::tmpfs(&path, None)?;
+        plain::tmpfs(&path, memory_volume_bytes(pod, None, &ctx.machine.allocatable))?;
+    }
+    // First, or they would be made in a set of files that is replaced.
+    for point in nested(pod, &volume.name, false).iter().filter(|point| !payload.files.contains_key(*point)) {
+        writer::make_mount_point(&path, point).map_err(plain::describe(&path))?;
     }
     writer::write(&path, &payload.files, fs_group).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+    // A part that is mounted by itself is of one set anyway.
+    for point in nested(pod, &volume.name, true) {
+        writer::make_mount_point(&path, &point).map_err(plain::describe(&path))?;
+    }
     Ok(((path, true), payload.refresh_at))
+}
+
+/// Where containers mount something else within a whole volume, or within a part of it.
+fn nested(pod: &Pod, volume: &str, in_part: bool) -> Vec<String> {
+    let (mut points, place) = (Vec::new(), |mount: &VolumeMount| Path::new("/").join(&mount.mount_path));
+    for mounts in spec::init_containers(pod).iter().chain(spec::containers(pod)).flat_map(|c| &c.volume_mounts) {
+        for outer in mounts.iter().filter(|mount| mount.name == volume && mount.sub_path.is_some() == in_part) {
+            let within =
+                mounts.iter().filter_map(|inner| Some(place(inner).strip_prefix(place(outer)).ok()?.to_owned()));
+            let part = Path::new(outer.sub_path.as_deref().unwrap_or_default());
+            points.extend(
+                within
+                    .filter(|path| path != Path::new("") && path.iter().all(|part| part != ".."))
+                    .map(|path| part.join(path).display().to_string()),
+            );
+        }
+    }
+    points
 }
 
 /// The API objects whose change makes this pod's volumes stale.

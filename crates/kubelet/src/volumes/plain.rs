@@ -19,19 +19,25 @@ pub fn is_mount(path: &Path) -> Result<bool> {
 
 /// A directory in memory; already mounted is done.
 pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
+    let size = size_bytes.map(|size| format!("size={size}"));
+    // Kernels before 6.4 do not know how to keep it from the swap.
+    mount("tmpfs", path, Some(format!("noswap,{}", size.as_deref().unwrap_or_default())))
+        .or_else(|_| mount("tmpfs", path, size))
+}
+
+fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
     std::fs::create_dir_all(path).map_err(describe(path))?;
     if is_mount(path)? {
         return Ok(());
     }
-    let options = size_bytes.map(|size| format!("size={size}"));
-    let mounted = nix::mount::mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), options.as_deref());
-    mounted.map_err(|e| format!("cannot mount a tmpfs at {}: {e}", path.display()))
+    let mounted = nix::mount::mount(Some(kind), path, Some(kind), MsFlags::empty(), options.as_deref());
+    mounted.map_err(|e| format!("cannot mount a {kind} at {}: {e}", path.display()))
 }
 
 /// What a new emptyDir is made with.
 pub struct Fresh {
     pub fs_group: Option<i64>,
-    /// The size of one in memory.
+    /// The size of one in memory, or of each of its huge pages.
     pub memory_bytes: Option<i64>,
 }
 
@@ -40,13 +46,16 @@ pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh:
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // What was in memory is gone with a restart of the node.
-    let standing = || if medium == "Memory" { is_mount(path) } else { Ok(path.is_dir()) };
+    let standing = || if medium.is_empty() { Ok(path.is_dir()) } else { is_mount(path) };
     if ready.exists() && standing()? {
         return Ok(());
     }
     match medium {
         "" => std::fs::create_dir_all(path).map_err(describe(path))?,
         "Memory" => tmpfs(path, fresh.memory_bytes)?,
+        huge if huge.starts_with("HugePages") => {
+            mount("hugetlbfs", path, fresh.memory_bytes.map(|size| format!("pagesize={size}")))?
+        }
         other => return Err(format!("unknown storage medium {other:?}")),
     }
     give(path, fresh.fs_group)?;
@@ -55,7 +64,8 @@ pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh:
 
 /// Everybody may write, and what they make belongs to the pod's group if it has one.
 pub(super) fn give(path: &Path, fs_group: Option<i64>) -> Result<()> {
-    let mode = if fs_group.is_some() { 0o2777 } else { 0o777 };
+    let sticky = path.metadata().map_err(describe(path))?.permissions().mode() & 0o1000;
+    let mode = sticky | if fs_group.is_some() { 0o2777 } else { 0o777 };
     if let Some(gid) = fs_group.and_then(|gid| u32::try_from(gid).ok()) {
         std::os::unix::fs::chown(path, None, Some(gid)).map_err(describe(path))?;
     }

@@ -86,7 +86,7 @@ fn file(data: Vec<u8>, mode: i32) -> File {
     File { data, mode: u32::try_from(mode).unwrap_or(0o644) & 0o777, uid: None }
 }
 
-/// All keys, or just the listed ones under their new names.
+/// All keys, or just the listed ones under their new names. The error is a key that is missing.
 fn select(data: BTreeMap<String, Vec<u8>>, items: Option<&[KeyToPath]>, mode: i32, optional: bool) -> Result<Files> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         return Ok(data.into_iter().map(|(key, data)| (key, file(data, mode))).collect());
@@ -96,7 +96,7 @@ fn select(data: BTreeMap<String, Vec<u8>>, items: Option<&[KeyToPath]>, mode: i3
         match data.get(&item.key) {
             Some(data) => drop(files.insert(item.path.clone(), file(data.clone(), item.mode.unwrap_or(mode)))),
             None if optional => {}
-            None => return Err(format!("references non-existent config key: {}", item.key)),
+            None => return Err(item.key.clone()),
         }
     }
     Ok(files)
@@ -114,7 +114,8 @@ async fn config_map(ctx: &Context, pod: &Pod, source: &ConfigMapProjection, mode
         None if optional => {}
         None => return Err(format!("configmap {:?} not found", source.name)),
     }
-    select(data, source.items.as_deref(), mode, optional).map_err(|e| format!("configmap {e}"))
+    select(data, source.items.as_deref(), mode, optional)
+        .map_err(|key| format!("configmap references non-existent config key: {key}"))
 }
 
 async fn secret(ctx: &Context, pod: &Pod, source: &SecretProjection, mode: i32) -> Result<Files> {
@@ -126,7 +127,8 @@ async fn secret(ctx: &Context, pod: &Pod, source: &SecretProjection, mode: i32) 
         None if optional => {}
         None => return Err(format!("secret {:?} not found", source.name)),
     }
-    select(data, source.items.as_deref(), mode, optional).map_err(|e| format!("secret {e}"))
+    select(data, source.items.as_deref(), mode, optional)
+        .map_err(|key| format!("references non-existent secret key: {key}"))
 }
 
 fn downward_api(pod: &Pod, source: &DownwardAPIProjection, mode: i32, facts: &Facts) -> Result<Files> {
@@ -151,9 +153,9 @@ async fn token(
     files: &mut Files,
 ) -> Result<Timestamp> {
     let token = ctx.tokens.get(pod, volume, source).await.map_err(|e| format!("failed to fetch token: {e}"))?;
-    // One user for the whole pod may own the token; otherwise it is readable as the volume says.
+    // One user for the whole pod, or its group, may own the token; otherwise it is readable as the volume says.
     let owner = sole_user(pod).and_then(|uid| u32::try_from(uid).ok());
-    let mode = if owner.is_some() { 0o600 } else { mode };
+    let mode = if owner.is_some() || super::owner::Group::of(pod).is_some() { 0o600 } else { mode };
     files.insert(source.path.clone(), File { uid: owner, ..file(token.text.into_bytes(), mode) });
     Ok(token.refresh_at)
 }

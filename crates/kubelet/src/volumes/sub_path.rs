@@ -85,6 +85,12 @@ fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
     let root = OwnedFd::from(File::open(volume)?);
     match beneath(&root, relative) {
         Err(Errno::ENOENT) => {}
+        // An absolute link may lead back into the volume. Where it leads is opened as carefully.
+        Err(Errno::EXDEV) => {
+            let real = volume.join(relative).canonicalize().map_err(|_| Errno::EXDEV)?;
+            let within = real.strip_prefix(volume.canonicalize()?).map_err(|_| Errno::EXDEV)?;
+            return Ok(beneath(&root, &Path::new(".").join(within))?);
+        }
         other => return Ok(other?),
     }
     let mode = Mode::from_bits_truncate(std::fs::metadata(volume)?.mode() & KEPT);
@@ -143,6 +149,8 @@ mod tests {
         symlink("../..", volume.join("up")).expect("a link");
         let check = |sub: &str, expected: bool| assert_eq!(open(&volume, sub).is_ok(), expected, "{sub}");
         check("d", true);
+        symlink(volume.join("d"), volume.join("back")).expect("a link");
+        check("back", true);
         check("in", true);
         check("new/deep", true);
         check("out", false);
@@ -151,5 +159,30 @@ mod tests {
         check("../x", false);
         check("/etc", false);
         assert!(volume.join("new/deep").is_dir());
+    }
+
+    #[test]
+    fn a_link_that_is_swapped_in_meanwhile_leads_nowhere() {
+        let temp = tempfile::tempdir().expect("a temporary directory");
+        let [volume, outside, place, link] = ["v", "outside", "v/d", "v/link"].map(|path| temp.path().join(path));
+        [&outside, &place].into_iter().for_each(|dir| std::fs::create_dir_all(dir.join("x")).expect("writable"));
+        symlink(&outside, &link).expect("a link");
+        let forbidden = outside.join("x").metadata().expect("there").ino();
+        let tries = std::thread::spawn(move || {
+            let (mut opened, mut refused) = (0, 0);
+            while opened < 1000 || refused < 1000 {
+                let _ = open(&volume, &format!("d/new-{}", opened.min(1000)));
+                let found =
+                    open(&volume, "d/x").and_then(|found| File::from(found).metadata()).map(|found| found.ino()).ok();
+                assert_ne!(found, Some(forbidden));
+                *if found.is_some() { &mut opened } else { &mut refused } += 1;
+            }
+        });
+        while !tries.is_finished() {
+            let (here, both) = (nix::fcntl::AT_FDCWD, nix::fcntl::RenameFlags::RENAME_EXCHANGE);
+            nix::fcntl::renameat2(here, &place, here, &link, both).expect("swapped");
+        }
+        tries.join().expect("nothing outside was opened");
+        assert_eq!(std::fs::read_dir(&outside).expect("there").count(), 1, "nothing was made outside");
     }
 }

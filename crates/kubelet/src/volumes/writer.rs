@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
@@ -28,7 +28,7 @@ pub type Files = BTreeMap<String, File>;
 
 /// True when something had to be written.
 pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<bool> {
-    files.keys().try_for_each(|path| check_path(path))?;
+    let files = &files.iter().map(|(path, file)| Ok((cleaned(path)?, file.clone()))).collect::<io::Result<Files>>()?;
     std::fs::create_dir_all(dir)?;
     let current = std::fs::read_link(dir.join(DATA)).ok();
     if current.as_ref().is_some_and(|name| is_same(&dir.join(name), files)) {
@@ -38,7 +38,7 @@ pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<boo
     let gid = fs_group.and_then(|gid| u32::try_from(gid).ok());
     if current.is_none() {
         // Programs that look find what upstream makes; the mount is read-only all the same.
-        std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o777))?;
+        std::fs::set_permissions(dir, std::fs::Permissions::from_mode(dir.metadata()?.permissions().mode() | 0o777))?;
     }
     give(dir, gid)?;
     give(&dir.join(&fresh), gid)?;
@@ -59,12 +59,18 @@ pub fn is_published(dir: &Path) -> bool {
 }
 
 /// Paths come from users: relative, inside, and clear of our own names.
-fn check_path(path: &str) -> io::Result<()> {
-    let plain = |c: Component| matches!(c, Component::Normal(_));
-    if path.is_empty() || path.starts_with("..") || !Path::new(path).components().all(plain) {
+fn cleaned(path: &str) -> io::Result<String> {
+    let parts = Vec::from_iter(path.split('/').filter(|part| !matches!(*part, "" | ".")));
+    if path.starts_with('/') || parts.contains(&"..") || parts.first().is_none_or(|top| top.starts_with("..")) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("invalid path: {path}")));
     }
-    Ok(())
+    Ok(parts.join("/"))
+}
+
+/// A place within the volume for another mount, which the runtime cannot make in what is read-only.
+pub fn make_mount_point(dir: &Path, path: &str) -> io::Result<()> {
+    let point = dir.join(cleaned(path)?);
+    if point.exists() { Ok(()) } else { std::fs::create_dir_all(point) }
 }
 
 fn is_same(dir: &Path, files: &Files) -> bool {
@@ -148,7 +154,7 @@ fn link_tops(dir: &Path, files: &Files) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)?.flatten() {
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        if !name.starts_with("..") && !tops.contains(name.as_ref()) {
+        if !name.starts_with("..") && !tops.contains(name.as_ref()) && entry.file_type()?.is_symlink() {
             std::fs::remove_file(entry.path())?;
         }
     }
@@ -206,8 +212,16 @@ mod tests {
     #[test]
     fn refuses_to_leave_the_volume() {
         let temp = tempfile::tempdir().expect("a temporary directory");
-        for path in ["../x", "/etc/passwd", "a/../../x", "..data", ""] {
+        for path in ["../x", "/etc/passwd", "a/../../x", "..data", "./..data", ".", ""] {
             assert!(write(temp.path(), &files(&[(path, "x")]), None).is_err(), "{path:?}");
         }
+    }
+
+    #[test]
+    fn a_path_may_begin_with_a_dot_and_a_mount_point_outlasts_an_update() {
+        let temp = tempfile::tempdir().expect("a temporary directory");
+        make_mount_point(temp.path(), "tls").expect("made");
+        write(temp.path(), &files(&[("./a", "1")]), None).expect("written");
+        assert!(temp.path().join("a").is_file() && temp.path().join("tls").is_dir());
     }
 }

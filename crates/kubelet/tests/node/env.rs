@@ -118,6 +118,7 @@ evictionHard: {{memory.available: 1Mi}}
 imageGCHighThresholdPercent: 100
 containerRuntimeEndpoint: unix://{}
 podLogsDir: {}
+containerLogLinksDir: {}
 staticPodPath: {}
 cgroupRoot: {}
 tlsCertFile: {}
@@ -130,6 +131,7 @@ authentication:
 "#,
                 at("containerd.sock"),
                 at("logs"),
+                at("links"),
                 at("manifests"),
                 self.cgroup,
                 at("serving.crt"),

@@ -3,7 +3,7 @@
 import sys
 
 from kubernetes import client, config, watch
-from kubernetes.stream import stream
+from kubernetes.stream import portforward, stream
 
 config.load_kube_config(sys.argv[1])
 core, apps = client.CoreV1Api(), client.AppsV1Api()
@@ -23,7 +23,7 @@ def wait_for(listing, done, **selection):
 core.create_namespace(client.V1Namespace(metadata=client.V1ObjectMeta(name=space)))
 
 labels = {"app": "shell"}
-container = client.V1Container(name="shell", image="busybox:1.36", command=["sleep", "infinity"])
+container = client.V1Container(name="shell", image="busybox:1.36", command=["httpd", "-f", "-p", "8080"])
 template = client.V1PodTemplateSpec(
     metadata=client.V1ObjectMeta(labels=labels),
     spec=client.V1PodSpec(containers=[container], termination_grace_period_seconds=0),
@@ -42,6 +42,11 @@ assert len(pods) == 2, pods
 command = ["sh", "-c", "echo from inside"]
 said = stream(core.connect_get_namespaced_pod_exec, pods[0].metadata.name, space, command=command, stdout=True, stderr=True)
 assert said == "from inside\n", said
+
+forwarded = portforward(core.connect_get_namespaced_pod_portforward, pods[0].metadata.name, space, ports="8080").socket(8080)
+forwarded.settimeout(60)
+forwarded.sendall(b"GET /etc/hostname HTTP/1.0\r\n\r\n")
+assert b" 200 " in forwarded.recv(100)
 
 try:
     core.read_namespaced_config_map("none", space)

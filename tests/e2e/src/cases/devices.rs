@@ -104,7 +104,9 @@ pub fn a_device_plugin_gives_each_device_to_one_pod(c: &Cluster) -> anyhow::Resu
     c.k("delete pod one")?;
     runs(c, "three")?;
     contains(&c.k("exec three -- env")?, &["DONGLE=b"])?;
+    c.await_json("pod three", "{..resourceID} {..health}", "b Healthy")?;
     drop(dongles);
+    c.await_json("pod three", "{..health}", "Unknown")?;
     c.await_json("node node-2", amounts, "3 0")?;
     c.k("delete pod two three").map(drop)
 }

@@ -39,6 +39,7 @@ pub fn a_pod_stays_within_what_it_was_given(c: &Cluster) -> anyhow::Result<()> {
         let words = ["Read-only", "ermission denied", "not permitted", "nonexistent"];
         ensure!(words.iter().any(|word| said.contains(word)), "{attempt}: {said}");
     }
+    reaches_no_other_pod(c)?;
     c.k("create namespace guarded")?;
     c.k("label namespace guarded pod-security.kubernetes.io/enforce=baseline")?;
     let thief = ESCAPE.replace("emptyDir: {}", "hostPath: {path: /var/lib/kubelet/pods}");
@@ -47,4 +48,47 @@ pub fn a_pod_stays_within_what_it_was_given(c: &Cluster) -> anyhow::Result<()> {
         contains(&String::from_utf8_lossy(&said), &["violates PodSecurity", "hostPath volumes"])
     })?;
     c.k("delete namespace/guarded pod/escape --wait=false").map(drop)
+}
+
+/// With the pod's own token, neither through the API server nor at the kubelet.
+fn reaches_no_other_pod(c: &Cluster) -> anyhow::Result<()> {
+    let token = c.k("exec escape -c plain -- cat /var/run/secrets/kubernetes.io/serviceaccount/token")?;
+    let (api, node) = (c.k("config view -o=jsonpath={..server}")?, c.k("get pod escape -o=jsonpath={.status.hostIP}")?);
+    for url in [
+        format!("{api}/api/v1/namespaces/default/pods/other/portforward"),
+        format!("https://{node}:10250/portForward/default/other"),
+    ] {
+        for (method, upgrade) in [("-XPOST", "Upgrade: SPDY/3.1"), ("-XGET", "Upgrade: websocket")] {
+            let mut curl = std::process::Command::new("curl");
+            curl.args([
+                "-ski",
+                "--http1.1",
+                "--noproxy",
+                "*",
+                method,
+                "-H",
+                upgrade,
+                "-H",
+                "Connection: Upgrade",
+                "--oauth2-bearer",
+                &token,
+                &url,
+            ]);
+            contains(
+                &String::from_utf8_lossy(&curl.output()?.stdout),
+                &["403 Forbidden", "system:serviceaccount:default:default"],
+            )?;
+        }
+    }
+    Ok(())
+}
+
+pub fn no_number_is_too_large_for_a_node(c: &Cluster) -> anyhow::Result<()> {
+    let bound = |name: &str| super::client(name).replace("spec:\n", "spec:\n  nodeName: node-1\n");
+    let patient = bound("patient")
+        .replace("Seconds: 0", "Seconds: 999999999999\n  shareProcessNamespace: true\n  activeDeadlineSeconds: 5");
+    c.apply(&(patient + "    resources: {requests: {memory: 1Mi}}"))?;
+    c.apply(&(bound("vast") + "    resources: {requests: {memory: 7Ei}}"))?;
+    c.await_json("pod patient vast", "{.items[*].status.reason}", "DeadlineExceeded OutOfmemory")?;
+    c.k("delete pod patient vast").map(drop)
 }

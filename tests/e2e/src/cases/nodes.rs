@@ -8,7 +8,11 @@ use crate::cluster::{Cluster, PATIENCE, contains, eventually};
 pub fn nodes_report_what_they_are(c: &Cluster) -> anyhow::Result<()> {
     let table = c.k("get nodes -o wide")?;
     contains(&table, &["node-1", "node-2", "Ready", "v1.36", "containerd://", "INTERNAL-IP"])?;
-    let cpus = std::thread::available_parallelism()?.to_string();
+    let cpus = std::fs::read_to_string("/proc/cpuinfo")?
+        .lines()
+        .filter(|line| line.starts_with("processor"))
+        .count()
+        .to_string();
     ensure!(c.k("get node node-1 -o jsonpath={.status.capacity.cpu}")? == cpus);
     contains(&c.k("get leases -n kube-node-lease -o name")?, &["node-1", "node-2"])?;
     contains(&c.k("get node node-1 -o jsonpath={.spec.podCIDR}")?, &["10.2"])?;
@@ -65,6 +69,8 @@ pub fn containers_and_probes_are_counted(c: &Cluster) -> anyhow::Result<()> {
             &format!("container_memory_working_set_bytes{whose},image=\""),
             &format!("container_cpu_cfs_throttled_periods_total{whose}"),
             r#"container_network_transmit_bytes_total{container="",namespace="default",pod="counted""#,
+            &format!("container_memory_cache{whose}"),
+            &format!("container_spec_cpu_quota{whose}"),
             "machine_cpu_cores",
         ],
     )?;
@@ -108,11 +114,16 @@ pub fn a_pod_has_its_own_users_or_does_not_run(c: &Cluster) -> anyhow::Result<()
 pub fn a_kubelet_asks_for_its_serving_certificate(c: &Cluster) -> anyhow::Result<()> {
     let config = std::fs::read_to_string(c.dir().join("nodes/node-2/kubelet.yaml"))?;
     let given = config.lines().filter(|line| line.starts_with("tls")).collect::<Vec<_>>().join("\n");
-    let mut kubelet = super::pressure::restarted(c, &given, "serverTLSBootstrap: true")?;
+    // It has to ask for the certificate with which it asks, too.
+    let flags = [("kubeconfig", "asked.conf"), ("bootstrap-kubeconfig", "admin.conf")]
+        .map(|(flag, file)| format!("--{flag}={}", c.dir().join(file).display()));
+    let mut kubelet =
+        super::pressure::restarted_with(c, &given, "serverTLSBootstrap: true\nrotateCertificates: true", &flags)?;
     let seen = (|| {
         let asked = eventually(PATIENCE, || {
-            let name = c.k("get csr -o=name --field-selector=spec.signerName=kubernetes.io/kubelet-serving")?;
-            contains(&name, &["/csr-"]).map(|()| name)
+            let own = r#"-o=jsonpath={.items[?(@.spec.username=="system:node:node-2")].metadata.name}"#;
+            let name = c.k(&format!("get csr {own} --field-selector=spec.signerName=kubernetes.io/kubelet-serving"))?;
+            contains(&name, &["csr-"]).map(|()| format!("csr/{name}"))
         })?;
         c.k(&format!("certificate approve {}", asked.trim()))?;
         let address = c.k("get node node-2 -o=jsonpath={.status.addresses[0].address}")? + ":10250";
@@ -120,7 +131,10 @@ pub fn a_kubelet_asks_for_its_serving_certificate(c: &Cluster) -> anyhow::Result
             let shown = std::process::Command::new("openssl").args(["s_client", "-connect", &address]).output()?;
             contains(&String::from_utf8_lossy(&shown.stdout), &["system:node:node-2"])
         })?;
-        c.k("get --raw /api/v1/nodes/node-2/proxy/healthz")?;
+        contains(
+            &c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?,
+            &["client_ttl_seconds", r#"{operation_type="version"}"#],
+        )?;
         c.k(&format!("delete {}", asked.trim()))
     })();
     kubelet.kill()?;
@@ -144,4 +158,36 @@ pub fn a_decision_is_recorded_and_replayed(c: &Cluster) -> anyhow::Result<()> {
             &[&expected, "node-1", "node-2", "NodeResourcesFit"],
         )
     })
+}
+
+/// Each of these once kept a pod from running that upstream runs: a mount within a projection, a path with a dot, a group without
+/// a user, and a liveness probe that would fail in the first second.
+const ORDINARY: &str = "apiVersion: v1
+kind: Pod
+metadata: {name: ordinary}
+spec:
+  nodeName: node-1
+  restartPolicy: Never
+  volumes:
+  - {name: outer, downwardAPI: {items: [{path: ./name, fieldRef: {fieldPath: metadata.name}}]}}
+  - {name: inner, emptyDir: {}}
+  containers:
+  - name: shell
+    image: busybox:1.36
+    command: [sh, -c, 'sleep 1; touch /v/in/up; cat /v/name; id -g']
+    securityContext: {runAsGroup: 7}
+    livenessProbe: {periodSeconds: 60, failureThreshold: 1, exec: {command: [cat, /v/in/up]}}
+    volumeMounts: [{name: outer, mountPath: /v}, {name: inner, mountPath: /v/in}]
+";
+
+pub fn an_ordinary_pod_runs_and_shippers_find_its_log(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(ORDINARY)?;
+    c.await_json("pod ordinary", "{.status.phase}", "Succeeded")?;
+    let id =
+        c.k("get pod ordinary -o=jsonpath={.status.containerStatuses[0].containerID}")?.replace("containerd://", "");
+    let link = c.dir().join(format!("nodes/node-1/container-logs/ordinary_default_shell-{id}.log"));
+    contains(&std::fs::read_to_string(link)?, &["ordinary7"])?;
+    ensure!(!c.k("describe pod ordinary")?.contains("Unhealthy"));
+    contains(&c.refused(&["logs", "ordinary", "--previous"])?, &["previous terminated container"])?;
+    c.k("delete pod ordinary").map(drop)
 }

@@ -72,6 +72,10 @@ pub fn a_guaranteed_container_has_a_processor_to_itself(c: &Cluster) -> anyhow::
 
 /// The node's kubelet again, with another line in its configuration.
 pub fn restarted(c: &Cluster, line: &str, other: &str) -> anyhow::Result<Child> {
+    restarted_with(c, line, other, &[])
+}
+
+pub fn restarted_with(c: &Cluster, line: &str, other: &str, flags: &[String]) -> anyhow::Result<Child> {
     let pid = c.pid(KUBELET)?;
     let args = fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     let args: Vec<&str> = args.split_terminator('\0').collect();
@@ -86,7 +90,7 @@ pub fn restarted(c: &Cluster, line: &str, other: &str) -> anyhow::Result<Child> 
     let mut command = Command::new("nsenter");
     // Another daemon of the node knows its network.
     command.args(["-n", "-t", &c.pid("node-2.kube-proxy")?.to_string()]);
-    command.args(args.iter().map(|arg| arg.replace(&old, &new)));
+    command.args(args.iter().map(|arg| arg.replace(&old, &new))).args(flags);
     // Never the host's.
     command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}/bus", c.dir().display()));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("nsenter")

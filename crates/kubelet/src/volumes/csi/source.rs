@@ -50,6 +50,9 @@ pub fn hash(text: &str) -> String {
 
 pub async fn secret(ctx: &Context, key: Option<&Key>) -> Result<HashMap<String, String>> {
     let Some((key, client)) = key.zip(ctx.api.clone()) else { return Ok(HashMap::new()) };
+    if !crate::objects::is_name(&key.name) {
+        return Err(format!("{:?} is no name of a Secret", key.name));
+    }
     let found = Api::<Secret>::namespaced(client, &key.namespace).get(&key.name).await;
     let data = found.map_err(|error| format!("failed to find the secret {key}: {error}"))?.data.unwrap_or_default();
     Ok(data.into_iter().map(|(name, value)| (name, String::from_utf8_lossy(&value.0).into_owned())).collect())

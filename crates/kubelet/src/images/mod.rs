@@ -1,28 +1,29 @@
 //! Getting a container's image: pull policy, pull secrets, and upstream's events.
 
+mod keyring;
+pub mod providers;
+
+use std::path::PathBuf;
 use std::time::Instant;
 
-use base64::Engine;
 use client::recorder::Type;
 use cri::v1::{AuthConfig, ImageSpec, ImageStatusRequest, PodSandboxConfig, PullImageRequest};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Pod;
 use podsync::duration::go;
 use podsync::{Reason, image_name};
-use serde::Deserialize;
-use std::collections::BTreeMap;
 use tokio::sync::Semaphore;
 
+use crate::config::Settings;
 use crate::events::Events;
 use crate::objects::Objects;
-
-/// Pulls at once when they are not serialized.
-const PARALLEL_PULLS: usize = 8;
 
 pub struct Images {
     cri: cri::Client,
     events: Events,
     objects: Objects,
     slots: Semaphore,
+    root_dir: PathBuf,
+    providers: Vec<providers::Provider>,
 }
 
 /// `nginx` is `docker.io/library/nginx:latest` to the runtime; only an explicit tag or digest
@@ -56,8 +57,9 @@ pub struct Present {
 }
 
 impl Images {
-    pub fn new(cri: cri::Client, events: Events, objects: Objects, serialize: bool) -> Images {
-        Images { cri, events, objects, slots: Semaphore::new(if serialize { 1 } else { PARALLEL_PULLS }) }
+    pub fn new(cri: cri::Client, events: Events, objects: Objects, settings: &Settings) -> Images {
+        let (root_dir, providers) = (settings.root_dir.clone(), settings.credential_providers.clone());
+        Images { cri, events, objects, slots: Semaphore::new(settings.config.pulls_at_once()), root_dir, providers }
     }
 
     pub async fn ensure(&self, wanted: &Wanted<'_>, sandbox: &PodSandboxConfig) -> Result<Present, Reason> {
@@ -152,7 +154,7 @@ impl Images {
             let request = PullImageRequest { image: Some(spec), auth, sandbox_config: Some(sandbox.clone()) };
             match self.cri.pull_image(request).await {
                 Ok(_) => return Ok(()),
-                Err(error) => last = error.to_string(),
+                Err(error) => last = error.to_string().replace("rpc error: code = Unknown desc = ", ""),
             }
         }
         Err(last)
@@ -164,7 +166,7 @@ impl Images {
         let mut found = Vec::new();
         for reference in references.iter().filter(|reference| !reference.name.is_empty()) {
             match self.objects.secret(podsync::pod::namespace(pod), &reference.name).await {
-                Ok(Some(secret)) => found.extend(matching(&secret, image)),
+                Ok(Some(secret)) => found.extend(keyring::matching(&keyring::of_secret(&secret), image)),
                 Ok(None) => {
                     let message = format!(
                         "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
@@ -175,70 +177,12 @@ impl Images {
                 Err(error) => tracing::warn!(%error, secret = reference.name, "cannot read an image pull secret"),
             }
         }
+        found.extend(keyring::matching(&keyring::of_node(&self.root_dir), image));
+        for provider in &self.providers {
+            found.extend(Box::pin(provider.credentials(image)).await);
+        }
         found
     }
-}
-
-#[derive(Deserialize)]
-struct DockerConfig {
-    #[serde(default)]
-    auths: BTreeMap<String, DockerAuth>,
-}
-
-#[derive(Deserialize, Default)]
-struct DockerAuth {
-    #[serde(default)]
-    username: String,
-    #[serde(default)]
-    password: String,
-    #[serde(default)]
-    auth: String,
-    #[serde(default)]
-    identitytoken: String,
-}
-
-fn matching(secret: &Secret, image: &str) -> Vec<AuthConfig> {
-    let data = secret.data.as_ref();
-    let text = |key: &str| data.and_then(|d| d.get(key)).map(|bytes| bytes.0.as_slice());
-    let auths = match (text(".dockerconfigjson"), text(".dockercfg")) {
-        (Some(bytes), _) => serde_json::from_slice::<DockerConfig>(bytes).map(|c| c.auths).unwrap_or_default(),
-        (None, Some(bytes)) => serde_json::from_slice(bytes).unwrap_or_default(),
-        (None, None) => BTreeMap::new(),
-    };
-    let wanted = registry_of(image);
-    auths
-        .into_iter()
-        .filter(|(server, _)| host_of(server) == wanted)
-        .map(|(server, auth)| config(server, auth))
-        .collect()
-}
-
-fn config(server: String, auth: DockerAuth) -> AuthConfig {
-    let decoded = base64::engine::general_purpose::STANDARD.decode(&auth.auth).ok();
-    let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-    let (username, password) = match pair.as_deref().and_then(|pair| pair.split_once(':')) {
-        Some((user, password)) if auth.username.is_empty() => (user.to_owned(), password.to_owned()),
-        _ => (auth.username, auth.password),
-    };
-    AuthConfig {
-        username,
-        password,
-        server_address: server,
-        identity_token: auth.identitytoken,
-        ..AuthConfig::default()
-    }
-}
-
-fn host_of(server: &str) -> &str {
-    let bare = server.trim_start_matches("https://").trim_start_matches("http://");
-    match bare.split('/').next().unwrap_or(bare) {
-        "index.docker.io" => "docker.io",
-        host => host,
-    }
-}
-
-fn registry_of(image: &str) -> &str {
-    image_name::split_domain(image).0.unwrap_or("docker.io")
 }
 
 #[cfg(test)]
@@ -253,21 +197,5 @@ mod tests {
         check("nginx:1.27", "IfNotPresent");
         check("localhost:5000/nginx", "Always");
         check("a/b@sha256:00", "IfNotPresent");
-    }
-
-    #[test]
-    fn secrets_match_by_registry() {
-        let body = r#"{"auths": {"https://index.docker.io/v1/": {"auth": "dTpw"},
-            "localhost:5000": {"username": "x", "password": "y"}}}"#;
-        let bytes = k8s_openapi::ByteString(body.as_bytes().to_vec());
-        let secret = Secret { data: Some([(".dockerconfigjson".to_owned(), bytes)].into()), ..Secret::default() };
-        let check = |image: &str, expected: &[(&str, &str)]| {
-            let found = matching(&secret, image);
-            let pairs: Vec<_> = found.iter().map(|a| (a.username.as_str(), a.password.as_str())).collect();
-            assert_eq!(pairs, expected, "{image}");
-        };
-        check("nginx", &[("u", "p")]);
-        check("localhost:5000/app:1", &[("x", "y")]);
-        check("quay.io/app", &[]);
     }
 }

@@ -1,10 +1,13 @@
 //! `KubeletConfiguration` v1beta1, and the settings made of it and the flags.
 //!
-//! Only fields that have an effect exist; any other is an error that names it. Everything is
-//! checked here, before a port is bound.
+//! Everything is checked here, before a port is bound.
+
+mod fields;
+mod foreign;
+mod layers;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,227 +16,13 @@ use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::{self, Thresholds};
 use podsync::shutdown::{self, Period};
-use serde::{Deserialize, Serialize};
 
-use crate::cgroups::Driver;
 use crate::flags::Flags;
+pub use fields::KubeletConfiguration;
+pub use layers::Overrides;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 const KIND: &str = "KubeletConfiguration";
-
-#[derive(Debug, Clone, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct KubeletConfiguration {
-    pub api_version: String,
-    pub kind: String,
-    pub address: IpAddr,
-    pub port: u16,
-    pub healthz_port: u16,
-    pub healthz_bind_address: IpAddr,
-    #[serde(rename = "clusterDNS")]
-    pub cluster_dns: Vec<String>,
-    pub cluster_domain: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub static_pod_path: Option<PathBuf>,
-    pub cgroup_root: String,
-    /// Counts only with a runtime that does not tell its own.
-    pub cgroup_driver: Driver,
-    #[serde(rename = "cgroupsPerQOS")]
-    pub cgroups_per_qos: bool,
-    pub container_runtime_endpoint: String,
-    pub pod_logs_dir: PathBuf,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tls_cert_file: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tls_private_key_file: Option<PathBuf>,
-    #[serde(rename = "serverTLSBootstrap")]
-    pub server_tls_bootstrap: bool,
-    pub authentication: Authentication,
-    pub authorization: Authorization,
-    pub max_pods: u32,
-    /// None unless it is above zero.
-    pub pod_pids_limit: i64,
-    pub seccomp_default: bool,
-    pub protect_kernel_defaults: bool,
-    #[serde(with = "go_duration")]
-    pub node_status_update_frequency: Duration,
-    #[serde(with = "go_duration")]
-    pub node_status_report_frequency: Duration,
-    pub node_lease_duration_seconds: i32,
-    pub resolv_conf: PathBuf,
-    pub kube_reserved: BTreeMap<String, String>,
-    pub system_reserved: BTreeMap<String, String>,
-    pub cpu_manager_policy: String,
-    #[serde(rename = "reservedSystemCPUs")]
-    pub reserved_system_cpus: String,
-    pub eviction_hard: BTreeMap<String, String>,
-    pub eviction_soft: BTreeMap<String, String>,
-    pub eviction_soft_grace_period: BTreeMap<String, String>,
-    #[serde(with = "go_duration")]
-    pub eviction_pressure_transition_period: Duration,
-    pub eviction_max_pod_grace_period: i64,
-    pub eviction_minimum_reclaim: BTreeMap<String, String>,
-    #[serde(rename = "imageMinimumGCAge", with = "go_duration")]
-    pub image_minimum_gc_age: Duration,
-    #[serde(rename = "imageMaximumGCAge", with = "go_duration")]
-    pub image_maximum_gc_age: Duration,
-    #[serde(rename = "imageGCHighThresholdPercent")]
-    pub image_gc_high_threshold_percent: u8,
-    #[serde(rename = "imageGCLowThresholdPercent")]
-    pub image_gc_low_threshold_percent: u8,
-    #[serde(with = "go_duration")]
-    pub shutdown_grace_period: Duration,
-    #[serde(with = "go_duration")]
-    pub shutdown_grace_period_critical_pods: Duration,
-    pub shutdown_grace_period_by_pod_priority: Vec<Period>,
-    pub fail_swap_on: bool,
-    pub container_log_max_size: String,
-    pub container_log_max_files: u32,
-    pub serialize_image_pulls: bool,
-    pub register_node: bool,
-    pub register_with_taints: Vec<Taint>,
-    pub allowed_unsafe_sysctls: Vec<String>,
-    #[serde(rename = "providerID", skip_serializing_if = "Option::is_none")]
-    pub provider_id: Option<String>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Authentication {
-    pub x509: X509,
-    pub webhook: Webhook,
-    pub anonymous: Anonymous,
-}
-
-#[derive(Debug, Clone, Default, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct X509 {
-    #[serde(rename = "clientCAFile", skip_serializing_if = "Option::is_none")]
-    pub client_ca_file: Option<PathBuf>,
-}
-
-#[derive(Debug, Clone, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Webhook {
-    pub enabled: bool,
-    #[serde(rename = "cacheTTL", with = "go_duration")]
-    pub cache_ttl: Duration,
-}
-
-impl Default for Webhook {
-    fn default() -> Webhook {
-        Webhook { enabled: true, cache_ttl: Duration::from_secs(120) }
-    }
-}
-
-#[derive(Debug, Clone, Default, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Anonymous {
-    pub enabled: bool,
-}
-
-#[derive(Debug, Clone, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Authorization {
-    pub mode: String,
-    pub webhook: AuthorizationWebhook,
-}
-
-impl Default for Authorization {
-    fn default() -> Authorization {
-        Authorization { mode: "Webhook".into(), webhook: AuthorizationWebhook::default() }
-    }
-}
-
-#[derive(Debug, Clone, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct AuthorizationWebhook {
-    #[serde(rename = "cacheAuthorizedTTL", with = "go_duration")]
-    pub cache_authorized_ttl: Duration,
-    #[serde(rename = "cacheUnauthorizedTTL", with = "go_duration")]
-    pub cache_unauthorized_ttl: Duration,
-}
-
-impl Default for AuthorizationWebhook {
-    fn default() -> AuthorizationWebhook {
-        let (yes, no) = (Duration::from_secs(300), Duration::from_secs(30));
-        AuthorizationWebhook { cache_authorized_ttl: yes, cache_unauthorized_ttl: no }
-    }
-}
-
-impl Default for KubeletConfiguration {
-    fn default() -> KubeletConfiguration {
-        KubeletConfiguration {
-            api_version: API_VERSION.into(),
-            kind: KIND.into(),
-            address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-            port: 10250,
-            healthz_port: 10248,
-            healthz_bind_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
-            cluster_dns: Vec::new(),
-            cluster_domain: String::new(),
-            static_pod_path: None,
-            cgroup_root: "/".into(),
-            cgroup_driver: Driver::Cgroupfs,
-            cgroups_per_qos: true,
-            container_runtime_endpoint: "unix:///run/containerd/containerd.sock".into(),
-            pod_logs_dir: PathBuf::from("/var/log/pods"),
-            tls_cert_file: None,
-            tls_private_key_file: None,
-            server_tls_bootstrap: false,
-            authentication: Authentication::default(),
-            authorization: Authorization::default(),
-            max_pods: 110,
-            pod_pids_limit: -1,
-            seccomp_default: false,
-            protect_kernel_defaults: false,
-            node_status_update_frequency: Duration::from_secs(10),
-            node_status_report_frequency: Duration::from_secs(300),
-            node_lease_duration_seconds: 40,
-            resolv_conf: PathBuf::from("/etc/resolv.conf"),
-            kube_reserved: BTreeMap::new(),
-            system_reserved: BTreeMap::new(),
-            cpu_manager_policy: "none".into(),
-            reserved_system_cpus: String::new(),
-            eviction_hard: eviction::defaults(),
-            eviction_soft: BTreeMap::new(),
-            eviction_soft_grace_period: BTreeMap::new(),
-            eviction_pressure_transition_period: Duration::from_secs(300),
-            eviction_max_pod_grace_period: 0,
-            eviction_minimum_reclaim: BTreeMap::new(),
-            image_minimum_gc_age: Duration::from_secs(120),
-            image_maximum_gc_age: Duration::ZERO,
-            image_gc_high_threshold_percent: 85,
-            image_gc_low_threshold_percent: 80,
-            shutdown_grace_period: Duration::ZERO,
-            shutdown_grace_period_critical_pods: Duration::ZERO,
-            shutdown_grace_period_by_pod_priority: Vec::new(),
-            fail_swap_on: true,
-            container_log_max_size: "10Mi".into(),
-            container_log_max_files: 5,
-            serialize_image_pulls: true,
-            register_node: true,
-            register_with_taints: Vec::new(),
-            allowed_unsafe_sysctls: Vec::new(),
-            provider_id: None,
-        }
-    }
-}
-
-mod go_duration {
-    use std::time::Duration;
-
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        super::parse_duration(&text).ok_or_else(|| serde::de::Error::custom(format!("invalid duration {text:?}")))
-    }
-
-    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&podsync::duration::go(*duration))
-    }
-}
 
 /// Go's syntax: `1h2m3.5s`, `500ms`, `0`.
 fn parse_duration(text: &str) -> Option<Duration> {
@@ -265,7 +54,14 @@ pub struct Settings {
     pub node_name: String,
     pub node_ips: Vec<IpAddr>,
     pub root_dir: PathBuf,
+    pub cert_dir: PathBuf,
     pub kubeconfig: Option<PathBuf>,
+    pub bootstrap_kubeconfig: Option<PathBuf>,
+    /// A cloud's controller completes the node, and tells its addresses.
+    pub has_cloud: bool,
+    pub credential_providers: Vec<crate::images::providers::Provider>,
+    /// Fields that were given and change nothing.
+    pub idle: Vec<String>,
     pub node_labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
     pub log_max_bytes: u64,
@@ -275,15 +71,9 @@ pub struct Settings {
 
 impl Settings {
     pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
-        let mut config: KubeletConfiguration = match &flags.config {
-            Some(path) => daemon::config::load(path, API_VERSION, KIND)?,
-            None => KubeletConfiguration::default(),
-        };
-        if let Some(endpoint) = &flags.container_runtime_endpoint {
-            config.container_runtime_endpoint.clone_from(endpoint);
-        }
-        if !flags.allowed_unsafe_sysctls.is_empty() {
-            config.allowed_unsafe_sysctls.clone_from(&flags.allowed_unsafe_sysctls);
+        let (mut config, idle) = layers::read(flags)?;
+        if config.merge_default_eviction_settings {
+            config.eviction_hard = eviction::defaults().into_iter().chain(config.eviction_hard).collect();
         }
         validate(&config)?;
         let kept =
@@ -294,7 +84,12 @@ impl Settings {
         }
         let mut taints = config.register_with_taints.clone();
         if !flags.register_with_taints.is_empty() {
-            taints = flags.register_with_taints.iter().map(|text| parse_taint(text)).collect::<Result<_, _>>()?;
+            taints = flags
+                .register_with_taints
+                .iter()
+                .filter(|text| !text.is_empty())
+                .map(|text| parse_taint(text))
+                .collect::<Result<_, _>>()?;
         }
         config.register_with_taints.clone_from(&taints);
         ensure!(flags.node_ip.len() <= 2, "--node-ip: at most one address per family");
@@ -303,6 +98,11 @@ impl Settings {
         Ok(Settings {
             node_name: node_name(flags.hostname_override.as_deref())?,
             node_ips: flags.node_ip.clone(),
+            cert_dir: std::path::absolute(flags.cert_dir.clone().unwrap_or_else(|| flags.root_dir.join("pki")))?,
+            bootstrap_kubeconfig: flags.bootstrap_kubeconfig.clone(),
+            has_cloud: flags.cloud_provider == "external",
+            credential_providers: crate::images::providers::read(flags)?,
+            idle,
             root_dir: std::path::absolute(&flags.root_dir)?,
             kubeconfig: flags.kubeconfig.clone(),
             node_labels: parse_labels(&flags.node_labels)?,
@@ -317,6 +117,16 @@ impl Settings {
             .map_err(|why| anyhow!(why))?,
             config,
         })
+    }
+
+    /// The flags count more, unless they say nothing.
+    pub fn log(&self, flags: &daemon::LogArgs) -> daemon::LogArgs {
+        let (logging, mut log) = (&self.config.logging, flags.clone());
+        log.verbosity = if log.verbosity == 0 { logging.verbosity } else { log.verbosity };
+        if logging.format == "json" {
+            log.logging_format = daemon::telemetry::LogFormat::Json;
+        }
+        log
     }
 
     pub fn pods_dir(&self) -> PathBuf {
@@ -352,6 +162,18 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     ensure!(low < high, "imageGCLowThresholdPercent: must be less than imageGCHighThresholdPercent, which is {high}");
     let (least, most) = (config.image_minimum_gc_age, config.image_maximum_gc_age);
     ensure!(most.is_zero() || most > least, "imageMaximumGCAge: must be greater than imageMinimumGCAge, or 0");
+    let longest = config.crash_loop_back_off.max_container_restart_period.as_secs();
+    ensure!((1..=300).contains(&longest), "crashLoopBackOff.maxContainerRestartPeriod: must be between 1s and 300s");
+    ensure!(config.max_parallel_image_pulls != Some(0), "maxParallelImagePulls: must be positive");
+    ensure!(
+        config.serialize_image_pulls != Some(true) || config.max_parallel_image_pulls <= Some(1),
+        "maxParallelImagePulls: cannot be more than 1 with serializeImagePulls"
+    );
+    ensure!(
+        config.image_service_endpoint.is_empty() || config.image_service_endpoint == config.container_runtime_endpoint,
+        "imageServiceEndpoint: images are asked of containerRuntimeEndpoint"
+    );
+    config.tls_policy()?;
     cri_endpoint(&config.container_runtime_endpoint)?;
     thresholds(config)?;
     if config.fail_swap_on {
@@ -418,6 +240,12 @@ fn parse_taint(text: &str) -> anyhow::Result<Taint> {
 mod tests {
     use super::*;
 
+    fn load(flags: &str) -> anyhow::Result<Settings> {
+        Settings::load(&clap::Parser::try_parse_from(
+            ["kubelet", "--fail-swap-on=false"].into_iter().chain(flags.split(' ')),
+        )?)
+    }
+
     #[test]
     fn durations() {
         let check = |text: &str, millis: Option<u64>| {
@@ -449,9 +277,7 @@ mod tests {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let path = dir.path().join("config.yaml");
             std::fs::write(&path, format!("apiVersion: {API_VERSION}\nkind: {KIND}\n{body}")).expect("writable");
-            let loaded = daemon::config::load::<KubeletConfiguration>(&path, API_VERSION, KIND)
-                .map_err(anyhow::Error::from)
-                .and_then(|config| validate(&config));
+            let loaded = load(&format!("--config={}", path.display())).map(drop);
             match (loaded, expected) {
                 (Ok(()), Ok(())) => {}
                 (Err(error), Err(word)) => {
@@ -470,7 +296,13 @@ mod tests {
         check("allowedUnsafeSysctls: ['kernel.*']\n", Err("not known to be namespaced"));
         check("failSwapOn: false\nevictionHard: {nodefs.available: 0%, memory.available: 1Gi}\n", Ok(()));
         check("evictionHard: {disk.available: 1Gi}\n", Err("evictionHard: unsupported eviction signal disk.available"));
-        check("clusterDns: [10.96.0.10]\n", Err("clusterDns"));
+        check("clusterDns: [10.96.0.10]\n", Err("config.yaml:3: clusterDns"));
+        check(
+            "readOnlyPort: 0\nmemorySwap: {}\nsyncFrequency: 0s\nenforceNodeAllocatable: [pods]\nkubeReserved: {cpu: 1}\n",
+            Ok(()),
+        );
+        check("readOnlyPort: 10255\n", Err("readOnlyPort"));
+        check("memorySwap: {swapBehavior: LimitedSwap}\n", Err("memorySwap"));
         check("authorization: {mode: AlwaysAllow}\n", Err("never open"));
         check("cgroupDriver: none\n", Err("systemd"));
         check("nodeStatusUpdateFrequency: soon\n", Err("soon"));
@@ -485,5 +317,38 @@ mod tests {
         );
         assert_eq!(parse_taint("key:NoExecute").expect("valid").value, None);
         assert!(parse_taint("key=v").is_err() && parse_taint("k:Never").is_err());
+    }
+
+    #[test]
+    fn drop_ins_count_more_than_the_file_and_flags_most_and_zero_is_the_default() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        for (name, body) in [
+            (
+                "main",
+                "maxPods: 1\nport: 1\nnodeStatusUpdateFrequency: 0s\nkubeAPIQPS: 5\nauthentication: {x509: {clientCAFile: ca}}",
+            ),
+            (
+                "10.conf",
+                "maxPods: 2\nport: 2\nauthentication: {webhook: {cacheTTL: 0s}}\nevictionHard: {nodefs.available: 1%}",
+            ),
+        ] {
+            std::fs::write(dir.path().join(name), format!("apiVersion: {API_VERSION}\nkind: {KIND}\n{body}"))
+                .expect("writable");
+        }
+        let flags = format!(
+            "--config={0}/main --config-dir={0} --max-pods=3 --eviction-hard=memory.available<1Gi --seccomp-default",
+            dir.path().display()
+        );
+        let Settings { config, idle, .. } = load(&flags).expect("valid");
+        assert_eq!(
+            (config.port, config.max_pods, config.seccomp_default, idle),
+            (2, 3, true, vec!["kubeAPIQPS".to_owned()])
+        );
+        assert_eq!(
+            [config.node_status_update_frequency, config.authentication.webhook.cache_ttl].map(|d| d.as_secs()),
+            [10, 120]
+        );
+        assert_eq!(config.authentication.x509.client_ca_file, Some(dir.path().join("ca")));
+        assert_eq!(Vec::from_iter(config.eviction_hard.keys()), ["memory.available"]);
     }
 }

@@ -1,0 +1,137 @@
+//! Passwords of registries, in the formats of Docker's configuration, and which images they are for.
+//! https://kubernetes.io/docs/concepts/containers/images/#config-json
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use cri::v1::AuthConfig;
+use k8s_openapi::api::core::v1::Secret;
+use serde::Deserialize;
+
+/// By the patterns of their images.
+pub type Keyring = BTreeMap<String, Login>;
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Login {
+    username: String,
+    password: String,
+    auth: String,
+    identitytoken: String,
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Login")
+    }
+}
+
+fn of_config(json: &[u8]) -> Option<Keyring> {
+    serde_json::from_value(serde_json::from_slice::<serde_json::Value>(json).ok()?.get_mut("auths")?.take()).ok()
+}
+
+pub fn of_secret(secret: &Secret) -> Keyring {
+    let bytes = |key: &str| secret.data.as_ref()?.get(key).map(|bytes| &bytes.0[..]);
+    bytes(".dockerconfigjson")
+        .and_then(of_config)
+        .or_else(|| serde_json::from_slice(bytes(".dockercfg")?).ok())
+        .unwrap_or_default()
+}
+
+/// For all of its pods.
+pub fn of_node(root_dir: &Path) -> Keyring {
+    let home = PathBuf::from(std::env::var_os("HOME").unwrap_or("/".into())).join(".docker");
+    [root_dir, &home]
+        .iter()
+        .find_map(|dir| of_config(&std::fs::read(dir.join("config.json")).ok()?))
+        .unwrap_or_default()
+}
+
+/// The most specific first.
+pub fn matching(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
+    let mut found: Vec<_> = keyring.iter().filter(|(pattern, _)| is_for(pattern, image)).collect();
+    found.sort_by_key(|(pattern, _)| std::cmp::Reverse(split(pattern)));
+    found.into_iter().map(|(_, login)| login.config()).collect()
+}
+
+impl Login {
+    /// Without the server's address: the runtime would hold the password back from any that is spelled otherwise.
+    fn config(&self) -> AuthConfig {
+        let decoded = base64::prelude::BASE64_STANDARD_NO_PAD.decode(self.auth.trim().trim_end_matches('='));
+        let pair = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+        let (username, password) = pair.split_once(':').unwrap_or((&self.username, &self.password));
+        AuthConfig {
+            username: username.into(),
+            password: password.into(),
+            identity_token: self.identitytoken.clone(),
+            ..AuthConfig::default()
+        }
+    }
+}
+
+/// Host with port, and path.
+fn split(pattern: &str) -> (&str, &str) {
+    let bare = pattern.trim_start_matches("https://").trim_start_matches("http://");
+    let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
+    (canonical(host), path.strip_prefix("v1/").or(path.strip_prefix("v2/")).unwrap_or(path))
+}
+
+fn canonical(host: &str) -> &str {
+    if host == "index.docker.io" { "docker.io" } else { host }
+}
+
+pub fn registry(image: &str) -> &str {
+    canonical(podsync::image_name::split_domain(image).0.unwrap_or("docker.io"))
+}
+
+/// With its registry, and without tag or digest.
+pub fn repository(image: &str) -> String {
+    let path = podsync::image_name::split_domain(image).1.split([':', '@']).next().unwrap_or_default();
+    let official = if registry(image) == "docker.io" && !path.contains('/') { "library/" } else { "" };
+    format!("{}/{official}{path}", registry(image))
+}
+
+/// Each label of the host may have stars; the port must be the same, and the path begin alike.
+pub fn is_for(pattern: &str, image: &str) -> bool {
+    let ((allowed, beginning), host) = (split(pattern), registry(image));
+    let [(allowed, wanted_port), (name, port)] = [allowed, host].map(|of| of.rsplit_once(':').unwrap_or((of, "")));
+    wanted_port == port
+        && allowed.split('.').count() == name.split('.').count()
+        && allowed.split('.').zip(name.split('.')).all(|(allowed, label)| fits(allowed, label))
+        && repository(image)[host.len() + 1..].starts_with(beginning)
+}
+
+fn fits(glob: &str, text: &str) -> bool {
+    let mut pieces = glob.split('*');
+    let (Some(first), Some(last)) = (pieces.next(), pieces.next_back()) else { return glob == text };
+    let between = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    between.and_then(|rest| pieces.try_fold(rest, |rest, piece| Some(rest.split_once(piece)?.1))).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logins_match_by_host_port_and_path() {
+        let config =
+            br#"{"auths": {"https://index.docker.io/v1/": {"auth": "dTpw"}, "localhost:5000": {"username": "local"},
+        "*.r*g.example": {"username": "any"}, "a.reg.example/team": {"username": "team"}}}"#;
+        let keyring = of_config(config).expect("valid");
+        let check = |image: &str, expected: &[&str]| {
+            assert_eq!(
+                Vec::from_iter(matching(&keyring, image).into_iter().map(|login| login.username)),
+                expected,
+                "{image}"
+            );
+        };
+        check("nginx", &["u"]);
+        check("localhost:5000/app:1", &["local"]);
+        check("a.reg.example/team/app", &["team", "any"]);
+        check("a.reg.example/other", &["any"]);
+        ["localhost/app", "reg.example/app", "a.reg.example.evil/app", "a.reg.example:1/app"]
+            .into_iter()
+            .for_each(|image| check(image, &[]));
+    }
+}
