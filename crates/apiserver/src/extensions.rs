@@ -214,7 +214,9 @@ async fn change(
         conditional: false,
         owns: Owns::Changes,
     };
-    match update::update(api, &writer, &target, &|old| Ok(mutate(old))).await {
+    let is_meant = |old: &Value| Some(api::meta::uid(old)) == definition.metadata.uid.as_deref();
+    match update::update(api, &writer, &target, &|old| Ok(if is_meant(old) { mutate(old) } else { old.clone() })).await
+    {
         Err(error) if error.code() != 404 => Err(error),
         _ => Ok(()),
     }

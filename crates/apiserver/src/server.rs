@@ -139,7 +139,10 @@ impl Server {
             let served = serve::run(listener, self.tls, chain, stop, grace).await;
             served.inspect_err(|_| api.leaving.cancel()).context("cannot accept connections")
         };
-        let (served, ()) = tokio::join!(serving, kubernetes::leave(&api));
+        let served = tokio::select! {
+            (served, ()) = async { tokio::join!(serving, kubernetes::leave(&api)) } => served,
+            Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("a loop of the server has ended"),
+        };
         daemon::notify::stopping();
         if let Some(auditor) = &api.auditor {
             auditor.flush().await;
@@ -150,6 +153,15 @@ impl Server {
 
     pub fn api(&self) -> &Arc<Api> {
         &self.api
+    }
+}
+
+/// A server that went on without its feed would authorize by the roles of then for ever.
+async fn first_panic(tasks: &mut JoinSet<()>) -> Option<tokio::task::JoinError> {
+    loop {
+        if let Err(panic) = tasks.join_next().await? {
+            return Some(panic);
+        }
     }
 }
 
@@ -223,7 +235,6 @@ where
 /// Fills an empty cluster and keeps what the server itself keeps.
 async fn start(api: Arc<Api>, started: Arc<Checks>) {
     api.caches.wait_loaded().await;
-    api.services.rebuild(&api);
     api.aggregated.refresh(&api);
     while let Err(error) = bootstrap(&api).await {
         tracing::warn!(%error, "filling the cluster");

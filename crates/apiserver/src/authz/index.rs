@@ -1,10 +1,11 @@
-//! RBAC objects turned round: from a user or group to the rules it has. Rebuilt when an RBAC object changes; objects
-//! that did not change are not decoded again.
+//! RBAC objects turned round: from a user or group to the rules it has. When an RBAC object changes, the part of
+//! its namespace is made anew; objects that did not change are not decoded again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
+use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::authn::User;
@@ -23,130 +24,124 @@ impl Sources {
     }
 }
 
-/// A decoded object and the revision it was decoded at.
+/// By name: a decoded object and the revision it was decoded at.
 type Decoded<T> = HashMap<Box<str>, (u64, Arc<T>)>;
 
-#[derive(Debug)]
+/// Of a Role or a ClusterRole.
+#[derive(Deserialize)]
+struct Role {
+    rules: Option<Vec<PolicyRule>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Binding {
-    subjects: Vec<Subject>,
-    role: RoleRef,
+    subjects: Option<Vec<Subject>>,
+    role_ref: RoleRef,
 }
 
 /// What a binding gives to its subjects.
 #[derive(Debug)]
 pub struct Grant {
-    /// `None`: the role that the binding names does not exist.
-    pub rules: Option<Arc<Vec<PolicyRule>>>,
-    binding: Box<str>,
+    binding: Binding,
+    name: Box<str>,
     namespace: Box<str>,
-    role_kind: Box<str>,
-    role_name: Box<str>,
 }
 
 impl Grant {
     /// `ClusterRoleBinding "x" of ClusterRole "y" to User "z"`
     pub fn reason(&self, user: &User) -> String {
         let (kind, name) = match &*self.namespace {
-            "" => ("ClusterRoleBinding", self.binding.to_string()),
-            namespace => ("RoleBinding", format!("{}/{namespace}", self.binding)),
+            "" => ("ClusterRoleBinding", self.name.to_string()),
+            namespace => ("RoleBinding", format!("{}/{namespace}", self.name)),
         };
-        format!("{kind} {name:?} of {} {:?} to User {:?}", self.role_kind, self.role_name, user.name)
+        let role = &self.binding.role_ref;
+        format!("{kind} {name:?} of {} {:?} to User {:?}", role.kind, role.name, user.name)
     }
 
     pub fn missing(&self) -> String {
-        let resource = if &*self.role_kind == "ClusterRole" { "clusterrole" } else { "role" };
-        format!("{resource}.rbac.authorization.k8s.io {:?} not found", self.role_name)
+        let role = &self.binding.role_ref;
+        format!("{}.rbac.authorization.k8s.io {:?} not found", role.kind.to_lowercase(), role.name)
     }
 }
 
+/// The roles and bindings of a namespace, or those of none.
 #[derive(Debug, Default)]
-struct Grants {
+struct Scope {
+    roles: Decoded<Vec<PolicyRule>>,
+    bindings: Decoded<Grant>,
     users: HashMap<String, Vec<Arc<Grant>>>,
     groups: HashMap<String, Vec<Arc<Grant>>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Index {
     pub versions: [u64; 4],
-    roles: Decoded<Vec<PolicyRule>>,
-    cluster_roles: Decoded<Vec<PolicyRule>>,
-    role_bindings: Decoded<Binding>,
-    cluster_role_bindings: Decoded<Binding>,
-    cluster: Grants,
-    namespaced: HashMap<Box<str>, Grants>,
+    cluster: Arc<Scope>,
+    namespaced: HashMap<Arc<str>, Arc<Scope>>,
 }
 
 impl Index {
+    /// `versions` were read before.
     pub fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
-        let mut next = Self {
-            versions,
-            roles: decode(&sources.roles, &self.roles, |role: Role| role.rules.unwrap_or_default()),
-            cluster_roles: decode(&sources.cluster_roles, &self.cluster_roles, |role: ClusterRole| {
-                role.rules.unwrap_or_default()
-            }),
-            role_bindings: decode(&sources.role_bindings, &self.role_bindings, |b: RoleBinding| Binding {
-                subjects: b.subjects.unwrap_or_default(),
-                role: b.role_ref,
-            }),
-            cluster_role_bindings: decode(
-                &sources.cluster_role_bindings,
-                &self.cluster_role_bindings,
-                |b: ClusterRoleBinding| Binding { subjects: b.subjects.unwrap_or_default(), role: b.role_ref },
-            ),
-            ..Self::default()
-        };
-        next.turn_round();
+        let (mut next, [roles, cluster_roles, bindings, cluster_bindings]) =
+            (Self { versions, ..self.clone() }, self.versions);
+        if [cluster_roles, cluster_bindings] != [versions[1], versions[3]] {
+            next.cluster =
+                self.cluster.renewed(&sources.cluster_roles.all(), &sources.cluster_role_bindings.all()).into();
+        }
+        for namespace in self.touched(&sources.roles, roles).union(&self.touched(&sources.role_bindings, bindings)) {
+            let [roles, bindings] = [&sources.roles, &sources.role_bindings].map(|cache| cache.in_namespace(namespace));
+            let old = next.namespaced.remove(namespace).unwrap_or_default();
+            if !(namespace.is_empty() || roles.is_empty() && bindings.is_empty()) {
+                next.namespaced.insert(namespace.clone(), old.renewed(&roles, &bindings).into());
+            }
+        }
         next
     }
 
-    fn turn_round(&mut self) {
-        let mut cluster = Grants::default();
-        for (key, (_, binding)) in &self.cluster_role_bindings {
-            cluster.add(&binding.subjects, "", &Arc::new(self.grant(key, "", binding)));
-        }
-        let mut namespaced: HashMap<Box<str>, Grants> = HashMap::new();
-        for (key, (_, binding)) in &self.role_bindings {
-            let Some((namespace, name)) = key.split_once('/') else { continue };
-            let grant = Arc::new(self.grant(name, namespace, binding));
-            namespaced.entry(namespace.into()).or_default().add(&binding.subjects, namespace, &grant);
-        }
-        self.cluster = cluster;
-        self.namespaced = namespaced;
-    }
-
-    fn grant(&self, name: &str, namespace: &str, binding: &Binding) -> Grant {
-        Grant {
-            rules: self.role(&binding.role.kind, namespace, &binding.role.name),
-            binding: name.into(),
-            namespace: namespace.into(),
-            role_kind: binding.role.kind.as_str().into(),
-            role_name: binding.role.name.as_str().into(),
+    /// The namespaces in which something may have changed since a revision.
+    fn touched(&self, cache: &Cache, since: u64) -> BTreeSet<Arc<str>> {
+        let namespaces = |entries: Vec<Arc<Entry>>| entries.into_iter().map(|entry| entry.namespace().into());
+        match cache.changed_since(since) {
+            Some(changed) => namespaces(changed).collect(),
+            None => namespaces(cache.all()).chain(self.namespaced.keys().cloned()).collect(),
         }
     }
 
-    pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Vec<PolicyRule>>> {
-        let found = match kind {
-            "ClusterRole" => self.cluster_roles.get(name),
-            _ => self.roles.get(format!("{namespace}/{name}").as_str()),
-        };
-        found.map(|(_, rules)| rules.clone())
+    pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<&Arc<Vec<PolicyRule>>> {
+        let scope = if kind == "ClusterRole" { &self.cluster } else { self.namespaced.get(namespace)? };
+        scope.roles.get(name).map(|(_, rules)| rules)
+    }
+
+    /// `None`: the role that the binding names does not exist.
+    pub fn rules(&self, grant: &Grant) -> Option<&Arc<Vec<PolicyRule>>> {
+        self.role(&grant.binding.role_ref.kind, &grant.namespace, &grant.binding.role_ref.name)
     }
 
     /// What a user has cluster-wide and in a namespace.
     pub fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
         let within = self.namespaced.get(namespace);
-        std::iter::once(&self.cluster).chain(within).flat_map(move |grants| grants.of(user))
+        std::iter::once(&self.cluster).chain(within).flat_map(move |scope| scope.of(user))
     }
 }
 
-impl Grants {
-    fn add(&mut self, subjects: &[Subject], namespace: &str, grant: &Arc<Grant>) {
-        for subject in subjects {
+impl Scope {
+    fn renewed(&self, roles: &[Arc<Entry>], bindings: &[Arc<Entry>]) -> Self {
+        let grant =
+            |entry: &Entry, binding| Grant { binding, name: entry.name().into(), namespace: entry.namespace().into() };
+        let (mut next, bindings) = (Self::default(), decode(bindings, &self.bindings, grant));
+        bindings.values().for_each(|(_, grant)| next.add(grant));
+        Self { roles: decode(roles, &self.roles, |_, role: Role| role.rules.unwrap_or_default()), bindings, ..next }
+    }
+
+    fn add(&mut self, grant: &Arc<Grant>) {
+        for subject in grant.binding.subjects.iter().flatten() {
             let (map, name) = match subject.kind.as_str() {
                 "User" => (&mut self.users, subject.name.clone()),
                 "Group" => (&mut self.groups, subject.name.clone()),
                 "ServiceAccount" => {
-                    let namespace = subject.namespace.as_deref().filter(|n| !n.is_empty()).unwrap_or(namespace);
+                    let namespace = subject.namespace.as_deref().filter(|n| !n.is_empty()).unwrap_or(&grant.namespace);
                     (&mut self.users, format!("system:serviceaccount:{namespace}:{}", subject.name))
                 }
                 _ => continue,
@@ -161,18 +156,22 @@ impl Grants {
     }
 }
 
-fn decode<T: DeserializeOwned, U>(cache: &Cache, known: &Decoded<U>, convert: impl Fn(T) -> U) -> Decoded<U> {
-    let one = |entry: Arc<Entry>| {
-        if let Some((revision, decoded)) = known.get(&entry.key).filter(|(r, _)| *r == entry.revision) {
-            return Some((entry.key.clone(), (*revision, decoded.clone())));
+fn decode<T: DeserializeOwned, U>(
+    entries: &[Arc<Entry>],
+    known: &Decoded<U>,
+    convert: impl Fn(&Entry, T) -> U,
+) -> Decoded<U> {
+    let one = |entry: &Arc<Entry>| {
+        if let Some((revision, decoded)) = known.get(entry.name()).filter(|(r, _)| *r == entry.revision) {
+            return Some((entry.name().into(), (*revision, decoded.clone())));
         }
         match entry.typed::<T>() {
-            Ok(typed) => Some((entry.key.clone(), (entry.revision, Arc::new(convert(typed))))),
+            Ok(typed) => Some((entry.name().into(), (entry.revision, Arc::new(convert(entry, typed))))),
             Err(error) => {
                 tracing::error!(key = %entry.key, %error, "an RBAC object does not decode and grants nothing");
                 None
             }
         }
     };
-    cache.all().into_iter().filter_map(one).collect()
+    entries.iter().filter_map(one).collect()
 }

@@ -194,12 +194,12 @@ impl Authorizer {
     /// Every rule that holds for a user in a namespace (and cluster-wide).
     pub fn rules_for(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
         let index = self.current();
-        index.grants(user, namespace).filter_map(|g| g.rules.clone()).flat_map(|r| r.to_vec()).collect()
+        index.grants(user, namespace).filter_map(|g| index.rules(g)).flat_map(|r| r.to_vec()).collect()
     }
 
     /// The rules of a role, as a binding would grant them.
     pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Vec<PolicyRule>>> {
-        self.current().role(kind, namespace, name)
+        self.current().role(kind, namespace, name).cloned()
     }
 }
 
@@ -241,7 +241,7 @@ fn wait(decision: impl Future<Output = Decision>) -> Decision {
 fn by_roles(index: &Index, user: &User, asked: &Attributes) -> Decision {
     let mut missing = Vec::new();
     for grant in index.grants(user, &asked.namespace) {
-        match &grant.rules {
+        match index.rules(grant) {
             Some(rules) if rules.iter().any(|rule| rules::allows(rule, asked)) => {
                 return Decision::of(true, format!("RBAC: allowed by {}", grant.reason(user)));
             }

@@ -7,7 +7,7 @@ use k8s_openapi::api::rbac::v1::PolicyRule;
 use serde_json::Value;
 
 use super::{Attributes, bootstrap, rules};
-use crate::cache::{Cache, Caches, Entry};
+use crate::cache::{Cache, Caches, Entry, Selection};
 
 const ROLE: &str = "system:node";
 const LEASES: &str = "kube-node-lease";
@@ -130,8 +130,12 @@ impl Nodes {
         let on_node = |cache: &Cache| cache.get(name).is_some_and(|entry| entry.value()["spec"]["nodeName"] == node);
         let found = match &*asked.resource {
             "pods" => self.pods.get(&format!("{namespace}/{name}")).is_some_and(|pod| self.runs_on(&pod, node)),
-            // A node that made a volume's directory removes it when it hears that the volume is no more.
-            "persistentvolumes" => self.volumes.get(name).is_none_or(|volume| self.is_mounted(node, &volume.value())),
+            // A node that made a volume's directory removes it when it hears that the volume is no more, unless it was to be retained.
+            "persistentvolumes" => self
+                .volumes
+                .get(name)
+                .map(|volume| volume.value())
+                .is_none_or(|volume| is_made_by(node, &volume) || self.is_mounted(node, &volume)),
             "volumeattachments" => on_node(&self.attachments),
             "resourceslices" => on_node(&self.slices),
             "secrets" => self.is_used(node, namespace, "secrets", name) || self.opens_volume(node, namespace, name),
@@ -146,7 +150,8 @@ impl Nodes {
 
     /// Whether a pod on the node refers to the object. Only those are decoded that have its name somewhere.
     fn is_used(&self, node: &str, namespace: &str, resource: &str, name: &str) -> bool {
-        let pods = self.pods.in_namespace(namespace).into_iter().filter(|pod| self.runs_on(pod, node));
+        let pods =
+            self.pods.list(&Selection::within(namespace).having(self.node_field, node), None, 0).items.into_iter();
         // The claims of ephemeral volumes are named after the pod and the volume.
         let claims = resource == "persistentvolumeclaims";
         pods.filter(|pod| claims || pod.mentions(name)).any(|pod| refers(&pod.value(), resource, name))
@@ -169,6 +174,11 @@ impl Nodes {
                 && self.is_mounted(node, &volume)
         })
     }
+}
+
+fn is_made_by(node: &str, volume: &Value) -> bool {
+    api::meta::annotation(volume, "pv.kubernetes.io/provisioned-by") == Some("coxswain.io/local")
+        && volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0] == node
 }
 
 /// A source names Secrets in members like `secretRef` and `nodePublishSecretRef`, in its claim's namespace if in no other.

@@ -18,6 +18,7 @@ use crate::rest::update::{self, Owns, Rules, Target};
 use crate::rest::write::{self, Writer};
 use crate::state::Api;
 
+const RETRY: std::time::Duration = std::time::Duration::from_secs(5);
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// At start; what is nested deeper is filled as the changes come in.
 const MAX_AGGREGATION_DEPTH: usize = 5;
@@ -39,7 +40,7 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
     // Aggregated roles gather from aggregated roles: view goes into edit, edit into admin.
     for _ in 0..MAX_AGGREGATION_DEPTH {
         api.caches.fresh().await?;
-        if !aggregate_all(api).await? {
+        if !aggregate_all(api).await.has_changed {
             break;
         }
     }
@@ -119,23 +120,28 @@ pub async fn keep_aggregated(api: Arc<Api>, stop: CancellationToken) {
     let mut changed = api.cached("clusterroles").subscribe();
     loop {
         changed.borrow_and_update();
-        if let Err(error) = aggregate_all(&api).await {
-            tracing::warn!(%error, "filling aggregated cluster roles");
-        }
+        let round = aggregate_all(&api).await;
         tokio::select! {
+            () = tokio::time::sleep(RETRY), if round.has_failed => {}
             () = stop.cancelled() => return,
             seen = changed.changed() => if seen.is_err() { return },
         }
     }
 }
 
-/// Whether anything had to be changed.
-async fn aggregate_all(api: &Api) -> Result<bool, ApiError> {
+#[derive(Default)]
+struct Round {
+    has_changed: bool,
+    has_failed: bool,
+}
+
+/// A role that cannot be written holds up neither the others nor the server's start.
+async fn aggregate_all(api: &Api) -> Round {
     let kind = api.kind(GROUP, "v1", "clusterroles");
     let entries = api.cached("clusterroles").all();
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
     let user = User::loopback();
-    let mut any = false;
+    let mut round = Round::default();
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = gathered(role, &roles);
         if role.rules.clone().unwrap_or_default() == rules {
@@ -152,15 +158,19 @@ async fn aggregate_all(api: &Api) -> Result<bool, ApiError> {
             conditional: false,
             owns: Owns::Changes,
         };
-        update::update(api, &writer, &target, &|old| {
+        let fill = |old: &Value| {
             let mut new = old.clone();
-            new["rules"] = json!(rules);
+            // Else its change is on the way here.
+            if role.metadata.resource_version.as_deref() == Some(api::meta::resource_version(old)) {
+                new["rules"] = json!(rules);
+            }
             Ok(new)
-        })
-        .await?;
-        any = true;
+        };
+        let filled = update::update(api, &writer, &target, &fill).await;
+        let filled = filled.inspect_err(|error| tracing::warn!(name, %error, "filling an aggregated cluster role"));
+        *(if filled.is_ok() { &mut round.has_changed } else { &mut round.has_failed }) = true;
     }
-    Ok(any)
+    round
 }
 
 /// The rules of every role that the aggregation selects, by name, each once.

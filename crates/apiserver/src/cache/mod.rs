@@ -4,6 +4,7 @@
 //! events, so a watcher holds no buffer of its own and one that falls behind the ring is ended.
 
 mod bells;
+mod by_node;
 pub mod caches;
 mod customs;
 mod entry;
@@ -33,6 +34,7 @@ pub use watcher::{Start, WatchLost, Watcher};
 use crate::catalog::Kind;
 use crate::object::{self, EventType};
 use bells::Bells;
+use by_node::ByNode;
 use entry::ByKey;
 use holes::Contents;
 use ring::Ring;
@@ -54,6 +56,7 @@ pub struct Cache {
 #[derive(Default)]
 struct State {
     objects: BTreeSet<ByKey>,
+    by_node: ByNode,
     /// The keys of those that cannot be read.
     holes: BTreeSet<String>,
     ring: Ring,
@@ -68,8 +71,8 @@ struct State {
 impl Cache {
     pub fn new(kind: Arc<Kind>) -> Self {
         Self {
+            state: RwLock::new(State { by_node: ByNode::new(&kind.row), ..State::default() }),
             kind,
-            state: RwLock::default(),
             bells: Mutex::default(),
             changed: watch::Sender::new(0),
             written: AtomicU64::new(0),
@@ -120,6 +123,12 @@ impl Cache {
         self.state.read().objects.iter().map(|o| o.0.clone()).collect()
     }
 
+    /// What was written or deleted after a revision; `None` when that is not known any more.
+    pub fn changed_since(&self, revision: u64) -> Option<Vec<Arc<Entry>>> {
+        let ring = &self.state.read().ring;
+        (revision >= ring.floor()).then(|| ring.after(revision).map(|event| event.entry.clone()).collect())
+    }
+
     /// Everything in a namespace (all namespaces when empty).
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry>> {
         self.list(&Selection::within(namespace), None, 0).items
@@ -157,6 +166,8 @@ impl Cache {
     /// Replaces everything, as read from the store at `revision`.
     pub(crate) fn install(&self, contents: impl Into<Contents>, revision: u64) {
         let (Contents { entries, holes }, mut state) = (contents.into(), self.state.write());
+        state.by_node = ByNode::new(&self.kind.row);
+        entries.iter().for_each(|entry| state.by_node.insert(entry));
         (state.objects, state.holes) = (entries.into_iter().map(ByKey).collect(), holes);
         state.loaded = revision;
         state.forget_history(revision);
@@ -216,6 +227,12 @@ pub(crate) struct RawChange {
 }
 
 impl State {
+    fn remove(&mut self, key: &str) {
+        if let Some(ByKey(entry)) = self.objects.take(key) {
+            self.by_node.remove(&entry);
+        }
+    }
+
     fn apply(&mut self, kind: &Kind, change: RawChange) -> Option<Event> {
         if change.revision <= self.loaded {
             return None;
@@ -226,7 +243,7 @@ impl State {
         let previous = self.objects.get(change.key.as_str()).map(|o| o.0.clone());
         let Some(value) = change.value else {
             let previous = previous?;
-            self.objects.remove(change.key.as_str());
+            self.remove(&change.key);
             return Some(Event::deleted(previous, change.revision));
         };
         let event_type = if previous.is_some() { EventType::Modified } else { EventType::Added };
@@ -236,7 +253,7 @@ impl State {
                 tracing::error!(kind.storage_path, key = change.key, %error, "the store holds an object that does not decode");
                 // A rule of the whole cluster goes on to hold as it was.
                 if !kind.is_vital() {
-                    self.objects.remove(change.key.as_str());
+                    self.remove(&change.key);
                 }
                 self.holes.insert(change.key);
                 self.forget_history(change.revision);
@@ -244,6 +261,8 @@ impl State {
             }
         };
         let entry = Arc::new(entry);
+        previous.iter().for_each(|previous| self.by_node.remove(previous));
+        self.by_node.insert(&entry);
         self.objects.replace(ByKey(entry.clone()));
         Some(Event::new(event_type, entry, previous, change.revision, frame))
     }

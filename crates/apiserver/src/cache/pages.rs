@@ -34,7 +34,9 @@ impl State {
             Some(after) if after < beyond.as_str() => (Bound::Excluded(after), Bound::Excluded(&*beyond)),
             Some(_) => (Bound::Included(&*beyond), Bound::Excluded(&*beyond)),
         };
-        let mut found = self.objects_at(keys, revision).filter(|entry| selection.matches(entry));
+        let only = selection.only_key().filter(|_| after.is_none());
+        let keys = only.as_deref().map_or(keys, |key| (Bound::Included(key), Bound::Included(key)));
+        let mut found = self.objects_at(selection, keys, revision).filter(|entry| selection.matches(entry));
         let items: Vec<_> = found.by_ref().take(if limit == 0 { usize::MAX } else { limit }).cloned().collect();
         let next_after = found.next().and(items.last()).map(|last| last.key.to_string());
         let counted = next_after.is_some() && selection.is_plain();
@@ -42,13 +44,15 @@ impl State {
         Listed { items, revision, next_after, remaining }
     }
 
-    fn objects_at(&self, keys: Keys<'_>, revision: u64) -> impl Iterator<Item = &Arc<Entry>> {
+    /// At least those that the selection takes.
+    fn objects_at(&self, selection: &Selection, keys: Keys<'_>, revision: u64) -> impl Iterator<Item = &Arc<Entry>> {
         let was_there = move |entry: &&Arc<Entry>| entry.revision <= revision;
         let replaced = self.ring.after(revision).filter_map(|event| event.previous.as_ref()).filter(was_there);
         let mut replaced: Vec<_> = replaced.filter(|entry| within(keys, entry)).collect();
         replaced.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         let mut replaced = replaced.into_iter().peekable();
-        let mut kept = self.objects.range::<str, _>(keys).map(|object| &object.0).filter(was_there).peekable();
+        let today = self.by_node.among(selection).unwrap_or(&self.objects).range::<str, _>(keys);
+        let mut kept = today.map(|object| &object.0).filter(was_there).peekable();
         std::iter::from_fn(move || {
             replaced.next_if(|old| kept.peek().is_none_or(|next| old.key < next.key)).or_else(|| kept.next())
         })

@@ -27,6 +27,8 @@ struct Field {
 /// What of an object a field selector can ask for; what fewer objects have in common comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
+    /// Namespace and name together.
+    Key,
     Name,
     Selectable(usize),
     Namespace,
@@ -35,6 +37,7 @@ pub(super) enum Source {
 impl Source {
     pub fn read(self, entry: &Entry) -> &str {
         match self {
+            Self::Key => &entry.key,
             Self::Name => entry.name(),
             Self::Selectable(i) => entry.fields.get(i).map_or("", |f| f),
             Self::Namespace => entry.namespace(),
@@ -52,6 +55,13 @@ impl Selection {
     /// Everything in a namespace.
     pub fn within(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), ..Self::default() }
+    }
+
+    /// Of these, the objects that have a value in one of their row's `selectable`.
+    #[must_use]
+    pub fn having(mut self, field: usize, value: &str) -> Self {
+        self.fields.push(Field { source: Source::Selectable(field), value: value.to_owned(), negated: false });
+        self
     }
 
     pub fn parse(row: &Resource, namespace: &str, query: &Query) -> Result<Self, ApiError> {
@@ -99,7 +109,7 @@ impl Selection {
         let allows = |field: &Field| match field.source {
             Source::Name => (field.value == name) != field.negated,
             Source::Namespace => (field.value == namespace) != field.negated,
-            Source::Selectable(_) => true,
+            Source::Key | Source::Selectable(_) => true,
         };
         key.starts_with(&self.key_prefix()) && self.fields.iter().all(allows)
     }
@@ -109,8 +119,20 @@ impl Selection {
         if self.namespace.is_empty() { String::new() } else { format!("{}/", self.namespace) }
     }
 
+    pub(super) fn demands(&self, source: Source) -> Option<&str> {
+        self.fields.iter().find(|field| field.source == source && !field.negated).map(|field| &*field.value)
+    }
+
+    /// If it names one object of a namespace.
+    pub(super) fn only_key(&self) -> Option<String> {
+        self.demands(Source::Name).filter(|_| !self.namespace.is_empty()).map(|name| self.key_prefix() + name)
+    }
+
     /// Something that all of its objects have.
     pub(super) fn topic(&self) -> Topic {
+        if let Some(value) = self.only_key() {
+            return Topic { source: Some(Source::Key), value };
+        }
         let fields = self.fields.iter().filter(|field| !field.negated).map(|field| (field.source, &field.value));
         let namespace = (!self.namespace.is_empty()).then_some((Source::Namespace, &self.namespace));
         let narrowest = fields.chain(namespace).min();
@@ -130,7 +152,7 @@ impl Field {
     }
 }
 
-fn source(row: &Resource, field: &str) -> Option<Source> {
+pub(super) fn source(row: &Resource, field: &str) -> Option<Source> {
     match field {
         "metadata.name" => Some(Source::Name),
         "metadata.namespace" => Some(Source::Namespace),

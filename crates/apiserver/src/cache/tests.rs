@@ -38,7 +38,9 @@ fn pages_of_the_past_are_what_a_list_was_then() {
     for n in 0..150 {
         let key = format!("{}/{}", ["a", "a-b", "a0"][n % 3], n * n % 7);
         write(&cache, &key, [Some("x"), Some("y"), None, Some("x"), None][n % 5]);
-        for (namespace, fields) in [("", ""), ("a", ""), ("", "spec.nodeName=x")] {
+        for (namespace, fields) in
+            [("", ""), ("a", ""), ("", "spec.nodeName=x"), ("a", "spec.nodeName=y"), ("a", "metadata.name=1")]
+        {
             let selection = selection(&cache, namespace, fields);
             let then: Vec<_> = cache.all().into_iter().filter(|entry| selection.matches(entry)).collect();
             lists.push((cache.revision(), selection, then));

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::kinds::Defined;
-use super::{CLEANUP, change, names};
+use super::{CLEANUP, PATH, change, names};
 use crate::authn::User;
 use crate::cache::Entry;
 use crate::catalog::{Kind, Strategy};
@@ -63,7 +63,7 @@ async fn attempt(api: &Api, definition: &CustomResourceDefinition, defined: Opti
     let begun = ("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress");
     change(api, definition, "status", Rules::Status, &|old| noted(old, begun)).await?;
     if let Some(defined) = defined {
-        empty(api, defined).await?;
+        empty(api, definition, defined).await?;
     }
     let done = ("False", "InstanceDeletionCompleted", "removed all instances");
     change(api, definition, "status", Rules::Status, &|old| noted(old, done)).await?;
@@ -84,11 +84,14 @@ fn noted(old: &Value, condition: (&str, &str, &str)) -> Value {
 }
 
 /// Objects with finalizers go when their keepers let them.
-async fn empty(api: &Api, defined: &Defined) -> Result<(), ApiError> {
+async fn empty(api: &Api, definition: &CustomResourceDefinition, defined: &Defined) -> Result<(), ApiError> {
     loop {
         // The definition may have changed meanwhile, and its cache with it.
         let Some(cache) = api.caches.custom(&defined.stored.storage_path) else { return Ok(()) };
         let (kind, mut changed) = (cache.kind.clone(), cache.subscribe());
+        if !is_there(api, definition) {
+            return Ok(());
+        }
         close(api, &kind);
         // A write that came in just before is seen, too.
         api.caches.fresh().await?;
@@ -96,15 +99,16 @@ async fn empty(api: &Api, defined: &Defined) -> Result<(), ApiError> {
         if cache.is_retired() {
             continue;
         }
-        if left.is_empty() {
+        if left.is_empty() || !is_there(api, definition) {
             return Ok(());
         }
         for entry in left.iter().filter(|entry| !is_deleting(entry)) {
             let user = User::loopback();
             let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-            let deleted = delete::one(api, &kind, &writer, entry.namespace(), entry.name(), &Deletion::default()).await;
+            let only = Deletion { uid: Some(entry.uid.to_string()), ..Deletion::default() };
+            let deleted = delete::one(api, &kind, &writer, entry.namespace(), entry.name(), &only).await;
             match deleted {
-                Err(error) if error.code() != 404 => return Err(error),
+                Err(error) if !matches!(error.code(), 404 | 409) => return Err(error),
                 _ => {}
             }
         }
@@ -113,6 +117,12 @@ async fn empty(api: &Api, defined: &Defined) -> Result<(), ApiError> {
             seen = changed.changed() => seen.map_err(ApiError::internal)?,
         }
     }
+}
+
+/// Another server may have been faster, and the objects be those of a successor.
+fn is_there(api: &Api, CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> bool {
+    let known = metadata.name.as_ref().and_then(|name| api.cached(PATH).get(name));
+    known.is_some_and(|known| Some(&*known.uid) == metadata.uid.as_deref())
 }
 
 /// Nothing new may come, in whichever version.

@@ -148,16 +148,17 @@ fn on_own_account(user: &User) -> Writer<'_> {
 
 /// Gives addresses back; what fails now the next repair does.
 pub async fn release(api: &Api, addresses: &[IpAddr]) {
-    if addresses.is_empty() {
-        return;
-    }
-    let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
     for address in addresses {
-        let (writer, name, options) = (on_own_account(&user), address.to_string(), Deletion::default());
-        let gone = Box::pin(delete::one(api, kind, &writer, "", &name, &options)).await.map(drop);
-        if let Err(error) = gone.or_else(|error| if error.code() == 404 { Ok(()) } else { Err(error) }) {
-            tracing::warn!(%address, %error, "an address is not given back");
-        }
+        Box::pin(release_one(api, &address.to_string(), None)).await;
+    }
+}
+
+async fn release_one(api: &Api, address: &str, uid: Option<String>) {
+    let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
+    let gone =
+        delete::one(api, kind, &on_own_account(&user), "", address, &Deletion { uid, ..Deletion::default() }).await;
+    if let Some(error) = gone.err().filter(|error| !matches!(error.code(), 404 | 409)) {
+        tracing::warn!(address, %error, "an address is not given back");
     }
 }
 
@@ -183,13 +184,14 @@ pub async fn repair(api: &Api) -> Result<(), ApiError> {
         let made = meta::time(meta::text(object, "creationTimestamp"));
         made.is_none_or(|made| now.duration_since(made) > GRACE)
     };
-    let ours = |object: &&Value| object.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == MANAGER);
-    let unused = known.iter().filter(ours).filter(|object| old(object));
-    let unused: Vec<IpAddr> =
-        unused.filter_map(|o| meta::name(o).parse().ok()).filter(|a| !held.contains_key(a)).collect();
-    if !unused.is_empty() {
-        tracing::warn!(?unused, "no service has these addresses: they are given back");
-        release(api, &unused).await;
+    let ours = |object: &Value| object.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == MANAGER);
+    let is_unused = |object: &Value| meta::name(object).parse().is_ok_and(|address| !held.contains_key(&address));
+    for object in &known {
+        if ours(object) && old(object) && is_unused(object) {
+            tracing::warn!(address = meta::name(object), "no service has this address: it is given back");
+            // Another server may have been faster, and have given it out again.
+            Box::pin(release_one(api, meta::name(object), Some(meta::uid(object).to_owned()))).await;
+        }
     }
     Ok(())
 }

@@ -37,10 +37,6 @@ impl Allocator {
         (self.from..=self.to).contains(&number)
     }
 
-    pub fn clear(&mut self) {
-        self.taken.clear();
-    }
-
     pub fn take(&mut self, number: u32) -> Result<(), Error> {
         if !self.contains(number) {
             return Err(Error::OutOfRange);
@@ -64,10 +60,6 @@ impl Allocator {
         self.taken.insert(found);
         Ok(found)
     }
-
-    pub fn release(&mut self, number: u32) {
-        self.taken.remove(&number);
-    }
 }
 
 #[cfg(test)]
@@ -84,8 +76,6 @@ mod tests {
         given.sort_unstable();
         given.dedup();
         assert_eq!(given.len(), 512);
-        numbers.release(300);
-        assert_eq!(numbers.next(9), Ok(300));
     }
 
     #[test]

@@ -1,112 +1,108 @@
-//! Cluster IPs and node ports of services. Ports are given by allocators in memory, which are filled from the cache at
-//! start, and among several servers for each write, in its [`Turn`]; addresses are objects of their own ([`addresses`]). What is taken for a write that then fails is given back.
+//! Cluster IPs and node ports of services. A port is taken if a service has it, and one write at a time chooses
+//! among the others; among several servers it has the [`Turn`] for that. Addresses are objects of their own ([`addresses`]), and are given
+//! back when their write has failed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ServiceSpec;
-use parking_lot::Mutex;
 use registry::kinds::service::families;
 use serde::Deserialize as _;
 use serde_json::Value;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::addresses;
 use super::allocator::{self, Allocator};
 use super::turn::Turn;
 use crate::catalog::Kind;
+use crate::rest::write;
 use crate::state::Api;
 
 pub struct Services {
     /// Of the cluster, the first one first.
     families: Vec<&'static str>,
-    ports: Arc<Mutex<Allocator>>,
-    /// Another server has been seen, so `ports` does not know all.
+    range: (u16, u16),
+    ports: Arc<Mutex<Ports>>,
+    /// Another server has been seen.
     is_shared: AtomicBool,
 }
 
-/// What a service has.
-#[derive(Debug, Default)]
-struct Held {
-    addresses: Vec<IpAddr>,
-    ports: Vec<u32>,
+#[derive(Default)]
+struct Ports {
+    /// By a service's key: its revision and its ports, as they were last read.
+    known: HashMap<Box<str>, (u64, Vec<u32>)>,
+    /// Of the writes that are under way.
+    pending: Vec<Weak<Vec<u32>>>,
 }
 
-impl Held {
-    fn of(service: &Value) -> Held {
-        Held { addresses: addresses::of(service), ports: ports_of(service) }
-    }
-}
-
-/// What a write has taken, given back unless it goes through; what it gives up is only given up if it does.
+/// The addresses that a write has taken, given back unless it goes through; those that it gives up are only given up if it does.
 #[must_use = "addresses are given back by settling"]
+#[derive(Default)]
 pub struct Allocated {
-    pools: Arc<Mutex<Allocator>>,
-    taken: Held,
-    given_up: Held,
-    kept: bool,
+    taken: Vec<IpAddr>,
+    given_up: Vec<IpAddr>,
     dry_run: bool,
-    turn: Option<Turn>,
+    ports: Arc<Vec<u32>>,
+    turn: Option<(Turn, OwnedMutexGuard<Ports>)>,
 }
 
 impl Allocated {
-    /// The write went through, or it did not.
-    pub async fn settle(mut self, api: &Api, done: bool) {
-        self.kept = done && !self.dry_run;
-        let unused = std::mem::take(if self.kept { &mut self.given_up.addresses } else { &mut self.taken.addresses });
-        drop(self);
-        addresses::release(api, &unused).await;
-    }
-}
-
-impl Drop for Allocated {
-    fn drop(&mut self) {
-        let unused = if self.kept { &self.given_up.ports } else { &self.taken.ports };
-        let mut ports = self.pools.lock();
-        unused.iter().for_each(|port| ports.release(*port));
+    /// By whether the write of that service went through.
+    pub async fn settle(mut self, api: &Api, service: &Value, outcome: Result<bool, &ApiError>) {
+        self.turn = None;
+        // The store may have taken it without being heard. What cannot be found out is left to the repair.
+        if !self.taken.is_empty() && outcome.is_err_and(|error| error.code() >= 500) {
+            let live = write::live(api, api.kind("", "v1", "services"), meta::namespace(service), meta::name(service));
+            let Ok(live) = Box::pin(live).await else { return };
+            self.taken.retain(|taken| live.iter().all(|live| !addresses::of(&live.value).contains(taken)));
+        }
+        addresses::release(api, if outcome == Ok(true) && !self.dry_run { &self.given_up } else { &self.taken }).await;
     }
 }
 
 impl Services {
-    pub fn new(ranges: &[IpNet], ports: (u16, u16)) -> Self {
+    pub fn new(ranges: &[IpNet], range: (u16, u16)) -> Self {
         let families = ranges.iter().map(|range| families::of(range.addr())).collect();
-        let ports = Arc::new(Mutex::new(Allocator::new(ports.0.into(), ports.1.into())));
-        Self { families, ports, is_shared: false.into() }
+        Self { families, range, ports: Arc::default(), is_shared: false.into() }
     }
 
     pub fn note_servers(&self, running: usize) {
         self.is_shared.fetch_or(running > 1, Ordering::Relaxed);
     }
 
-    /// Learns what the others have given out, and keeps them from giving out more.
-    async fn turn(&self, api: &Api) -> Result<Option<Turn>, ApiError> {
+    /// Learns what has been given out, and keeps others from giving out more.
+    async fn turn(
+        &self,
+        api: &Api,
+        Ports { known, pending }: &mut Ports,
+    ) -> Result<(Allocator, Option<Turn>), ApiError> {
         api.cached("services/specs").intact(|_| true, || ())?;
         let servers = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
         self.note_servers(servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0));
-        if !self.is_shared.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
-        let turn = Turn::take(&api.store).await?;
+        let turn = if self.is_shared.load(Ordering::Relaxed) { Some(Turn::take(&api.store).await?) } else { None };
+        // First: a write that has ended by now is in the cache afterwards.
+        pending.retain(|ports| ports.strong_count() > 0);
+        let under_way = Vec::from_iter(pending.iter().filter_map(Weak::upgrade));
         api.caches.fresh().await?;
-        self.rebuild(api);
-        Ok(Some(turn))
-    }
-
-    /// Takes the ports that existing services have.
-    pub fn rebuild(&self, api: &Api) {
-        let mut ports = self.ports.lock();
-        ports.clear();
-        for entry in api.cached("services/specs").all().iter().filter(|entry| entry.mentions("odePort")) {
-            for number in ports_of(&entry.value()) {
-                if let Err(error) = ports.take(number) {
-                    tracing::warn!(service = %entry.key, number, ?error, "a service has a port that it should not have");
-                }
+        let (mut before, mut pool) = (std::mem::take(known), Allocator::new(self.range.0.into(), self.range.1.into()));
+        for entry in api.cached("services/specs").all() {
+            let read = || if entry.mentions("odePort") { ports_of(&entry.value()) } else { Vec::new() };
+            let same = before.remove_entry(&entry.key).filter(|(_, (revision, _))| *revision == entry.revision);
+            let (key, held) = same.unwrap_or_else(|| (entry.key.clone(), (entry.revision, read())));
+            for (number, error) in held.1.iter().filter_map(|number| Some((number, pool.take(*number).err()?))) {
+                tracing::warn!(service = %key, number, ?error, "a service has a port that it should not have");
             }
+            known.insert(key, held);
         }
+        for number in under_way.iter().flat_map(|ports| ports.iter()) {
+            let _ = pool.take(*number);
+        }
+        Ok((pool, turn))
     }
 
     /// Gives back what a deleted service had.
@@ -114,9 +110,7 @@ impl Services {
         if dry_run || !kind.is("", "services") {
             return;
         }
-        let Held { addresses, ports } = Held::of(service);
-        ports.into_iter().for_each(|port| self.ports.lock().release(port));
-        addresses::release(api, &addresses).await;
+        addresses::release(api, &addresses::of(service)).await;
     }
 
     /// Completes a service with addresses and ports.
@@ -128,20 +122,16 @@ impl Services {
         service: &mut Value,
         dry_run: bool,
     ) -> Result<Allocated, ApiError> {
-        let (taken, given_up) = (Held::default(), Held::default());
-        let mut allocated = Allocated { pools: self.ports.clone(), taken, given_up, kept: false, dry_run, turn: None };
+        let mut allocated = Allocated { dry_run, ..Allocated::default() };
         if !kind.is("", "services") || !service.get("spec").is_some_and(Value::is_object) {
             return Ok(allocated);
         }
         if let Err(error) = self.take(api, old, service, &mut allocated).await {
-            allocated.settle(api, false).await;
+            allocated.settle(api, service, Ok(false)).await;
             return Err(error);
         }
-        let (had, has) = (old.map(Held::of).unwrap_or_default(), Held::of(service));
-        allocated.given_up = Held {
-            addresses: had.addresses.into_iter().filter(|address| !has.addresses.contains(address)).collect(),
-            ports: had.ports.into_iter().filter(|port| !has.ports.contains(port)).collect(),
-        };
+        allocated.given_up = old.map(addresses::of).unwrap_or_default();
+        allocated.given_up.retain(|address| !addresses::of(service).contains(address));
         Ok(allocated)
     }
 
@@ -156,15 +146,26 @@ impl Services {
         settle(service, before, &self.families)?;
         allocate_addresses(api, old, service, allocated).await?;
         let is_unchanged = before.is_some_and(|before| *before == service["spec"]);
-        if !is_unchanged && matches!(service["spec"]["type"].as_str(), Some("NodePort" | "LoadBalancer")) {
-            allocated.turn = Box::pin(self.turn(api)).await?;
+        let may_get = matches!(service["spec"]["type"].as_str(), Some("NodePort" | "LoadBalancer"));
+        // An ExternalName may name ports, and keeps them when it changes its type.
+        if is_unchanged || (!may_get && ports_of(service).is_empty()) {
+            return Ok(());
         }
-        allocate_ports(&mut self.ports.lock(), service, before, &mut allocated.taken.ports, &mut errors);
+        let (mut ports, mut taken) = (self.ports.clone().lock_owned().await, Vec::new());
+        let (mut pool, turn) = Box::pin(self.turn(api, &mut ports)).await?;
+        allocate_ports(&mut pool, service, before, &mut taken, &mut errors);
         if !errors.is_empty() {
             return Err(refused(service, &errors));
         }
-        allocate_health_check(&mut self.ports.lock(), &mut service["spec"], before, &mut allocated.taken.ports)
-            .map_err(ApiError::internal)
+        allocate_health_check(&mut pool, &mut service["spec"], before, &mut taken).map_err(ApiError::internal)?;
+        if !allocated.dry_run {
+            allocated.ports = Arc::new(taken);
+        }
+        let is_needed = !allocated.ports.is_empty();
+        ports.pending.push(Arc::downgrade(&allocated.ports));
+        // Other servers do not know what is pending here. Else nobody waits for this write's webhooks.
+        allocated.turn = turn.filter(|_| is_needed).map(|turn| (turn, ports));
+        Ok(())
     }
 }
 
@@ -196,7 +197,7 @@ async fn allocate_addresses(
             None => addresses::next(api, family.as_str().unwrap_or_default(), rand::random(), service, dry_run).await,
         };
         let address = taken.map_err(|error| unallocated(service, given, error))?;
-        allocated.taken.addresses.extend((!dry_run).then_some(address));
+        allocated.taken.extend((!dry_run).then_some(address));
         all.extend(given.is_none().then(|| address.to_string().into()));
     }
     if let Some(first) = all.first() {

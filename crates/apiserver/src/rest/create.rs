@@ -98,7 +98,7 @@ async fn once(
     // Allocations are given back when the object is not written after all.
     let allocated = api.services.allocate(api, kind, None, &mut object, writer.dry_run).await?;
     let written = check_and_write(api, kind, writer, &object, &ctx).await;
-    allocated.settle(api, matches!(written, Ok(Ok(_)))).await;
+    allocated.settle(api, &object, written.as_ref().map(Result::is_ok)).await;
     written
 }
 

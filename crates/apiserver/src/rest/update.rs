@@ -269,7 +269,7 @@ async fn attempt(
     typing::settle(&api.catalog(), kind, &mut new);
     let allocated = api.services.allocate(api, kind, Some(&old.value), &mut new, writer.dry_run).await?;
     let done = check_and_finish(api, writer, target, old, &mut new, &ctx).await;
-    allocated.settle(api, matches!(done, Ok(Swapped::Done(_)))).await;
+    allocated.settle(api, &new, done.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
     done
 }
 

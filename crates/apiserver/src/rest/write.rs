@@ -125,6 +125,10 @@ pub async fn newer(
     old: &Current,
     refusal: ApiError,
 ) -> Result<Option<Current>, ApiError> {
+    // What is newer may be this very write, whose answer was lost, and which must not be done twice.
+    if refusal.code() >= 500 {
+        return Err(refusal);
+    }
     let live = live(api, kind, namespace, name).await?;
     if live.as_ref().is_some_and(|live| live.revision == old.revision) { Err(refusal) } else { Ok(live) }
 }

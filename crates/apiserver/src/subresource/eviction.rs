@@ -23,7 +23,7 @@ const RETRY_SECONDS: i32 = 10;
 const MAX_DISRUPTED: usize = 2000;
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let Call { api, kind, request } = call;
+    let Call { kind, request, .. } = call;
     let info = &request.info;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let (group, version, name) = api::table::Sub::Eviction.kind(&kind.row);
@@ -39,23 +39,30 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut deletion = Deletion::parse(given.to_string().as_bytes(), &Query::parse(""))?;
     deletion.dry_run |= options.dry_run;
     let writer = Writer::of(request, deletion.dry_run);
-    let pod = write::live(api, kind, &info.namespace, &info.name).await?;
-    let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
-    // What is going to be refused spends no budget.
-    delete::check_preconditions(kind, &pod.value, &deletion)?;
-    admission::delete(api, kind, &writer, &pod.value, &deletion).await?;
-    if !may_go(&pod.value) {
-        let ready = is_ready(&pod.value);
-        spend(call, &writer, &pod.value, ready).await?;
-    }
-    mark(call, &writer, &deletion).await?;
-    // It held for the mark, which has made another version.
-    if deletion.resource_version.take().is_some() {
-        deletion.uid = Some(meta::uid(&pod.value).to_owned());
-    }
-    delete::one(api, kind, &writer, &info.namespace, &info.name, &deletion).await?;
+    while !attempt(call, &writer, deletion.clone()).await? {}
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     Ok(Reply::json(StatusCode::CREATED, &status))
+}
+
+/// False if the pod has become ready since it was judged.
+async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -> Result<bool, ApiError> {
+    let Call { api, kind, request } = call;
+    let (namespace, name) = (&request.info.namespace, &request.info.name);
+    let pod = write::live(api, kind, namespace, name).await?;
+    let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), name))?;
+    // What is going to be refused spends no budget.
+    delete::check_preconditions(kind, &pod.value, &deletion)?;
+    admission::delete(api, kind, writer, &pod.value, &deletion).await?;
+    deletion.uid = Some(meta::uid(&pod.value).to_owned());
+    if !may_go(&pod.value) {
+        spend(call, writer, &pod.value, is_ready(&pod.value)).await?;
+    }
+    if !mark(call, writer, &deletion, is_ready(&pod.value)).await? {
+        return Ok(false);
+    }
+    // It held for the mark, which has made another version.
+    deletion.resource_version = None;
+    delete::one(api, kind, writer, namespace, name, &deletion).await.map(|_| true)
 }
 
 /// Nobody misses a pod that is over, has not begun or is already going.
@@ -70,7 +77,7 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 /// Says on the pod that it does not end by itself: its Job may not want to count that.
-async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion) -> Result<(), ApiError> {
+async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_ready: bool) -> Result<bool, ApiError> {
     let Call { api, kind, request } = call;
     let target = Target {
         kind,
@@ -82,8 +89,13 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion) -> Resu
         owns: Owns::Settled,
     };
     let now = meta::format_time(request.now);
-    let mark = |old: &Value| delete::check_preconditions(kind, old, deletion).map(|()| marked(old, &now));
-    update::update(api, writer, &target, &mark).await.map(drop)
+    let holds = |pod: &Value| was_ready || !is_ready(pod);
+    let mark = |old: &Value| {
+        delete::check_preconditions(kind, old, deletion)?;
+        Ok(if holds(old) { marked(old, &now) } else { old.clone() })
+    };
+    let written = update::update(api, writer, &target, &mark).await?;
+    Ok(holds(&serde_json::from_slice(&written.bytes).map_err(ApiError::internal)?))
 }
 
 fn marked(pod: &Value, now: &str) -> Value {

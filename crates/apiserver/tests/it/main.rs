@@ -39,6 +39,7 @@ mod serving;
 mod several;
 mod strangers;
 mod streams;
+mod unheard;
 mod verbs;
 mod versions;
 mod watches;

@@ -32,3 +32,17 @@ async fn all_servers_are_endpoints_and_no_node_port_is_given_twice() {
     until("who stops is no endpoint", async || endpoints(&a).await == json!([{"ip": "10.77.0.1"}])).await;
     assert_eq!(clients[0].post(SERVICES, &service).await.0, 201, "what the other has given back is free");
 }
+
+#[tokio::test]
+async fn one_server_gives_no_node_port_twice_either() {
+    let h = Harness::with_flags(&["--service-node-port-range=30000-30003"]).await;
+    let (c, service) = (h.admin(), |spec: Value| json!({"metadata": {"generateName": "s-"}, "spec": spec}));
+    let any = service(json!({"type": "NodePort", "ports": [{"port": 80}]}));
+    let made = futures::future::join_all((0..8).map(|_| c.post(SERVICES, &any))).await;
+    let mut ports = Vec::from_iter(made.iter().filter_map(|(_, made)| made["spec"]["ports"][0]["nodePort"].as_u64()));
+    ports.sort_unstable();
+    assert_eq!(ports, [30_000, 30_001, 30_002, 30_003], "{made:?}");
+    let named =
+        service(json!({"type": "ExternalName", "externalName": "a.b", "ports": [{"port": 80, "nodePort": 30_000}]}));
+    assert_eq!(c.post(SERVICES, &named).await.0, 422);
+}

@@ -22,8 +22,7 @@ fn a_service_holds_each_number_once() {
     let service = json!({"spec": {"clusterIPs": ["10.0.0.1"], "healthCheckNodePort": 30007, "ports": [
         {"nodePort": 30000, "protocol": "TCP"}, {"nodePort": 30000, "protocol": "UDP"}, {"port": 1},
     ]}});
-    let held = Held::of(&service);
-    assert_eq!((held.addresses, held.ports), (vec![IpAddr::from([10, 0, 0, 1])], vec![30000, 30007]));
+    assert_eq!((addresses::of(&service), ports_of(&service)), (vec![IpAddr::from([10, 0, 0, 1])], vec![30000, 30007]));
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! Writes that the store takes, and answers too late.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::harness::Harness;
+
+const MARK: &str = "example.com/unheard";
+/// More than the server's patience.
+const DELAY: Duration = Duration::from_secs(11);
+
+/// Passes all on, but stands still for a while after the first write that has the mark.
+async fn relay(mut server: TcpStream, store: String) -> std::io::Result<()> {
+    let (mut store, mut asked, mut answered) = (TcpStream::connect(store).await?, vec![0; 1 << 16], vec![0; 1 << 16]);
+    let mut delay = Some(DELAY);
+    server.set_nodelay(true).and(store.set_nodelay(true))?;
+    loop {
+        tokio::select! {
+            Ok(count @ 1..) = store.read(&mut answered) => server.write_all(&answered[..count]).await?,
+            Ok(count @ 1..) = server.read(&mut asked) => {
+                store.write_all(&asked[..count]).await?;
+                if let Some(delay) = delay.take_if(|_| String::from_utf8_lossy(&asked[..count]).contains(MARK)) {
+                    let _ = tokio::time::timeout(delay, tokio::io::copy(&mut server, &mut store)).await;
+                }
+            }
+            else => return Ok(()),
+        }
+    }
+}
+
+async fn behind_a_relay() -> Harness {
+    let (mut first, listener) = (Harness::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
+    let flag = format!("--etcd-servers=http://{}", listener.local_addr().expect("an address"));
+    let store = first.store_url.trim_start_matches("http://").to_owned();
+    tokio::spawn(async move {
+        while let Ok((server, _)) = listener.accept().await {
+            tokio::spawn(relay(server, store.clone()));
+        }
+    });
+    first.forget("--etcd-servers");
+    let second = first.beside(&[&flag]).await;
+    second.wait_ready().await;
+    second
+}
+
+#[tokio::test]
+async fn a_patch_is_not_applied_twice() {
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    let (h, path) = (behind_a_relay().await, format!("{MAPS}/a"));
+    h.admin().post(MAPS, &json!({"metadata": {"name": "a", "finalizers": ["example.com/first"]}})).await;
+    h.admin().get(MAPS).await;
+    let append = json!([{"op": "add", "path": "/metadata/finalizers/-", "value": MARK}]);
+    assert_eq!(h.admin().patch(&path, "json", &append).await.0, 504);
+    assert_eq!(h.admin().get(&path).await.1["metadata"]["finalizers"], json!(["example.com/first", MARK]));
+}
+
+#[tokio::test]
+async fn a_service_keeps_its_address_and_its_port() {
+    let h = behind_a_relay().await;
+    let make = async |name: &str, address: &str, port: u16| {
+        let spec = json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
+        let service = json!({"metadata": {"name": name, "labels": {MARK: ""}}, "spec": spec});
+        h.admin().post("/api/v1/namespaces/default/services", &service).await.0
+    };
+    assert_eq!(make("a", "10.96.0.50", 30_050).await, 504);
+    assert_eq!([make("b", "10.96.0.50", 30_051).await, make("c", "10.96.0.51", 30_050).await], [422; 2]);
+}
