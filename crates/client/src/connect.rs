@@ -24,8 +24,8 @@ pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Clie
 /// The same identity for others of the cluster, such as kubelets: requests name whom they are for by a whole URL.
 pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
     let config = kubeconfig::read(kubeconfig)?;
-    let (token, alone) = (config.token.clone(), |all| Kubeconfig { others: Vec::new(), ..all });
-    client(Transport { server: None, ..Transport::new(config, alone, user_agent)? }, token)
+    let alone = |all| Kubeconfig { others: Vec::new(), ..all };
+    Ok(client(Transport { server: None, ..Transport::new(config, alone, user_agent)? }))
 }
 
 /// Connects as service accounts of a namespace. `own` asks for their tokens.
@@ -41,8 +41,7 @@ pub fn connect_accounts(
 
 /// Connects to what a configuration names, which need not be an API server.
 pub fn connect_to(config: Kubeconfig, user_agent: &str) -> anyhow::Result<kube::Client> {
-    let token = config.token.clone();
-    client(Transport::new(config, identity, user_agent)?, token)
+    Transport::new(config, identity, user_agent).map(client)
 }
 
 /// Connections, and what all requests over them have in common.
@@ -66,17 +65,15 @@ impl Transport {
     }
 }
 
-fn client(transport: Transport, token: Option<String>) -> anyhow::Result<kube::Client> {
-    let mut bearer = token.map(|token| HeaderValue::from_str(&format!("Bearer {token}"))).transpose()?;
-    bearer.iter_mut().for_each(|bearer| bearer.set_sensitive(true));
+fn client(transport: Transport) -> kube::Client {
     let pool = transport.pool.clone();
     let authorized = tower::service_fn(move |mut request: http::Request<Body>| {
-        if let Some(bearer) = &bearer {
-            request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
+        if let Some(bearer) = pool.bearer() {
+            request.headers_mut().insert(header::AUTHORIZATION, bearer);
         }
         pool.clone().send(request)
     });
-    Ok(addressed(transport, authorized))
+    addressed(transport, authorized)
 }
 
 /// A client whose requests say where they go and who sends them.

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::{self, Debug};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt as _, Stream, StreamExt, stream};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Resource};
 use parking_lot::{Mutex, RwLock};
@@ -210,7 +211,11 @@ where
             State { objects: informer.objects.clone(), handlers: handlers.clone(), trim: self.trim, fresh: None };
         let (api, config, is_listing) = (self.api, self.config, informer.is_listing.clone());
         tokio::spawn(async move {
-            tokio::select! { () = token.cancelled() => {}, () = run(api, config, state, &sender, &is_listing) => {} }
+            let following = AssertUnwindSafe(run(api, config, state, &sender, &is_listing)).catch_unwind();
+            if let Some(Err(_)) = token.run_until_cancelled(following).await {
+                tracing::error!("an informer has panicked; the daemon would go on deaf");
+                std::process::exit(1);
+            }
             drop(sender);
             // They may hold this informer, and so themselves.
             handlers.lock().clear();
@@ -289,6 +294,11 @@ impl<K: Resource> State<K> {
         match old {
             // A re-list brings what is already here: not a change.
             Some(old) if old.meta().resource_version == new.meta().resource_version => {}
+            // Or a namesake, which no handler is to take for the same object.
+            Some(old) if old.meta().uid != new.meta().uid => {
+                tell(&handlers, &Change::Deleted(old));
+                tell(&handlers, &Change::Added(new));
+            }
             Some(old) => tell(&handlers, &Change::Updated { old, new }),
             None => tell(&handlers, &Change::Added(new)),
         }
@@ -407,5 +417,23 @@ mod tests {
         let missed =
             vec![Event::Apply(object("a", "1")), Event::Apply(object("b", "2")), Event::Delete(object("b", "3"))];
         check(missed, vec![Event::Apply(object("a", "4"))], &["+ns/a", "~ns/a"]);
+    }
+
+    #[test]
+    fn a_namesake_is_another_object() {
+        let told = Arc::new(Mutex::new(Vec::new()));
+        let heard = told.clone();
+        let handler: Handler<k8s_openapi::api::core::v1::Pod> = Box::new(move |change| {
+            heard
+                .lock()
+                .push((matches!(change, Change::Deleted(_)), change.object().metadata.uid.clone().unwrap_or_default()));
+        });
+        let mut state =
+            State { objects: Arc::default(), handlers: Arc::new(Mutex::new(vec![handler])), trim: None, fresh: None };
+        for uid in ["1", "2"] {
+            let pod = serde_json::json!({"metadata": {"name": "db-0", "uid": uid, "resourceVersion": uid}});
+            state.put(serde_json::from_value(pod).expect("a pod"));
+        }
+        assert_eq!(*told.lock(), [(false, "1".into()), (true, "1".into()), (false, "2".to_owned())]);
     }
 }

@@ -146,24 +146,20 @@ where
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone(), observed.note.take()));
-    let (lost, done) = tokio::select! {
-        () = hold(&api, &election, &mut observed) => (true, None),
-        note = &mut work => (false, Some(note)),
-        () = token.cancelled() => (false, None),
+    // Who is told to stop goes on renewing until its work has ended.
+    let done = tokio::select! {
+        () = hold(&api, &election, &mut observed) => None,
+        note = &mut work => Some(note),
     };
     leading.cancel();
-    match done {
-        // What is under way when the lease runs out is dropped: another may have begun.
-        _ if lost => {
-            drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await)
-        }
-        Some(note) => release(&api, &election, note).await,
-        None => release(&api, &election, work.await).await,
+    if let Some(note) = done {
+        release(&api, &election, note).await;
+        return false;
     }
-    if lost {
-        election.stretch();
-    }
-    lost
+    // What is under way when the lease runs out is dropped: another may have begun.
+    drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
+    election.stretch();
+    !token.is_cancelled()
 }
 
 /// Returns when the lease may be free, or after a while when that cannot be seen.
@@ -199,9 +195,9 @@ async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
     let (mut renewed, mut prompt) = (sent(observed), 0);
     let mut why = "no answer in time".to_owned();
     while renewed.elapsed() < election.stretched(election.renew_deadline) {
-        tokio::time::sleep(election.retry_period).await;
-        let left = election.stretched(election.renew_deadline).saturating_sub(renewed.elapsed());
-        match tokio::time::timeout(left, attempt(api, election, observed)).await {
+        let left = || election.stretched(election.renew_deadline).saturating_sub(renewed.elapsed());
+        tokio::time::sleep(election.retry_period.min(left())).await;
+        match tokio::time::timeout(left(), attempt(api, election, observed)).await {
             Ok(Ok(true)) => {
                 let took = std::mem::replace(&mut renewed, sent(observed)).elapsed();
                 prompt =

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use daemon::servers::Servers;
 use daemon::watch_file::Watch;
-use http::{Request, Response, Uri};
+use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::Client;
@@ -50,6 +50,7 @@ struct State {
     /// Which server is tried first.
     turn: usize,
     since: Instant,
+    bearer: Option<HeaderValue>,
     http: Client<Connector, Body>,
 }
 
@@ -76,7 +77,10 @@ impl State {
                 https.enable_all_versions().wrap_connector(Dial::new(servers)),
                 ping.max(HANDSHAKE),
             )));
-        Ok(Self { config, turn, since: Instant::now(), http })
+        let mut bearer =
+            config.token.as_ref().map(|token| HeaderValue::from_str(&format!("Bearer {token}"))).transpose()?;
+        bearer.iter_mut().for_each(|bearer| bearer.set_sensitive(true));
+        Ok(Self { config, turn, bearer, since: Instant::now(), http })
     }
 }
 
@@ -92,6 +96,11 @@ impl Pool {
             }
         }
         Ok(Self(pool))
+    }
+
+    /// Of the token that the kubeconfig has now.
+    pub fn bearer(&self) -> Option<HeaderValue> {
+        self.0.lock().bearer.clone()
     }
 
     pub async fn send(self, request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
@@ -138,7 +147,7 @@ async fn follow(path: PathBuf, narrow: Narrow, pool: Weak<Mutex<State>>, mut wat
 fn reload(path: &std::path::Path, narrow: Narrow, state: &Mutex<State>) -> anyhow::Result<()> {
     let said = |of: &Kubeconfig| (of.ca.clone(), of.others.clone(), of.identity.as_ref().map(|own| own.cert.clone()));
     let (new, mut state) = (narrow(kubeconfig::read(path)?), state.lock());
-    if said(&new) != said(&state.config) {
+    if said(&new) != said(&state.config) || new.token != state.config.token {
         *state = State::new(new, state.turn)?;
         tracing::info!(kubeconfig = %path.display(), "reloaded");
     }

@@ -7,10 +7,12 @@ mod lanes;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::Future;
 use std::hash::Hash;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::CancellationToken;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -186,8 +188,9 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             tasks.spawn(async move {
                 loop {
                     let key = tokio::select! { () = token.cancelled() => return, key = queue.next() => key };
-                    let outcome = work(key.clone()).await;
-                    queue.finish(key, outcome);
+                    // A few objects that meet a bug would else take all workers, and nobody would notice.
+                    let outcome = AssertUnwindSafe(work(key.clone())).catch_unwind().await;
+                    queue.finish(key, outcome.unwrap_or(Outcome::Retry));
                 }
             });
         }
@@ -318,5 +321,22 @@ mod tests {
         let start = Instant::now();
         queue.next().await;
         assert_eq!(start.elapsed().as_secs(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_outlives_a_panic() {
+        let (queue, token) = (Queue::default(), CancellationToken::new());
+        ["bad", "good"].into_iter().for_each(|key| queue.add(key));
+        let reached = token.clone();
+        let work = move |key| {
+            let reached = reached.clone();
+            async move {
+                assert_eq!(key, "good");
+                reached.cancel();
+                Outcome::Done
+            }
+        };
+        queue.run(1, &token, work).await;
+        assert!(token.is_cancelled());
     }
 }

@@ -26,7 +26,7 @@ use crate::informers::{Caches, Informers};
 use crate::request::{self, words};
 use crate::samples::Samples;
 use crate::scale;
-use crate::work::Work;
+use crate::work::{Clock, Work};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 const CUSTOM_METRICS: &str = "/apis/custom.metrics.k8s.io";
@@ -39,6 +39,7 @@ pub struct Autoscalers {
     pub tolerance: f64,
     pub down_window: Duration,
     pub samples: Samples,
+    pub clock: Clock,
     pub known: Mutex<HashMap<Key, Known>>,
 }
 
@@ -70,7 +71,7 @@ impl Autoscalers {
                 Some(decided) => decided,
                 None => return Outcome::Retry,
             },
-            Err(why) => (lost(&hpa, &why, Timestamp::now()), "none"),
+            Err(why) => (lost(&hpa, &why, (self.clock)()), "none"),
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
         let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
@@ -96,7 +97,7 @@ impl Autoscalers {
         let (usage, custom) = (&self.usage(&key.namespace, selector).await, &self.custom(hpa, selector).await);
         let (pods, claimants, tolerance) = (&pods, &claimants, self.tolerance);
         let observed = Observed { scale: &read, pods, usage, custom, tolerance, selector, claimants, refusal: None };
-        let (mut memory, now) = (before.clone(), Timestamp::now());
+        let (mut memory, now) = (before.clone(), (self.clock)());
         let mut decision = plan(hpa, &observed, &mut memory, now);
         if let Some(replicas) = decision.replicas {
             scale["spec"]["replicas"] = replicas.into();

@@ -3,13 +3,14 @@
 //! Neighbouring creates go out in batches of 1, 2, 4, ...: when every create fails, as with a quota, one request finds
 //! out. Neighbouring deletes go side by side, everything else in order. The first group with a failure ends the plan;
 //! what is left is planned anew from the state found then. A status that lost to a newer version of its object may be
-//! excepted: others who write to an object must not keep its controller from acting on it.
+//! excepted: others who write to an object must not keep its controller from acting on it. So may a write that
+//! stands aside: a webhook that protects one pod must not hold up what is due for all others.
 //!
-//! A create whose answer is lost may have gone through. Names that are to be generated are chosen here, so that asking
-//! again finds out, and never makes a second object.
+//! A create whose answer is lost, or is an error of the server's, may have gone through. Names that are to be generated are
+//! chosen here, so that asking again finds out, and never makes a second object.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use client::kube::{self, Client};
@@ -31,6 +32,7 @@ const PARALLEL: usize = 16;
 const FIRST_BATCH: usize = 1;
 /// How long to ask again whether a create went through; an API server that starts anew is back by then.
 const UNSURE: Duration = Duration::from_secs(60);
+const LEAST_ATTEMPTS: u32 = 4;
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 const ASK_AGAIN_MOST: Duration = Duration::from_secs(5);
 
@@ -40,7 +42,7 @@ pub enum Error {
     #[error("{what} changed meanwhile")]
     Conflict { what: String, exists: bool },
     #[error("{what}: {message}")]
-    Refused { what: String, message: String, create: bool, delete: bool },
+    Refused { what: String, code: u16, message: String, create: bool, delete: bool },
     #[error("{what}: no answer in time")]
     Timeout { what: String },
     #[error("{what}")]
@@ -71,6 +73,10 @@ impl Error {
         }
     }
 
+    fn is_unanswered(&self) -> bool {
+        matches!(self, Self::Timeout { .. } | Self::Transport { .. })
+    }
+
     /// In a namespace that is going away nothing can be created any more; trying again is pointless.
     pub fn is_pointless(&self) -> bool {
         matches!(self, Self::Refused { message, .. } if message.contains("because it is being terminated"))
@@ -78,23 +84,41 @@ impl Error {
 }
 
 /// The writes that went through, also when a later one did not.
+#[derive(Default)]
 pub struct Done {
     pub written: Vec<Written>,
     pub samples: Vec<Sample>,
     pub error: Option<Error>,
     /// What did not hold up the rest, and is to be planned again all the same.
     stale: Option<Error>,
+    /// Objects that the rest of the plan leaves alone.
+    spared: HashSet<Target>,
+}
+
+impl Done {
+    fn fail(&mut self, op: &Op, error: Error) {
+        match error {
+            Error::Conflict { .. } if op.stale_is_ok => self.stale = Some(error),
+            _ if op.is_aside && !error.is_unanswered() => {
+                self.spared.insert(op.target.clone());
+                self.stale = Some(error);
+            }
+            _ => self.error = Some(error),
+        }
+    }
 }
 
 #[derive(Clone)]
 pub struct Executor {
     client: Client,
+    /// The manager's own, which may list everything: many a controller may not read what it creates.
+    lister: Client,
     recorder: Recorder,
 }
 
 impl Executor {
-    pub fn new(client: Client, recorder: Recorder) -> Self {
-        Self { client, recorder }
+    pub fn new(client: Client, lister: Client, recorder: Recorder) -> Self {
+        Self { client, lister, recorder }
     }
 
     pub fn client(&self) -> &Client {
@@ -103,14 +127,15 @@ impl Executor {
 
     pub async fn execute(&self, plan: &Plan) -> Done {
         plan.events.iter().for_each(|event| self.tell(event, "", ""));
-        let mut done = Done { written: Vec::new(), samples: Vec::new(), error: None, stale: None };
+        let mut done = Done::default();
         let mut guards = HashMap::new();
         for group in plan.ops.chunk_by(|a, b| a.is_create() && b.is_create() || a.is_delete() && b.is_delete()) {
-            if let Err(error) = self.check_guards(group, &mut guards).await {
-                done.error = Some(error);
-                break;
+            for op in group {
+                if let Some(guard) = op.guard.as_ref().filter(|_| done.error.is_none()) {
+                    self.check(guard, &mut guards).await.unwrap_or_else(|error| done.fail(op, error));
+                }
             }
-            let mut rest = group;
+            let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.spared.contains(&op.target)))[..];
             let mut size = if group[0].is_create() { FIRST_BATCH } else { group.len() };
             while !rest.is_empty() && done.error.is_none() {
                 let (batch, later) = rest.split_at(size.min(rest.len()));
@@ -125,7 +150,7 @@ impl Executor {
         done
     }
 
-    async fn run_batch(&self, batch: &[Op], done: &mut Done) {
+    async fn run_batch(&self, batch: &[&Op], done: &mut Done) {
         let requests: Vec<_> = batch.iter().map(|op| self.apply(op)).collect();
         let mut results = stream::iter(requests).buffered(PARALLEL);
         for op in batch {
@@ -135,27 +160,20 @@ impl Executor {
                     done.samples.extend(op.samples.iter().filter(|_| written.is_some()).cloned());
                     done.written.extend(written);
                 }
-                Err(error @ Error::Conflict { .. }) if op.stale_is_ok => done.stale = Some(error),
-                Err(error) => done.error = Some(error),
+                Err(error) => done.fail(op, error),
             }
         }
     }
 
-    async fn check_guards(&self, ops: &[Op], known: &mut HashMap<Target, Option<Value>>) -> Result<(), Error> {
-        for guard in ops.iter().filter_map(|op| op.guard.as_ref()) {
-            let target = match guard {
-                Guard::Alive { target, .. } | Guard::Absent { target, .. } => target,
-                Guard::Permitted(reviews) => {
-                    self.check_permitted(reviews).await?;
-                    continue;
-                }
-            };
-            if !known.contains_key(target) {
-                known.insert(target.clone(), self.read(target).await?);
-            }
-            check_guard(guard, known.get(target).and_then(Option::as_ref))?;
+    async fn check(&self, guard: &Guard, known: &mut HashMap<Target, Option<Value>>) -> Result<(), Error> {
+        let target = match guard {
+            Guard::Alive { target, .. } | Guard::Absent { target, .. } | Guard::Unchanged { target, .. } => target,
+            Guard::Permitted(reviews) => return self.check_permitted(reviews).await,
+        };
+        if !known.contains_key(target) {
+            known.insert(target.clone(), self.read(target).await?);
         }
-        Ok(())
+        check_guard(guard, known.get(target).and_then(Option::as_ref))
     }
 
     async fn check_permitted(&self, reviews: &[SubjectAccessReviewSpec]) -> Result<(), Error> {
@@ -181,10 +199,7 @@ impl Executor {
     }
 
     async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
-        let result = match named(op) {
-            Some(op) => self.create(op).await,
-            None => self.send(op).await,
-        };
+        let result = if op.is_create() { self.create(op).await } else { self.send(op).await };
         match &result {
             Ok(written) => {
                 let name = written.as_ref().map_or(op.target.name.as_str(), |written| written.key.name.as_str());
@@ -198,30 +213,49 @@ impl Executor {
         result
     }
 
-    /// Creates an object under the name that was chosen for it; if somebody else has it, under another.
-    async fn create(&self, mut op: Op) -> Result<Option<Written>, Error> {
-        let started = Instant::now();
-        let (mut unsure, mut wait) = (false, ASK_AGAIN);
+    /// If somebody else has the name that was chosen for an object, it gets another.
+    async fn create(&self, op: &Op) -> Result<Option<Written>, Error> {
         loop {
-            let outcome = match self.send(&op).await {
-                // It is ours. Whoever gave up on reading it would plan as if it were not there, and make another.
-                Err(Error::Conflict { exists: true, .. }) if unsure => {
-                    self.read(&op.target).await.map(|found| found.and_then(|object| written(&op, &object)))
-                }
-                outcome => outcome,
-            };
-            match outcome {
-                Err(Error::Timeout { .. } | Error::Transport { .. }) if started.elapsed() < UNSURE => {
-                    unsure = true;
-                    tokio::time::sleep(wait).await;
-                    wait = (wait * 2).min(ASK_AGAIN_MOST);
-                }
-                Err(Error::Conflict { exists: true, .. }) => {
-                    op.target.name.clear();
-                    op = named(&op).unwrap_or(op);
-                }
-                result => return result,
+            let generated = named(op);
+            match self.create_once(generated.as_ref().unwrap_or(op)).await {
+                Err(Error::Conflict { exists: true, .. }) if generated.is_some() => {}
+                Err(Error::Conflict { exists: true, .. }) if op.exists_is_ok => return Ok(None),
+                outcome => return outcome,
             }
+        }
+    }
+
+    /// Who planned on without knowing whether it is there would make another, or attach a disk to a second node.
+    async fn create_once(&self, op: &Op) -> Result<Option<Written>, Error> {
+        let (started, mut wait, mut attempt) = (Instant::now(), ASK_AGAIN, 0);
+        loop {
+            attempt += 1;
+            let mut outcome = self.send(op).await;
+            // A second attempt may be refused for what the first has made: a quota is full now.
+            let is_doubtful = match &outcome {
+                Err(Error::Refused { code: 500.., .. }) => true,
+                Err(Error::Refused { .. } | Error::Conflict { .. }) => attempt > 1,
+                _ => false,
+            };
+            if is_doubtful {
+                outcome = self.find(op).await.and_then(|found| found.map_or(outcome, |found| Ok(Some(found))));
+            }
+            let is_unknown = outcome.as_ref().is_err_and(Error::is_unanswered);
+            if !is_unknown || (attempt >= LEAST_ATTEMPTS && started.elapsed() > UNSURE) {
+                return outcome;
+            }
+            tokio::time::sleep(wait).await;
+            wait = (wait * 2).min(ASK_AGAIN_MOST);
+        }
+    }
+
+    async fn find(&self, op: &Op) -> Result<Option<Written>, Error> {
+        let all = request::path(&Target { name: String::new(), ..op.target.clone() }, None);
+        let path = format!("{all}?fieldSelector=metadata.name%3D{}", op.target.name);
+        match tokio::time::timeout(REQUEST_TIMEOUT, request::read(&self.lister, &path)).await {
+            Ok(Ok(list)) => Ok(written(op, &list["items"][0])),
+            Ok(Err(source)) => Err(Error::Transport { what: describe(op), source: Box::new(source) }),
+            Err(_) => Err(Error::Timeout { what: describe(op) }),
         }
     }
 
@@ -229,6 +263,7 @@ impl Executor {
         let what = describe(op);
         let request = request::build(&op.target, &op.verb).map_err(|error| Error::Refused {
             what: what.clone(),
+            code: 400,
             message: error.to_string(),
             create: op.is_create(),
             delete: op.is_delete(),
@@ -281,6 +316,10 @@ fn check_guard(guard: &Guard, found: Option<&Value>) -> Result<(), Error> {
             let alive = is(uid) && !deleting;
             if alive { Ok(()) } else { Err(Error::OwnerGone { what: describe_target(target) }) }
         }
+        Guard::Unchanged { target, version } => match found.map(api::meta::resource_version) == Some(version) {
+            true => Ok(()),
+            false => Err(Error::Conflict { what: describe_target(target), exists: false }),
+        },
         Guard::Permitted(_) => Ok(()),
         Guard::Absent { target, uid } => {
             let back = if uid.is_empty() { found.is_some() } else { is(uid) };
@@ -296,10 +335,10 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
         // What is gone need not be deleted or changed; a uid that does not fit means the same.
         _ if gone => Ok(None),
         409 if op.is_delete() => Ok(None),
-        409 if exists && op.exists_is_ok => Ok(None),
         code if code == 409 || client::is_replaced(status) => Err(Error::Conflict { what, exists }),
         _ => Err(Error::Refused {
             what,
+            code: status.code,
             message: status.message.clone(),
             create: op.is_create(),
             delete: op.is_delete(),
@@ -379,7 +418,7 @@ mod tests {
             async move { Ok::<_, Infallible>(response.expect("a valid response")) }
         });
         let client = Client::new(service, "default");
-        (Executor::new(client.clone(), Recorder::new(client, "test", None)), log)
+        (Executor::new(client.clone(), client.clone(), Recorder::new(client, "test", None)), log)
     }
 
     fn creates(count: usize) -> Plan {
@@ -457,5 +496,15 @@ mod tests {
         check(absent(""), Some(&there), false);
         check(absent("u"), Some(&there), false);
         check(absent("old"), Some(&there), true);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_aside_spares_only_its_own_object() {
+        let (executor, log) = executor(1, 403);
+        let target = |name: &str| Target { kind: controllers::Kind::of::<Pod>(), namespace: None, name: name.into() };
+        let patch = |name| Op::patch(target(name), controllers::plan::PatchType::Merge, json!({}));
+        let ops = vec![Op { target: target("a"), ..Op::create(&Pod::default()) }, patch("a"), patch("b")];
+        assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_aside()).await.error.is_some());
+        assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
     }
 }

@@ -38,8 +38,7 @@ impl Written {
     /// `found` is the object under the same key; `newest` the latest version the cache has heard of.
     pub fn is_visible(&self, found: Option<&Seen>, newest: u64) -> bool {
         match found {
-            Some(seen) if seen.uid != self.uid => true,
-            Some(seen) if self.deleted => seen.deleting,
+            Some(seen) if self.deleted => seen.deleting || seen.uid != self.uid,
             Some(seen) => seen.version >= self.version,
             None => self.deleted || newest >= self.version,
         }
@@ -93,7 +92,8 @@ mod tests {
         check(false, None, 10, true);
         check(false, Some(("u", 9, false)), 20, false);
         check(false, Some(("u", 10, false)), 10, true);
-        check(false, Some(("other", 3, false)), 3, true);
+        check(false, Some(("predecessor", 3, false)), 3, false);
+        check(false, Some(("successor", 12, false)), 12, true);
     }
 
     #[test]

@@ -16,12 +16,15 @@ use crate::controllers::ONLY_BY_NAME;
 use crate::controllers::certificate::Authority;
 use crate::signer::Signer;
 
-/// No cloud is told the cluster's name, and no front proxy is believed on the port of health and metrics.
+/// No cloud is told the cluster's name, nodes are not polled, there are no FlexVolumes, and no front proxy is
+/// believed on the port of health and metrics.
 const SETTLED: &[(&str, &[&str])] = &[
     ("cloud-provider", &["", "external"]),
     ("cluster-name", &[]),
     ("configure-cloud-routes", &["false"]),
+    ("flex-volume-plugin-dir", &[]),
     ("leader-elect-resource-lock", &["leases"]),
+    ("node-monitor-period", &[]),
     ("profiling", &["false"]),
     ("requestheader-client-ca-file", &[]),
 ];
@@ -147,7 +150,8 @@ pub struct Args {
     pub concurrent_horizontal_pod_autoscaler_syncs: usize,
     #[arg(long, default_value_t = 5)]
     pub concurrent_deployment_syncs: usize,
-    #[arg(long, default_value_t = 5)]
+    /// More than upstream's 5: each set starts slowly, and few writes at a time share few syncs of the store
+    #[arg(long, default_value_t = 16)]
     pub concurrent_replicaset_syncs: usize,
     #[arg(long, default_value_t = 5)]
     pub concurrent_rc_syncs: usize,

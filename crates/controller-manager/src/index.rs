@@ -2,12 +2,12 @@
 //!
 //! Each is kept by a handler that runs before the controllers' own, so whoever is woken by a change finds it here.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use client::{Change, Key};
 use controllers::meta::Meta;
-use controllers::pods;
+use controllers::{in_use, pods};
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -17,7 +17,7 @@ use crate::informers::{Feed, Informers, Object};
 
 type Bucket<K> = HashMap<Key, Arc<K>>;
 
-/// Objects in buckets by a name derived from each; an object is in one bucket at most.
+/// Objects in buckets by names derived from each.
 pub struct Index<K> {
     buckets: Arc<RwLock<HashMap<String, Bucket<K>>>>,
 }
@@ -30,33 +30,38 @@ impl<K> Clone for Index<K> {
 
 impl<K: Object> Index<K> {
     /// Before the handlers that count on it are hung on the feed.
-    pub fn follow(feed: &mut Feed<K>, bucket: impl Fn(&K) -> Option<String> + Send + Sync + 'static) -> Self {
+    pub fn follow<I: IntoIterator<Item = String>>(
+        feed: &mut Feed<K>,
+        bucket: impl Fn(&K) -> I + Send + Sync + 'static,
+    ) -> Self {
         let index = Self { buckets: Arc::default() };
         let kept = index.clone();
-        feed.on_change(move |change| kept.apply(change, &bucket));
+        feed.on_change(move |change| kept.apply(change, &|object| Vec::from_iter(bucket(object))));
         index
     }
 
-    fn apply(&self, change: &Change<K>, bucket: &dyn Fn(&K) -> Option<String>) {
+    fn apply(&self, change: &Change<K>, bucket: &dyn Fn(&K) -> Vec<String>) {
         let mut buckets = self.buckets.write();
         let (old, new) = match change {
             Change::Added(new) => (None, Some(new)),
             Change::Updated { old, new } => (Some(old), Some(new)),
             Change::Deleted(old) => (Some(old), None),
         };
-        let (from, to) = (old.and_then(|old| bucket(old)), new.and_then(|new| bucket(new)));
-        if let (Some(old), Some(from)) = (old, from)
-            && Some(&from) != to.as_ref()
-            && let Some(objects) = buckets.get_mut(&from)
-        {
-            objects.remove(&Key::of(old.as_ref()));
-            if objects.is_empty() {
-                buckets.remove(&from);
+        let [from, to] =
+            [old, new].map(|object| BTreeSet::from_iter(object.into_iter().flat_map(|object| bucket(object))));
+        let key = || Key::of(change.object().as_ref());
+        for left in from.difference(&to) {
+            if buckets.get_mut(left).is_some_and(|objects| objects.remove(&key()).is_some() && objects.is_empty()) {
+                buckets.remove(left);
             }
         }
-        if let (Some(new), Some(to)) = (new, to) {
-            buckets.entry(to).or_default().insert(Key::of(new.as_ref()), new.clone());
+        for name in to {
+            buckets.entry(name).or_default().insert(key(), change.object().clone());
         }
+    }
+
+    pub fn count(&self, bucket: &str) -> usize {
+        self.buckets.read().get(bucket).map_or(0, HashMap::len)
     }
 
     pub fn get(&self, bucket: &str) -> Vec<Arc<K>> {
@@ -99,6 +104,8 @@ impl<K: Object> Owned<K> {
 pub struct Indexes {
     pub pods: Owned<Pod>,
     pub pods_by_node: Index<Pod>,
+    /// By `namespace/name` of their claims for volumes.
+    pub pods_by_claim: Index<Pod>,
     pub replica_sets: Owned<ReplicaSet>,
     pub revisions: Owned<ControllerRevision>,
     pub jobs: Owned<Job>,
@@ -110,6 +117,9 @@ impl Indexes {
         Self {
             pods: Owned::follow(&mut informers.pods),
             pods_by_node: Index::follow(&mut informers.pods, node),
+            pods_by_claim: Index::follow(&mut informers.pods, |pod| {
+                Vec::from_iter(in_use::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
+            }),
             replica_sets: Owned::follow(&mut informers.replica_sets),
             revisions: Owned::follow(&mut informers.controller_revisions),
             jobs: Owned::follow(&mut informers.jobs),
@@ -132,7 +142,7 @@ mod tests {
     #[test]
     fn an_object_moves_between_buckets() {
         let index = Index::<Pod> { buckets: Arc::default() };
-        let bucket = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
+        let bucket = |pod: &Pod| Vec::from_iter(pod.spec.as_ref().and_then(|spec| spec.node_name.clone()));
         let check = |a: usize, b: usize| assert_eq!((index.get("a").len(), index.get("b").len()), (a, b));
         index.apply(&Change::Added(pod(None)), &bucket);
         check(0, 0);

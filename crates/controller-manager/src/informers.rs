@@ -35,7 +35,7 @@ use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass, VolumeAttachment, V
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
 
-use crate::expectations::Seen;
+use crate::expectations::{Seen, Written};
 
 /// Other Leases are elections and change all the time.
 pub const NODE_LEASES: &str = "kube-node-lease";
@@ -226,16 +226,16 @@ macro_rules! informers {
                 [$((stringify!($field).to_owned(), self.$field.version()),)*].into()
             }
 
-            /// What the cache of `kind` holds under `key`, and the newest version it has heard of. `None` for kinds
-            /// without a cache.
-            pub fn seen(&self, kind: &Kind, key: &Key) -> Option<(Option<Seen>, u64)> {
+            /// Whether plans would see a write. So they do where there is no cache.
+            pub fn show(&self, write: &Written) -> bool {
+                let kind = &write.kind;
                 $(if kind.kind == <$kind as k8s_openapi::Resource>::KIND
                     && kind.group == <$kind as k8s_openapi::Resource>::GROUP
-                    && let Some(seen) = look(&self.$field, key)
+                    && let Some(is_visible) = look(&self.$field, write)
                 {
-                    return Some(seen);
+                    return is_visible;
                 })*
-                None
+                true
             }
         }
     };
@@ -285,16 +285,14 @@ informers! {
     ip_addresses: IPAddress = Feed::new(),
 }
 
-fn look<K: Object>(cache: &Cache<K>, key: &Key) -> Option<(Option<Seen>, u64)> {
-    if !cache.is_served() || cache.inner.name.is_some_and(|name| name != key.name) {
-        return None;
-    }
-    let seen = cache.get(key).map(|object| Seen {
-        uid: object.uid().to_owned(),
-        version: version(object.as_ref()),
-        deleting: object.deleting(),
-    });
-    Some((seen, cache.inner.newest.load(Ordering::Acquire)))
+fn look<K: Object>(cache: &Cache<K>, write: &Written) -> Option<bool> {
+    let informer = cache.inner.informer.get().filter(|_| cache.inner.name.is_none_or(|name| name == write.key.name))?;
+    let seen =
+        |object: Arc<K>| Seen { uid: object.uid().to_owned(), version: version(&*object), deleting: object.deleting() };
+    let is_visible =
+        || write.is_visible(cache.get(&write.key).map(seen).as_ref(), cache.inner.newest.load(Ordering::Acquire));
+    // Plans read indexes, which are a moment behind the cache; and a list is not in the order of versions.
+    Some(informer.settled(is_visible).unwrap_or(false))
 }
 
 /// Feeds whose kinds have not been seen in discovery yet.

@@ -4,7 +4,7 @@
 //! the executor that turns plans into requests, leader election, and the two controllers that need discovery.
 
 mod autoscaler;
-mod controllers;
+pub mod controllers;
 mod counted;
 mod discovery;
 mod executor;
@@ -21,7 +21,7 @@ mod request;
 mod samples;
 mod scale;
 mod serving;
-mod signer;
+pub mod signer;
 mod work;
 
 use std::sync::Arc;
@@ -46,7 +46,8 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let health = Health::new();
     flags.delegation.guard(&health, NAME)?;
     serving::start(&flags, &health, &token).await?;
-    let manager = Manager::new(client.clone(), flags.clone(), &health).with_accounts(accounts);
+    let manager = Manager::new(client.clone(), flags.clone(), &health)
+        .with_accounts(accounts.map(|all| move |name: &str| all.client(name)));
     daemon::notify::ready();
     if !flags.leader_elect {
         manager.run(token).await;

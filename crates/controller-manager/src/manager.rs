@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Recorder;
 use client::kube::Client;
-use client::{Accounts, Recorder};
 use daemon::CancellationToken;
 use daemon::health::Health;
 use jiff::Timestamp;
@@ -30,7 +30,11 @@ use crate::work::{Clock, Metrics, Runner, Work};
 
 /// Discovery is asked again after this, doubling while nothing changes; a new CustomResourceDefinition asks at once.
 const FIRST_RECHECK: Duration = Duration::from_secs(10);
+const SHORTEST_RECHECK: Duration = Duration::from_secs(1);
 const LONGEST_RECHECK: Duration = Duration::from_secs(300);
+
+/// The client of a service account, by its name.
+type Accounts = Box<dyn Fn(&str) -> Client + Send + Sync>;
 
 pub struct Manager {
     client: Client,
@@ -85,8 +89,8 @@ impl Manager {
 
     /// Has each controller write as a service account of its own.
     #[must_use]
-    pub fn with_accounts(self, accounts: Option<Accounts>) -> Self {
-        Self { accounts, ..self }
+    pub fn with_accounts(self, accounts: Option<impl Fn(&str) -> Client + Send + Sync + 'static>) -> Self {
+        Self { accounts: accounts.map(|of| Box::new(of) as Accounts), ..self }
     }
 
     /// What the controllers take for the time; a simulation has its own.
@@ -97,8 +101,8 @@ impl Manager {
 
     fn executor(&self, component: &str, account: &str) -> Executor {
         let accounts = self.accounts.as_ref().filter(|_| !account.is_empty());
-        let client = accounts.map_or_else(|| self.client.clone(), |accounts| accounts.client(account));
-        Executor::new(client.clone(), Recorder::new(client, component, None))
+        let client = accounts.map_or_else(|| self.client.clone(), |accounts| accounts(account));
+        Executor::new(client.clone(), self.client.clone(), Recorder::new(client, component, None))
     }
 
     /// Works until the token is cancelled; what is under way is completed.
@@ -221,6 +225,7 @@ impl Manager {
                 tolerance: self.flags.horizontal_pod_autoscaler_tolerance,
                 down_window: self.flags.horizontal_pod_autoscaler_downscale_stabilization,
                 samples: self.samples.clone(),
+                clock: self.clock,
                 known: Default::default(),
             };
             (work, Arc::new(autoscalers))
@@ -323,5 +328,6 @@ async fn recheck(
         if let Some(collector) = &collector {
             collector.follow(discovered, &token);
         }
+        tokio::time::sleep(SHORTEST_RECHECK).await;
     }
 }

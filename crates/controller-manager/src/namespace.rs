@@ -75,6 +75,12 @@ impl Namespaces {
         let Some(namespace) = self.caches.namespaces.get(&key).filter(|namespace| needs_finalizing(namespace)) else {
             return Outcome::Done;
         };
+        // Its contents are deleted by its name, which may be a successor's by now.
+        match request::get(self.executor.client(), &Target::of(&*namespace)).await {
+            Ok(Some(live)) if api::meta::uid(&live) == namespace.uid() => {}
+            Ok(_) => return Outcome::Done,
+            Err(_) => return Outcome::Retry,
+        }
         let now = (self.clock)();
         let findings = match discover(self.executor.client()).await {
             Ok(discovered) => self.empty(&key.name, &discovered).await,

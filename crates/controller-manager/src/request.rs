@@ -3,7 +3,11 @@
 use client::kube::Client;
 use controllers::plan::{PatchType, Target, Verb};
 use http::{Method, Request};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+
+/// Names of roles may have nearly anything in them.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b':');
 
 /// The path of an object, or of its collection when the target has no name.
 pub fn path(target: &Target, subresource: Option<&str>) -> String {
@@ -21,7 +25,7 @@ pub fn path(target: &Target, subresource: Option<&str>) -> String {
     path.push_str(&kind.plural);
     for part in [Some(target.name.as_str()).filter(|name| !name.is_empty()), subresource].into_iter().flatten() {
         path.push('/');
-        path.push_str(part);
+        path.extend(utf8_percent_encode(part, ESCAPED));
     }
     path
 }

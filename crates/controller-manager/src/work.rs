@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::kube::Client;
+use client::kube::api::{Api, ListParams};
 use client::queue::Outcome;
 use client::{Change, Key, Queue};
 use controllers::meta::Meta;
@@ -23,12 +24,13 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::executor::{Error, Executor};
-use crate::expectations::{Expectations, Written};
+use crate::expectations::Expectations;
 use crate::informers::{Caches, Feed, Object};
 use crate::samples::Samples;
 
 /// How soon to look again whether the caches caught up; their events usually are sooner.
 const CATCH_UP: Duration = Duration::from_secs(1);
+const LONGEST_LIST: Duration = Duration::from_secs(60);
 
 /// Where the time comes from.
 pub type Clock = fn() -> Timestamp;
@@ -39,6 +41,12 @@ pub trait Controller: Send + Sync + 'static {
 
     /// Reads what the next plan for a key needs and no cache has.
     fn look_up<'a>(&'a self, _key: &'a Key, _client: &'a Client) -> Option<BoxFuture<'a, ()>> {
+        None
+    }
+
+    /// Before a write that cannot be taken back, and that counts on nothing being missing from a cache: whether the API server
+    /// agrees.
+    fn confirm(&self, _key: &Key, _plan: &Plan, _client: &Client) -> Option<BoxFuture<'static, bool>> {
         None
     }
 
@@ -141,6 +149,10 @@ impl Work {
         self.queue.add(key);
     }
 
+    pub fn add_each<K: Object>(&self, objects: &[Arc<K>]) {
+        objects.iter().for_each(|object| self.add(Key::of(object.as_ref())));
+    }
+
     pub fn add_after(&self, key: Key, delay: Duration) {
         self.adds.inc();
         self.queue.add_after(key, delay);
@@ -209,6 +221,19 @@ impl Work {
     }
 }
 
+/// For [`Controller::confirm`]: whether none of these objects has a use for something.
+pub async fn is_unused<K: Object>(all: Api<K>, mut uses: impl FnMut(&K) -> bool) -> bool {
+    let mut page = ListParams::default().limit(500);
+    while let Ok(list) = all.list(&page).await.inspect_err(|error| tracing::warn!(%error, "cannot list {}s", K::KIND)) {
+        let holds = !list.items.iter().any(&mut uses);
+        page.continue_token = list.metadata.continue_.filter(|token| holds && !token.is_empty());
+        if page.continue_token.is_none() {
+            return holds;
+        }
+    }
+    false
+}
+
 /// The key of the `O` that controls `object`.
 pub fn owner_key<O: Object, K: Object>(object: &K) -> Option<Key> {
     let owner = object.controller()?;
@@ -229,17 +254,12 @@ pub struct Runner {
 }
 
 impl Runner {
-    fn is_visible(&self, write: &Written) -> bool {
-        let seen = self.caches.seen(&write.kind, &write.key);
-        seen.is_none_or(|(found, newest)| write.is_visible(found.as_ref(), newest))
-    }
-
     pub fn has_seen_its_writes(&self) -> bool {
-        self.expectations.are_met(|write| self.is_visible(write))
+        self.expectations.are_met(|write| self.caches.show(write))
     }
 
     pub async fn sync(&self, key: Key) -> Outcome {
-        if !self.expectations.satisfied(&key, |write| self.is_visible(write)) {
+        if !self.expectations.satisfied(&key, |write| self.caches.show(write)) {
             return Outcome::After(CATCH_UP);
         }
         if let Some(reads) = self.controller.look_up(&key, self.executor.client()) {
@@ -247,10 +267,19 @@ impl Runner {
         }
         let failure = self.failures.lock().get(&key).cloned();
         let started = Instant::now();
-        let plan = self.controller.plan(&key, failure.as_ref(), (self.clock)());
+        let mut plan = self.controller.plan(&key, failure.as_ref(), (self.clock)());
+        if let Some(holds) = self.controller.confirm(&key, &plan, self.executor.client())
+            && tokio::time::timeout(LONGEST_LIST, holds).await != Ok(true)
+        {
+            return Outcome::Retry;
+        }
         let done = self.executor.execute(&plan).await;
         let tally = self.controller.tally(&key, &plan, done.error.is_some(), started.elapsed());
         done.samples.iter().chain(&tally).for_each(|sample| self.samples.take(sample));
+        // What is written and deleted between two lists wakes nobody.
+        if done.error.is_none() && !done.written.is_empty() {
+            plan.requeue(CATCH_UP);
+        }
         self.expectations.expect(&key, done.written);
         match done.error {
             None => {

@@ -80,6 +80,17 @@ pub fn is_balanced(service: &Service) -> bool {
     is_balancer && !has_class(service) && !service.deleting()
 }
 
+/// Whether an address that becomes free may be of use to it.
+pub fn is_waiting(service: &Service) -> bool {
+    let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_balanced(service)), ingress(service)) else {
+        return false;
+    };
+    match spec.load_balancer_ip.as_ref().and_then(|asked| asked.parse().ok()) {
+        Some(asked) => !shown.contains(&asked),
+        None => shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len),
+    }
+}
+
 fn has_class(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.as_ref().is_some_and(|class| !class.is_empty()))
 }
@@ -88,11 +99,13 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     let (mut plan, service) = (Plan::default(), observed.service);
     let shown = ingress(service);
     let is_pending = |uid: &String, addresses: &mut Vec<IpAddr>| {
-        observed.services.iter().any(|service| service.uid() == uid && ingress(service) != *addresses)
+        observed
+            .services
+            .iter()
+            .any(|service| service.uid() == uid && is_balanced(service) && ingress(service) != *addresses)
     };
     reserved.retain(is_pending);
     if !is_balanced(service) {
-        reserved.remove(service.uid());
         let ours = shown.iter().any(|address| observed.pool.iter().any(|range| range.contains(address)));
         if ours && !has_class(service) && !service.deleting() {
             let gone = normal(&reference(service), "DeletedLoadBalancer", "Deleted load balancer");
@@ -148,7 +161,8 @@ fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, St
     let of_family = |family: &String| {
         let fits = |address: &IpAddr| address.is_ipv4() == (family == "IPv4") && !taken.contains(address);
         let known = held.iter().copied().find(|held| fits(held) && pool.iter().any(|range| range.contains(held)));
-        known.or_else(|| pool.iter().flat_map(Range::addresses).find(fits))
+        let ranges = pool.iter().filter(|range| range.first.is_ipv4() == (family == "IPv4"));
+        known.or_else(|| ranges.flat_map(Range::addresses).find(fits))
     };
     let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);
     let found: Vec<IpAddr> = families.iter().filter_map(of_family).collect();
@@ -164,7 +178,8 @@ pub fn answering<'a>(
     slices: &[Arc<EndpointSlice>],
 ) -> Option<&'a str> {
     let local = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local");
-    let serves = |node: &str| slices.iter().any(|slice| of_service(slice, service) && has_ready_endpoint(slice, node));
+    let own = Vec::from_iter(slices.iter().filter(|slice| local && of_service(slice, service)));
+    let serves = |node: &str| own.iter().any(|slice| has_ready_endpoint(slice, node));
     let able = nodes.iter().filter(|node| is_able(node)).map(|node| node.name()).filter(|node| !local || serves(node));
     able.max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
 }

@@ -34,7 +34,7 @@ pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     match ends(secret) {
         Some(end) if end > now => plan.requeue_at(end, now),
-        Some(_) if !secret.deleting() => plan.push(Op::delete(secret)),
+        Some(_) if !secret.deleting() => plan.push(Op::delete_unchanged(secret)),
         _ => {}
     }
     plan

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use crate::job::finished_condition;
 use crate::meta::{Meta, after_seconds, controller_reference};
 use crate::metrics::CRON_SKEW;
-use crate::plan::{Op, Plan, Propagation, normal, reference, warning};
+use crate::plan::{Guard, Op, Plan, Propagation, normal, reference, warning};
 use crate::schedule::{Schedule, time_zone};
 
 const SCHEDULED_TIMESTAMP: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -47,9 +47,14 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
         plan: Plan::default(),
     };
     view.note_jobs();
-    view.clean_up();
-    if !view.cron_job.deleting() {
-        view.schedule();
+    // Until the status says so, a Job is the only proof that its time has been served. The next plan goes on.
+    let recorded = observed.cron_job.status.as_ref().and_then(|status| status.last_schedule_time.as_ref());
+    if recorded == view.status.last_schedule_time.as_ref() {
+        view.clean_up();
+        view.plan = view.plan.each_aside();
+        if !view.cron_job.deleting() {
+            view.schedule();
+        }
     }
     view.write_status();
     view.plan
@@ -91,6 +96,13 @@ impl View<'_> {
             .map(|entry| ObjectReference { resource_version: None, ..entry })
             .collect();
         self.status.active = (!active.is_empty()).then_some(active);
+        let served = self.jobs.iter().filter_map(|job| {
+            job.annotation(SCHEDULED_TIMESTAMP)?
+                .parse()
+                .ok()
+                .filter(|due| *due <= self.now && job.name() == job_name(self.cron_job, *due))
+        });
+        self.status.last_schedule_time = served.map(Time).chain(self.status.last_schedule_time.take()).max();
         let complete = self.jobs.iter().filter(|job| finished_condition(job).is_some_and(|c| c.type_ == "Complete"));
         let finished = complete.filter_map(|job| job.status.as_ref()?.completion_time.clone()).max();
         if finished > self.status.last_successful_time {
@@ -230,6 +242,7 @@ impl View<'_> {
             Op::create(&job)
                 .counted([CRON_SKEW.lapse(due, self.now)])
                 .or_exists()
+                .guarded(Guard::unchanged(self.cron_job))
                 .on_success(normal(&self.about, "SuccessfulCreate", message))
                 .on_failure(warning(&self.about, "FailedCreate", "Error creating job: {error}")),
         );

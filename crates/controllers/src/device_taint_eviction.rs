@@ -35,7 +35,7 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan 
         let event = normal(&reference(&*pod), "DeviceTaintManagerEviction", "Marking for deletion");
         plan.push(Op::delete(&*pod).on_success(event).counted([DEVICE_TAINT_DELETIONS.of(1)]));
     }
-    plan
+    plan.each_aside()
 }
 
 pub fn drives_out(slice: &ResourceSlice) -> bool {

@@ -1,6 +1,7 @@
 //! Ephemeral volumes: each has a claim of its own, which comes and goes with its pod.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::volumes::claim_of;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
@@ -9,6 +10,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::EPHEMERAL_CLAIMS;
 use crate::plan::{Op, Plan, reference, warning};
+
+/// The end of a stranger's claim does not wake the pod.
+const LOOK_AGAIN: Duration = Duration::from_secs(15);
 
 pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>>) -> Plan {
     let mut plan = Plan::default();
@@ -30,6 +34,7 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
             Some(_) => {
                 let message = format!("ephemeral volume {}: PVC {name} was not created for pod", volume.name);
                 plan.events.push(warning(&reference(pod), "FailedBinding", message));
+                plan.requeue(LOOK_AGAIN);
             }
         }
     }

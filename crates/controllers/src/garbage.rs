@@ -267,6 +267,7 @@ fn op(node: &Node, verb: Verb) -> Op {
         guard: None,
         exists_is_ok: false,
         stale_is_ok: false,
+        is_aside: false,
     }
 }
 

@@ -86,7 +86,7 @@ fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
-fn holds(pod: &Pod, claim: &str) -> bool {
+pub fn holds(pod: &Pod, claim: &str) -> bool {
     // The kubelet starts no pod with a claim that is to go.
     if pods::node_name(pod).is_empty() {
         return false;

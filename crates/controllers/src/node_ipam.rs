@@ -42,9 +42,13 @@ impl Pool {
         Ok(Self { cluster: cluster.trunc(), node_prefix })
     }
 
+    /// `taken` is sorted.
     fn free(&self, taken: &[IpNet]) -> Option<IpNet> {
-        let overlaps = |net: &IpNet| taken.iter().any(|other| net.contains(other) || other.contains(net));
-        self.cluster.subnets(self.node_prefix).ok()?.find(|net| !overlaps(net))
+        let mut ahead = taken.iter().peekable();
+        self.cluster.subnets(self.node_prefix).ok()?.find(|net| {
+            while ahead.next_if(|other| other.broadcast() < net.network()).is_some() {}
+            ahead.peek().is_none_or(|other| other.network() > net.broadcast())
+        })
     }
 }
 
@@ -67,12 +71,13 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     }
     let name = observed.node.name();
     if !reserved.contains_key(name) {
-        let taken: Vec<IpNet> = observed
+        let mut taken: Vec<IpNet> = observed
             .nodes
             .iter()
             .flat_map(|node| cidrs(node))
             .chain(reserved.values().flatten().chain(observed.services).copied())
             .collect();
+        taken.sort_unstable_by_key(IpNet::network);
         let shares: Option<Vec<IpNet>> = observed.pools.iter().map(|pool| pool.free(&taken)).collect();
         let Some(shares) = shares else {
             let message = format!("Node {name} status is now: CIDRNotAvailable");
@@ -91,7 +96,7 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     plan
 }
 
-fn cidrs(node: &Node) -> Vec<IpNet> {
+pub fn cidrs(node: &Node) -> Vec<IpNet> {
     let Some(spec) = &node.spec else { return Vec::new() };
     let all: Vec<&String> = match &spec.pod_cidrs {
         Some(list) if !list.is_empty() => list.iter().collect(),

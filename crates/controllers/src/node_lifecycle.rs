@@ -70,9 +70,11 @@ pub fn plan(observed: &Observed, heartbeat: &mut Option<Heartbeat>, config: &Con
     }
     // A kubelet that can say that it is not ready can speak for its pods, too.
     if find(&node, "Ready").is_some_and(|ready| ready.status == "Unknown") {
+        let first = plan.ops.len();
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod) && !pods::is_terminal(pod)) {
             mark_not_ready(pod, now, &mut plan);
         }
+        plan.ops[first..].iter_mut().for_each(|op| op.is_aside = true);
     }
     plan
 }
@@ -116,15 +118,17 @@ pub fn is_ready(node: &Node) -> bool {
     ready_status(node) == "True"
 }
 
-/// The nodes of that zone, without those that are labelled as saying nothing of it. `None`: no such node is ready anywhere.
-pub fn census(nodes: &[Arc<Node>], name: &str) -> Option<Zone> {
-    let witnesses = || nodes.iter().filter(|node| node.label(EXCLUDE_DISRUPTION).is_none());
-    witnesses().find(|node| is_ready(node))?;
-    let mut zone = Zone::default();
-    for node in witnesses().filter(|node| zone_of(node) == name) {
-        *(if is_ready(node) { &mut zone.ready } else { &mut zone.silent }) += 1;
-    }
-    Some(zone)
+/// What a node is counted as, unless it is labelled as saying nothing of its zone.
+pub fn headings(node: &Node) -> Vec<String> {
+    let state = if is_ready(node) { "ready" } else { "silent" };
+    node.label(EXCLUDE_DISRUPTION)
+        .map_or_else(|| vec![state.into(), format!("{state} {}", zone_of(node))], |_| Vec::new())
+}
+
+/// Of that zone, by how many nodes each of the [`headings`] has. `None`: none is ready anywhere.
+pub fn census(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
+    (count("ready") > 0)
+        .then(|| Zone { ready: count(&format!("ready {zone}")), silent: count(&format!("silent {zone}")) })
 }
 
 /// Whether its pods have been told to go already.
@@ -331,7 +335,8 @@ mod tests {
                 node.metadata.labels = Some([((*label).to_owned(), String::new())].into());
                 Arc::new(node)
             };
-            census(&Vec::from_iter(nodes.iter().map(labelled)), "").map(|zone| (zone.ready, zone.silent))
+            let all = Vec::from_iter(nodes.iter().flat_map(|node| headings(&labelled(node))));
+            census(|heading| all.iter().filter(|one| *one == heading).count(), "").map(|zone| (zone.ready, zone.silent))
         };
         assert_eq!(count(&[("True", "x"), ("Unknown", "x"), ("Unknown", EXCLUDE_DISRUPTION)]), Some((1, 1)));
         assert_eq!(count(&[("True", EXCLUDE_DISRUPTION), ("Unknown", "x")]), None);

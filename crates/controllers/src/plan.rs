@@ -111,8 +111,27 @@ pub enum Guard {
     /// Nothing by that name exists; with a uid: not that very one. Cleaning up after an object that the cache has not
     /// seen yet would destroy what has just been made.
     Absent { target: Target, uid: String },
+    /// It is still of the version that the plan has seen.
+    Unchanged { target: Target, version: String },
     /// Somebody may do one of these, as the cluster's authorizers see it.
     Permitted(Vec<SubjectAccessReviewSpec>),
+}
+
+impl Guard {
+    pub fn unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+        Self::Unchanged {
+            target: Target::of(object),
+            version: object.metadata().resource_version.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Of a kind without namespaces.
+    pub fn no<K: Resource>(name: &str) -> Self {
+        Self::Absent {
+            target: Target { kind: Kind::of::<K>(), namespace: None, name: name.to_owned() },
+            uid: String::new(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,12 +166,14 @@ pub struct Op {
     pub exists_is_ok: bool,
     /// Losing to a newer version of the object does not hold up the rest of the plan.
     pub stale_is_ok: bool,
+    /// If it is refused, only what else the plan has for the same object is left out.
+    pub is_aside: bool,
 }
 
 impl Op {
     fn new(target: Target, verb: Verb) -> Self {
         let (announce, samples) = (Announce::default(), Vec::new());
-        Self { target, verb, announce, samples, guard: None, exists_is_ok: false, stale_is_ok: false }
+        Self { target, verb, announce, samples, guard: None, exists_is_ok: false, stale_is_ok: false, is_aside: false }
     }
 
     pub fn create<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
@@ -185,6 +206,15 @@ impl Op {
             Target::of(object),
             Verb::Delete { uid, resource_version: None, propagation: None, grace_period_seconds: None },
         )
+    }
+
+    /// For what somebody may just have changed in order to keep it.
+    pub fn delete_unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
+        let mut op = Self::delete(object);
+        if let Verb::Delete { resource_version, .. } = &mut op.verb {
+            resource_version.clone_from(&object.metadata().resource_version);
+        }
+        op
     }
 
     pub fn propagation(mut self, policy: Propagation) -> Self {
@@ -223,6 +253,11 @@ impl Op {
 
     pub fn or_exists(mut self) -> Self {
         self.exists_is_ok = true;
+        self
+    }
+
+    pub fn aside(mut self) -> Self {
+        self.is_aside = true;
         self
     }
 
@@ -275,6 +310,18 @@ impl Plan {
 
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty() && self.events.is_empty() && self.requeue_after.is_none()
+    }
+
+    /// For a plan about objects that have nothing to do with each other.
+    pub fn each_aside(self) -> Self {
+        Self { ops: self.ops.into_iter().map(Op::aside).collect(), ..self }
+    }
+
+    /// Whether it writes an object that is being deleted, which is to take a finalizer away.
+    pub fn lets_go(&self) -> bool {
+        let is_last =
+            |op: &Op| matches!(&op.verb, Verb::Update { object, subresource: None } if api::meta::is_deleting(object));
+        self.ops.iter().any(is_last)
     }
 
     /// Looks again after the earliest of all that was asked for.

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::meta::{Meta, time};
 use crate::metrics::FORCED_DELETIONS;
-use crate::plan::{Op, PatchType, Plan, Target};
+use crate::plan::{Guard, Op, PatchType, Plan, Target};
 use crate::pods;
 
 /// A node must be missing for this long: caches of pods and nodes do not move together.
@@ -32,22 +32,23 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         let node = pods::node_name(pod);
         if node.is_empty() {
             if pod.deleting() {
-                evict(pod, "unscheduled", None, now, &mut plan);
+                plan.ops.extend(evict(pod, "unscheduled", None, now));
             }
             continue;
         }
         match (observed.node)(node) {
             None if (observed.long_gone)(node) => {
                 let message = "PodGC: node no longer exists";
-                evict(pod, "orphaned", Some(message), now, &mut plan);
+                plan.ops
+                    .extend(evict(pod, "orphaned", Some(message), now).map(|op| op.guarded(Guard::no::<Node>(node))));
             }
             Some(node) if pod.deleting() && is_out_of_service(&node) => {
-                evict(pod, "out-of-service", None, now, &mut plan);
+                plan.ops.extend(evict(pod, "out-of-service", None, now).map(|op| op.guarded(Guard::unchanged(&*node))));
             }
             _ => {}
         }
     }
-    plan
+    plan.each_aside()
 }
 
 fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
@@ -57,11 +58,11 @@ fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
     let surplus = finished.len().saturating_sub(threshold);
     finished.sort_by_key(|pod| (pod.created(), pod.name().to_owned()));
     for pod in finished.into_iter().take(surplus) {
-        evict(pod, "terminated", None, now, plan);
+        plan.ops.extend(evict(pod, "terminated", None, now));
     }
 }
 
-fn is_out_of_service(node: &Node) -> bool {
+pub fn is_out_of_service(node: &Node) -> bool {
     let ready = node
         .status
         .iter()
@@ -72,9 +73,8 @@ fn is_out_of_service(node: &Node) -> bool {
     !ready && tainted
 }
 
-fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp, plan: &mut Plan) {
-    fail(pod, message, now, plan);
-    plan.push(force(pod, reason));
+fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp) -> impl Iterator<Item = Op> {
+    (!pods::is_terminal(pod)).then(|| fail(pod, message, now)).into_iter().chain([force(pod, reason)])
 }
 
 fn force(pod: &Pod, reason: &str) -> Op {
@@ -82,18 +82,17 @@ fn force(pod: &Pod, reason: &str) -> Op {
 }
 
 /// A pod that did not end by itself is marked failed first, so that whoever counts it counts a failure.
-fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp, plan: &mut Plan) {
-    if pods::is_terminal(pod) {
-        return;
-    }
-    let mut patch = json!({"metadata": {"uid": pod.meta().uid}, "status": {"phase": "Failed"}});
+fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp) -> Op {
+    // It may have succeeded since.
+    let metadata = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
+    let mut patch = json!({"metadata": metadata, "status": {"phase": "Failed"}});
     if let Some(message) = message {
         patch["status"]["conditions"] = json!([{
             "type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC", "message": message,
             "lastTransitionTime": time(now),
         }]);
     }
-    plan.push(Op::patch_status(Target::of(pod), PatchType::Strategic, patch));
+    Op::patch_status(Target::of(pod), PatchType::Strategic, patch)
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ impl Fields {
         let mut at: Zoned = minute.to_zoned(zone.clone());
         let last_year = at.year() + HORIZON_YEARS;
         while at.year() <= last_year {
-            at = if !has(self.months, at.month()) {
+            let next = if !has(self.months, at.month()) {
                 start_of(at.date().first_of_month().checked_add(1.month()).ok()?, zone)?
             } else if !self.day_matches(at.date()) {
                 start_of(at.date().tomorrow().ok()?, zone)?
@@ -138,6 +138,8 @@ impl Fields {
             } else {
                 return Some(at.timestamp());
             };
+            // Some clocks have been set back across midnight.
+            at = next.max(at.checked_add(1.minute()).ok()?);
         }
         None
     }
@@ -259,5 +261,13 @@ mod tests {
         ] {
             assert!(Schedule::parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_midnight_that_comes_twice_is_passed() {
+        let (schedule, zone) =
+            (Schedule::parse("30 0 * * 0").expect("valid"), time_zone("America/St_Johns").expect("known"));
+        let next = schedule.next("2010-11-05T00:00:00Z".parse().expect("a time"), &zone);
+        assert_eq!(next, "2010-11-07T04:00:00Z".parse().ok());
     }
 }

@@ -40,7 +40,8 @@ pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
     if !held {
         return plan;
     }
-    if is_used(range, observed) {
+    let needs_it = needing(range, observed.ranges);
+    if observed.addresses.iter().any(|address| needs_it(address)) {
         show(range, ("False", "Terminating", IN_USE), now, &mut plan);
         return plan;
     }
@@ -61,13 +62,12 @@ fn nets(range: &ServiceCIDR) -> Vec<IpNet> {
 }
 
 /// Whether an address out of it would have no range without it.
-fn is_used(range: &ServiceCIDR, observed: &Observed) -> bool {
+pub fn needing(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddress) -> bool + use<> {
     let own = nets(range);
-    let others = observed.ranges.iter().filter(|other| other.name() != range.name() && !other.deleting());
+    let others = all.iter().filter(|other| other.name() != range.name() && !other.deleting());
     let others: Vec<IpNet> = others.flat_map(|other| nets(other)).collect();
     let within = |nets: &[IpNet], address: &IpAddr| nets.iter().any(|net| net.contains(address));
-    let mut addresses = observed.addresses.iter().filter_map(|object| object.name().parse::<IpAddr>().ok());
-    addresses.any(|address| within(&own, &address) && !within(&others, &address))
+    move |object| object.name().parse().is_ok_and(|address| within(&own, &address) && !within(&others, &address))
 }
 
 fn show(range: &ServiceCIDR, (status, reason, message): (&str, &str, &str), now: Timestamp, plan: &mut Plan) {

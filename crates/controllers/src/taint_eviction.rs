@@ -38,15 +38,15 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
                     plan.event(reference(pod.as_ref()), EventType::Normal, "TaintManagerEviction", message);
                 }
             }
-            Verdict::Leave => evict(pod, waiting, now, &mut plan),
+            Verdict::Leave => evict(pod, now, &mut plan),
             Verdict::LeaveAfter(seconds) => {
                 let started = *waiting.entry(pod.uid().to_owned()).or_insert(now);
                 let at = after_seconds(started, seconds);
-                if at <= now { evict(pod, waiting, now, &mut plan) } else { plan.requeue_at(at, now) }
+                if at <= now { evict(pod, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
         }
     }
-    plan
+    plan.each_aside()
 }
 
 fn judge(pod: &Pod, taints: &[&Taint]) -> Verdict {
@@ -65,8 +65,7 @@ fn judge(pod: &Pod, taints: &[&Taint]) -> Verdict {
     }
 }
 
-fn evict(pod: &Pod, waiting: &mut Waiting, now: Timestamp, plan: &mut Plan) {
-    waiting.remove(pod.uid());
+fn evict(pod: &Pod, now: Timestamp, plan: &mut Plan) {
     let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
     plan.event(reference(pod), EventType::Normal, "TaintManagerEviction", message);
     if !pods::is_terminal(pod) {

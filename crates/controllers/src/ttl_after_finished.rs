@@ -5,7 +5,7 @@ use k8s_openapi::api::batch::v1::Job;
 use crate::job::finished_condition;
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::TTL_DELAY;
-use crate::plan::{Op, Plan, Propagation, Verb};
+use crate::plan::{Op, Plan, Propagation};
 
 pub fn plan(job: &Job, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
@@ -17,11 +17,7 @@ pub fn plan(job: &Job, now: jiff::Timestamp) -> Plan {
         plan.requeue_at(expires, now);
         return plan;
     }
-    let mut op = Op::delete(job).propagation(Propagation::Foreground);
-    // The TTL may have been raised since: only what was judged is deleted.
-    if let Verb::Delete { resource_version, .. } = &mut op.verb {
-        resource_version.clone_from(&job.meta().resource_version);
-    }
+    let op = Op::delete_unchanged(job).propagation(Propagation::Foreground);
     plan.push(op.counted([TTL_DELAY.lapse(expires, now)]));
     plan
 }

@@ -98,8 +98,11 @@ pub(crate) fn address_data(ip: IpAddr) -> RData {
     }
 }
 
+/// Pairs of an address and a port of one Service that get SRV records: far more than an answer holds.
+const MAX_TARGETS: usize = 50_000;
+
 fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
-    let mut endpoints = Endpoints::new();
+    let (mut endpoints, mut left) = (Endpoints::new(), MAX_TARGETS);
     for slice in slices {
         let port = |port: &k8s_openapi::api::discovery::v1::EndpointPort| {
             let name = port.name.clone().unwrap_or_default();
@@ -110,7 +113,8 @@ fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
         for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_ready(endpoint)) {
             for ip in endpoint.addresses.iter().filter_map(|address| address.parse::<IpAddr>().ok()) {
                 let host = endpoint.hostname.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| dashed(ip));
-                endpoints.entry((ip, host)).or_default().extend(ports.iter().cloned());
+                endpoints.entry((ip, host)).or_default().extend(ports.iter().take(left).cloned());
+                left = left.saturating_sub(ports.len());
             }
         }
     }
@@ -194,7 +198,7 @@ impl Names {
             for ip in ips {
                 let glue = Record::from_rdata(target.clone(), TTL, address_data(*ip));
                 // Several ports of one target share its address; targets come one after the other.
-                if !entry.glue.iter().rev().take(ips.len()).any(|known| *known == glue) {
+                if !entry.glue.iter().rev().take(ips.len().min(16)).any(|known| *known == glue) {
                     entry.glue.push(glue);
                 }
             }

@@ -92,9 +92,24 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     Ok(App { plugins, ctx, pods: Arc::default(), health, api_listener, health_listener, tls })
 }
 
+/// Without any of them the node would be Ready, and deaf.
+struct Loops(TaskTracker);
+
+impl Loops {
+    fn spawn(&self, work: impl Future<Output: Send> + Send + 'static) {
+        let ended = self.0.spawn(work);
+        tokio::spawn(async move {
+            if ended.await.is_err_and(|error| error.is_panic()) {
+                tracing::error!("a loop of the kubelet has panicked");
+                std::process::exit(1);
+            }
+        });
+    }
+}
+
 impl App {
     pub async fn run(self, token: CancellationToken) {
-        let tasks = TaskTracker::new();
+        let tasks = Loops(TaskTracker::new());
         if let Some(listener) = self.health_listener {
             tasks.spawn(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
         }
@@ -132,8 +147,8 @@ impl App {
             } => {}
         }
         daemon::notify::stopping();
-        tasks.close();
-        tasks.wait().await;
+        tasks.0.close();
+        tasks.0.wait().await;
     }
 }
 
@@ -141,7 +156,7 @@ async fn start_plugins(
     ctx: &Arc<Context>,
     pods: &Arc<Pods>,
     (mut watcher, socket): (Watcher, UnixListener),
-    tasks: &TaskTracker,
+    tasks: &Loops,
     token: &CancellationToken,
 ) {
     let mut changes = ctx.plugins.changes();
@@ -185,12 +200,7 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
 }
 
 /// Everything that needs an API server.
-fn start_api(
-    ctx: &Arc<Context>,
-    pods: &Arc<Pods>,
-    tasks: &TaskTracker,
-    token: &CancellationToken,
-) -> Option<Informer<Pod>> {
+fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &Loops, token: &CancellationToken) -> Option<Informer<Pod>> {
     let client = ctx.api.clone()?;
     let name = ctx.settings.node_name.clone();
     let registrar = register::Registrar::new(ctx.clone(), client.clone());

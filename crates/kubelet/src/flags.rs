@@ -46,9 +46,6 @@ pub struct Flags {
     /// Taints to register the node with: key=value:effect, comma separated
     #[arg(long, value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
-    /// Installers give these two; the runtime knows its sandbox's image, and its own use is not measured
-    #[arg(long, hide = true, alias = "runtime-cgroups")]
-    pub pod_infra_container_image: Option<String>,
     #[command(flatten)]
     pub fields: crate::config::Overrides,
     #[command(flatten)]

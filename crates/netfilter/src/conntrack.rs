@@ -4,8 +4,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::process::Command;
+use tokio::sync::Semaphore;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(2);
 /// Deletions at once: each is a process.
 const MAX_FLOWS: usize = 10_000;
 
@@ -15,8 +17,22 @@ pub async fn list_udp() -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Deletes what it can, each by its arguments; a flow that is gone already is no error.
-pub async fn delete(flows: &[Vec<String>]) {
+/// Deletes what it can, each by its arguments; a flow that is gone already is no error. What takes long goes on in the
+/// background, for rules wait meanwhile.
+pub async fn delete(flows: Vec<Vec<String>>) {
+    static BEHIND: Semaphore = Semaphore::const_new(4);
+    let mut all = Box::pin(delete_all(flows));
+    if tokio::time::timeout(PATIENCE, &mut all).await.is_ok() {
+        return;
+    }
+    let Ok(place) = BEHIND.try_acquire() else { return tracing::warn!("too many stale UDP flows: some will time out") };
+    tokio::spawn(async move {
+        all.await;
+        drop(place);
+    });
+}
+
+async fn delete_all(flows: Vec<Vec<String>>) {
     if flows.len() > MAX_FLOWS {
         tracing::warn!(flows = flows.len(), limit = MAX_FLOWS, "too many stale UDP flows: the rest will time out");
     }

@@ -1,17 +1,43 @@
 //! `$(NAME)` in commands, arguments and values: replaced when known, left alone when not, `$$`
 //! for a single dollar.
 
-/// `lookup` answers with the value of a known variable.
+/// More than the kernel takes of arguments and environment together. Forty variables that each name the last twice are a terabyte.
+pub const MAX_BYTES: usize = 8 << 20;
+
+pub fn check_size(bytes: usize) -> Result<(), String> {
+    if bytes > MAX_BYTES {
+        Err(format!("arguments or environment of more than {} MiB", MAX_BYTES >> 20))
+    } else {
+        Ok(())
+    }
+}
+
+/// The words of a command.
+pub fn expand_all(words: &Option<Vec<String>>, lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, String> {
+    let mut bytes = 0;
+    let one = |word: &String| {
+        let word = expand(word, &lookup);
+        bytes += word.len();
+        check_size(bytes).map(|()| word)
+    };
+    words.iter().flatten().map(one).collect()
+}
+
+/// `lookup` answers with the value of a known variable. Nothing is replaced beyond [`MAX_BYTES`].
 pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some(at) = rest.find('$') {
+    // Else each of many `$(` would look to the end for its `)`.
+    let unclosed = text.rsplit(')').next().map_or(0, str::len);
+    while let Some(at) = rest.find('$').filter(|_| out.len() <= MAX_BYTES) {
         out.push_str(&rest[..at]);
         let after = &rest[at + 1..];
         if let Some(tail) = after.strip_prefix('$') {
             out.push('$');
             rest = tail;
-        } else if let Some((name, tail)) = after.strip_prefix('(').and_then(|inner| inner.split_once(')')) {
+        } else if let Some((name, tail)) =
+            after.strip_prefix('(').filter(|inner| inner.len() > unclosed).and_then(|inner| inner.split_once(')'))
+        {
             match lookup(name) {
                 Some(value) => out.push_str(&value),
                 None => out.extend(["$(", name, ")"]),
@@ -42,5 +68,13 @@ mod tests {
         check("$(A", "$(A");
         check("cost: 5$", "cost: 5$");
         check("$A", "$A");
+    }
+
+    #[test]
+    fn what_grows_too_large_is_refused() {
+        let large = |_: &str| Some("x".repeat(1 << 20));
+        for words in [vec!["$(A)".repeat(100_000)], vec!["$(A)".to_owned(); 100_000]] {
+            assert!(expand_all(&Some(words), large).is_err());
+        }
     }
 }

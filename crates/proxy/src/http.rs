@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A peer that opens a connection and says nothing is let go after this.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Load balancers probe from a handful of addresses.
+/// Load balancers probe from a handful of addresses. One more displaces the oldest: any pod can hold connections.
 const MAX_CONNECTIONS: usize = 64;
 
 /// What a page says.
@@ -32,7 +32,7 @@ pub type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
 
 /// Serves until the token is cancelled.
 pub async fn serve(listener: TcpListener, handler: Handler, token: CancellationToken) {
-    let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
+    let mut open: Vec<tokio::task::JoinHandle<_>> = Vec::new();
     loop {
         let accepted = tokio::select! {
             () = token.cancelled() => return,
@@ -43,12 +43,11 @@ pub async fn serve(listener: TcpListener, handler: Handler, token: CancellationT
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
-        let (handler, token) = (handler.clone(), token.clone());
-        tokio::spawn(async move {
-            tokio::select! { () = token.cancelled() => {}, () = connection(stream, handler) => {} }
-            drop(slot);
-        });
+        open.retain(|task| !task.is_finished());
+        if open.len() >= MAX_CONNECTIONS {
+            open.remove(0).abort();
+        }
+        open.push(tokio::spawn(token.clone().run_until_cancelled_owned(connection(stream, handler.clone()))));
     }
 }
 

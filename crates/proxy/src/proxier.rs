@@ -219,7 +219,7 @@ impl Proxier {
         if full && !self.is_alone.load(Ordering::Acquire) && cleanup::other_modes(self.kernel).await {
             self.is_alone.store(true, Ordering::Release);
         }
-        conntrack::delete(&arguments(&sync.stale_flows)).await;
+        conntrack::delete(arguments(&sync.stale_flows)).await;
         if full {
             self.delete_entries_of_the_past().await;
         }
@@ -230,7 +230,7 @@ impl Proxier {
         match conntrack::list_udp().await {
             Ok(listing) => {
                 let stale = self.model.lock().stale_entries(&listing);
-                conntrack::delete(&arguments(&stale)).await;
+                conntrack::delete(arguments(&stale)).await;
             }
             Err(error) => tracing::warn!(%error, "cannot list UDP flows: stale ones stay until they time out"),
         }

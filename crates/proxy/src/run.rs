@@ -6,10 +6,11 @@ use anyhow::Context;
 use client::informer::{Change, Informer, Key};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
 use kube::runtime::watcher;
 use netfilter::{Abilities, Iptables, nft};
-use proxyrules::{Family, Mode, ServiceKey};
+use proxyrules::{Family, Mode, ServiceKey, bounds};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -147,6 +148,13 @@ fn watch_services(client: &kube::Client, proxiers: Proxiers, token: &Cancellatio
             let key = Key::of(change.object().as_ref());
             let key = ServiceKey::new(key.namespace, key.name);
             let service = (!matches!(change, Change::Deleted(_))).then_some(change.object().as_ref());
+            service.inspect(|it| {
+                warn_if_cut(
+                    &it.metadata,
+                    it.spec.as_ref().and_then(|spec| spec.ports.as_deref()),
+                    bounds::ports_of_service(it),
+                )
+            });
             proxiers.iter().for_each(|proxier| proxier.service_changed(&key, service));
         })
         .start(token.clone())
@@ -158,6 +166,11 @@ fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationT
         .trim(|slice| slice.metadata.managed_fields = None)
         .on_change(move |change| {
             let deleted = matches!(change, Change::Deleted(_));
+            warn_if_cut(
+                &change.object().metadata,
+                change.object().ports.as_deref(),
+                bounds::ports_of_slice(change.object()),
+            );
             proxiers.iter().for_each(|proxier| proxier.slice_changed(change.object(), deleted));
         })
         .start(token.clone())
@@ -180,5 +193,16 @@ async fn follow_node(
         for proxier in proxiers.iter().filter(|_| facts.suffice(config)) {
             proxier.node_changed(rules_config(config, &facts, proxier.family(), abilities));
         }
+    }
+}
+
+fn warn_if_cut<Port>(of: &ObjectMeta, ports: Option<&[Port]>, served: usize) {
+    if ports.is_some_and(|all| all.len() > served) {
+        tracing::warn!(
+            namespace = of.namespace,
+            name = of.name,
+            served,
+            "too many ports for so many addresses: the later ones get no rules"
+        );
     }
 }

@@ -70,17 +70,25 @@ impl UdpPort {
     }
 }
 
+fn by_destination<'a>(
+    ports: impl Iterator<Item = &'a UdpPort>,
+) -> HashMap<(Option<IpAddr>, u16), BTreeSet<SocketAddr>> {
+    let mut endpoints: HashMap<_, BTreeSet<_>> = HashMap::new();
+    for port in ports {
+        for destination in &port.destinations {
+            endpoints.entry(*destination).or_default().extend(&port.endpoints);
+        }
+    }
+    endpoints
+}
+
 /// Flows made stale by the step from `before` to `after`, both of one Service.
 pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTreeSet<StaleFlow>) {
-    let endpoints_of = |ports: &[UdpPort], destination| -> BTreeSet<SocketAddr> {
-        let serving = ports.iter().filter(|port| port.destinations.contains(destination));
-        serving.flat_map(|port| port.endpoints.iter().copied()).collect()
-    };
-    let destinations = before.iter().chain(after).flat_map(|port| &port.destinations);
-    for key @ (destination, port) in destinations {
-        let (old, new) = (endpoints_of(before, key), endpoints_of(after, key));
+    let (before, after, none) = (by_destination(before.iter()), by_destination(after.iter()), BTreeSet::new());
+    for key @ (destination, port) in before.keys().chain(after.keys()) {
+        let [old, new] = [&before, &after].map(|all| all.get(key).unwrap_or(&none));
         let flow = |endpoint| StaleFlow { destination: *destination, port: *port, endpoint, client: None };
-        stale.extend(old.difference(&new).map(|endpoint| flow(Some(*endpoint))));
+        stale.extend(old.difference(new).map(|endpoint| flow(Some(*endpoint))));
         if old.is_empty() && !new.is_empty() {
             stale.insert(flow(None));
         }
@@ -94,12 +102,7 @@ pub(crate) fn stale_entries<'a>(
     ports: impl Iterator<Item = &'a UdpPort>,
     node_ips: &BTreeSet<IpAddr>,
 ) -> Vec<StaleFlow> {
-    let mut endpoints: HashMap<(Option<IpAddr>, u16), BTreeSet<SocketAddr>> = HashMap::new();
-    for port in ports {
-        for destination in &port.destinations {
-            endpoints.entry(*destination).or_default().extend(&port.endpoints);
-        }
-    }
+    let endpoints = by_destination(ports);
     let stale = |entry: &Entry| {
         let node_port = node_ips.contains(&entry.destination.ip()).then_some((None, entry.destination.port()));
         let service = Some((Some(entry.destination.ip()), entry.destination.port()));

@@ -56,7 +56,7 @@ pub(crate) fn endpoints_of(slice: &EndpointSlice, family: Family, node_name: &st
     if slice.address_type != family.address_type() {
         return by_port;
     }
-    for port in slice.ports.iter().flatten() {
+    for port in slice.ports.iter().flatten().take(crate::bounds::ports_of_slice(slice)) {
         let Some((key, number)) = port_key(port) else { continue };
         let endpoints = slice.endpoints.iter().flatten().filter_map(|ep| endpoint(ep, number, family, node_name));
         by_port.entry(key).or_default().extend(endpoints);

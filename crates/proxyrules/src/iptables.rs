@@ -97,8 +97,9 @@ impl Iptables {
     }
 
     fn replace_chains(&mut self, old: &Fragments, new: &Fragments) {
+        let kept = BTreeSet::from_iter(new.chains.iter().map(|(chain, _)| chain));
         for (chain, _) in &old.chains {
-            if !new.chains.iter().any(|(kept, _)| kept == chain) {
+            if !kept.contains(chain) {
                 self.put(chain.clone(), None);
             }
         }

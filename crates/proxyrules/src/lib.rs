@@ -6,6 +6,7 @@
 //! marks and probabilities are the ones that kube-proxy users know from `iptables-save`.
 
 mod base;
+pub mod bounds;
 mod buckets;
 mod config;
 mod conntrack;

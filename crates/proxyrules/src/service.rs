@@ -66,7 +66,12 @@ pub(crate) fn ports_of(service: &Service, family: Family) -> Vec<ServicePort> {
         service.metadata.name.as_deref().unwrap_or_default(),
     );
     let shared = Shared::new(service, spec, family);
-    spec.ports.iter().flatten().filter_map(|port| shared.port(&key, cluster_ip, port)).collect()
+    spec.ports
+        .iter()
+        .flatten()
+        .take(crate::bounds::ports_of_service(service))
+        .filter_map(|port| shared.port(&key, cluster_ip, port))
+        .collect()
 }
 
 /// Its node port asks for a health check server.

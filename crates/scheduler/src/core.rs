@@ -2,7 +2,7 @@
 //!
 //! Changes come in through the `*_changed` methods; [`Core::step`] decides for one pod and returns what must be
 //! written to the API server. A pod given a node is *assumed* there at once, so that the next decision counts it;
-//! the assumption ends when the pod is seen bound, when binding fails, or when it expires.
+//! the assumption ends when the pod is seen bound or deleted, or when binding fails.
 
 mod consultation;
 mod devices;
@@ -14,7 +14,7 @@ mod volumes;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodExtendedResourceClaimStatus};
 use scheduling::devices::{Step, extended_status, steps};
@@ -35,9 +35,6 @@ pub use groups::{Grouping, Groups};
 pub use plea::{Plea, Victims};
 pub use volumes::Selection;
 
-/// A bound pod that the watch has not shown after this long is no longer counted on: the watch is right.
-const ASSUMPTION_LIFETIME: Duration = Duration::from_secs(120);
-
 /// What to write.
 #[derive(Debug)]
 pub enum Effect {
@@ -52,6 +49,8 @@ pub enum Effect {
 
 #[derive(Clone, Debug)]
 pub struct Binding {
+    /// Its claims by name, each with the volume that was found to suit the node.
+    pub volumes: Vec<(Box<str>, String)>,
     pub pod: Arc<PodInfo>,
     pub node: Arc<str>,
     pub taken: Taken,
@@ -97,8 +96,6 @@ pub struct Core {
     holds: HashMap<Box<str>, holds::Hold>,
     /// Claims that count as told their node, as they were seen last.
     told: HashMap<Key, Arc<PersistentVolumeClaim>>,
-    /// Assumptions whose binding was acknowledged, in the order they expire.
-    expiring: std::collections::VecDeque<(Instant, Box<str>)>,
     memory: Memory,
     seed: u64,
     pub metrics: Metrics,
@@ -119,7 +116,6 @@ impl Core {
             placements: HashMap::new(),
             holds: HashMap::new(),
             told: HashMap::new(),
-            expiring: std::collections::VecDeque::new(),
             memory: Memory::default(),
             seed,
             metrics,
@@ -145,7 +141,6 @@ impl Core {
 
     /// Decides for the next pod, if one is waiting.
     pub fn step(&mut self, now: Instant) -> Option<Effect> {
-        self.expire(now);
         self.queue.tick(now);
         let taken = self.next(now)?;
         let effect = if let Some(why) = self.waits_in_vain(&taken.pod, now) {
@@ -251,7 +246,7 @@ impl Core {
                 self.assume(&node, &pod);
                 let on = self.snapshot.node(&node).filter(|_| self.claims_for(&pod));
                 let extended = on.and_then(|on| Some(extended_status(&self.snapshot.devices, &pod, on)?.map(Box::new)));
-                Effect::Bind(Binding { pod, node, taken, started, extended })
+                Effect::Bind(Binding { volumes: self.volumes_counted_on(&pod), pod, node, taken, started, extended })
             }
         }
     }
@@ -328,15 +323,12 @@ impl Core {
         }
     }
 
-    /// The API server took the binding; from now on the assumption can expire.
+    /// The API server took the binding. The pod counts on its node however long the watch takes to say so.
     pub fn bound(&mut self, binding: &Binding, now: Instant) {
         let elapsed = binding.started.elapsed();
         self.metrics.attempt("scheduled", &binding.pod.scheduler_name, elapsed);
         self.metrics.scheduled(&binding.taken, now);
         self.queue.remove(&binding.pod.uid);
-        if self.placements.get(&binding.pod.uid).is_some_and(|p| p.assumed) {
-            self.expiring.push_back((now + ASSUMPTION_LIFETIME, binding.pod.uid.clone()));
-        }
         self.metrics.queue(&mut self.queue);
     }
 
@@ -368,22 +360,9 @@ impl Core {
         self.snapshot.remove_pod(&placement.node, uid)
     }
 
-    fn expire(&mut self, now: Instant) {
-        while let Some((at, uid)) = self.expiring.front().cloned()
-            && at <= now
-        {
-            self.expiring.pop_front();
-            if self.placements.get(&uid).is_some_and(|p| p.assumed) {
-                tracing::warn!(%uid, "a bound pod was never seen; no longer counted");
-                self.unplace(&uid);
-            }
-        }
-    }
-
     /// When something is due even if nothing happens.
     pub fn deadline(&self) -> Option<Instant> {
-        let expiry = self.expiring.front().map(|(at, _)| *at);
-        self.queue.deadline().into_iter().chain(expiry).min()
+        self.queue.deadline()
     }
 
     fn wake(&mut self, event: Event<'_>, now: Instant) {
@@ -435,15 +414,21 @@ impl Core {
     }
 
     fn pod_assigned(&mut self, pod: Arc<PodInfo>, now: Instant) {
-        self.lift(&pod.uid);
-        self.snapshot.remove_nomination(&pod.uid);
         self.queue.remove(&pod.uid);
+        if self.lift(&pod.uid).is_some_and(|hold| *hold.node != *pod.node_name) {
+            self.wake(Event::AssignedPodDeleted(&pod), now);
+        }
+        self.give_up_node(&pod, &pod.node_name, now);
+        self.snapshot.remove_nomination(&pod.uid);
         let before = self.placements.get(&pod.uid).map(|p| (p.pod.clone(), p.assumed));
         self.unplace(&pod.uid);
         self.snapshot.add_pod(&pod.node_name, pod.clone());
         let placement = Placement { node: pod.node_name.clone(), pod: pod.clone(), assumed: false };
         self.placements.insert(pod.uid.clone(), placement);
         match before {
+            // Its kubelet has reported on it.
+            Some((old, false))
+                if (&old.labels, old.terminating, &old.requests) == (&pod.labels, pod.terminating, &pod.requests) => {}
             Some((old, false)) => self.wake(Event::AssignedPodUpdated { old: &old, new: &pod }, now),
             _ => self.wake(Event::AssignedPodAdded(&pod), now),
         }

@@ -1,7 +1,7 @@
 //! The loop: take a pod, decide, hand the result to a writer, and sleep when there is nothing to do.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use daemon::CancellationToken;
 use futures::future::BoxFuture;
@@ -14,6 +14,7 @@ use crate::writer::{Bound, MAX_WRITES, Writer};
 
 /// Pods of one group that are written for at a time.
 const MEMBERS_AT_ONCE: usize = 16;
+const LONGEST_TURN: Duration = Duration::from_millis(10);
 
 /// The runtime's clock: a simulation's, where there is one.
 pub fn now() -> Instant {
@@ -50,7 +51,7 @@ impl Shared {
 
 /// Schedules until the token is cancelled; writes under way are completed.
 pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationToken) {
-    let tasks = TaskTracker::new();
+    let (tasks, mut yielded) = (TaskTracker::new(), tokio::time::Instant::now());
     while !token.is_cancelled() {
         let slot = tokio::select! {
             () = token.cancelled() => break,
@@ -68,6 +69,11 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
                     carry_out(&shared, &writer, effect).await;
                     drop(slot);
                 });
+                // The Lease is renewed by this task, too.
+                if yielded.elapsed() > LONGEST_TURN {
+                    tokio::task::yield_now().await;
+                    yielded = tokio::time::Instant::now();
+                }
             }
             None => {
                 drop(slot);

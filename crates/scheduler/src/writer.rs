@@ -8,8 +8,9 @@ mod groups;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::volumes::{BY_CONTROLLER, SELECTED_NODE};
+use api::volumes::{BY_CONTROLLER, SELECTED_NODE, volume_name};
 use client::Recorder;
 use client::recorder::{Action, Type};
 use jiff::Timestamp;
@@ -26,10 +27,13 @@ use crate::core::{Binding, Report, Selection};
 use crate::extender::Extenders;
 use crate::rate::Rate;
 
-/// How many pods are bound or reported on at once.
-pub const MAX_WRITES: usize = 64;
+/// How many pods are bound or reported on at once. Many share the syncs of the store; the queues of its default priority level
+/// hold 300 of one namespace.
+pub const MAX_WRITES: usize = 256;
 /// What events.k8s.io allows in a note.
 const MAX_EVENT_NOTE: usize = 1024;
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+const ASK_AGAIN_MOST: Duration = Duration::from_secs(10);
 
 pub struct Writer {
     client: kube::Client,
@@ -81,8 +85,24 @@ impl Writer {
         }
     }
 
+    /// A claim may have been deleted and made anew while its watch lags. Nobody would find it a volume once its pod has a node.
+    async fn check_claims(&self, Binding { pod, volumes, .. }: &Binding) -> Result<(), String> {
+        for (name, volume) in volumes {
+            self.turn().await;
+            let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &pod.namespace);
+            let live = Box::pin(claims.get(name)).await.map_err(|error| words(&error))?;
+            if volume_name(&live) != volume || live.metadata.deletion_timestamp.is_some() {
+                return Err(format!("persistentvolumeclaim {name:?} has changed meanwhile"));
+            }
+        }
+        Ok(())
+    }
+
     pub async fn bind(&self, binding: &Binding) -> Bound {
         let pod = &binding.pod;
+        if let Err(why) = self.check_claims(binding).await {
+            return self.binding_failed(binding, &why).await;
+        }
         if let Err(error) = self.name_extended_claim(binding).await {
             return self.binding_failed(binding, &words(&error)).await;
         }
@@ -151,8 +171,9 @@ impl Writer {
             }
         }
         let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &selection.pod.namespace);
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {SELECTED_NODE: &*selection.node}}}));
-        for claim in &selection.claims {
+        for (claim, version) in selection.claims.iter().zip(&selection.versions) {
+            let metadata = json!({"resourceVersion": version, "annotations": {SELECTED_NODE: &*selection.node}});
+            let patch = Patch::Merge(json!({"metadata": metadata}));
             self.turn().await;
             if let Err(error) = claims.patch(claim, &PatchParams::default(), &patch).await {
                 tracing::warn!(pod = selection.pod.key(), %claim, %error, "cannot tell a claim its node");
@@ -165,7 +186,13 @@ impl Writer {
     async fn binding_failed(&self, binding: &Binding, error: &str) -> Bound {
         let pod = &binding.pod;
         tracing::warn!(pod = pod.key(), node = %binding.node, error, "binding failed");
-        match self.outcome(binding).await {
+        // Its room is given to nobody else while the API server, which may have taken the binding, is away.
+        let (mut outcome, mut pause) = (self.outcome(binding).await, ASK_AGAIN);
+        while outcome.is_err() && pause < ASK_AGAIN_MOST {
+            tokio::time::sleep(pause).await;
+            (outcome, pause) = (self.outcome(binding).await, pause * 2);
+        }
+        match outcome {
             Ok(None) => {}
             Ok(Some(outcome)) => return outcome,
             // Nothing can be said of a pod that cannot be seen.

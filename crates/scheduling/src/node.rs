@@ -88,8 +88,8 @@ impl NodeInfo {
 
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let pod = take(&mut self.pods, uid)?;
-        self.requested.subtract(&pod.requests.exact);
-        self.assumed.subtract(&pod.requests.assumed);
+        self.requested.withdraw(&pod.requests.exact, self.pods.iter().map(|pod| &pod.requests.exact));
+        self.assumed.withdraw(&pod.requests.assumed, self.pods.iter().map(|pod| &pod.requests.assumed));
         if let Some(affinity) = &pod.pod_affinity {
             take(&mut self.affinity_pods, uid);
             if !affinity.anti_required.is_empty() {

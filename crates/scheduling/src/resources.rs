@@ -72,6 +72,17 @@ impl Resources {
         self.combine(other, i64::saturating_sub);
     }
 
+    /// Takes a part from a sum. One that has reached the largest number has forgotten the rest.
+    pub fn withdraw<'a>(&mut self, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
+        let amounts = [&self.milli_cpu, &self.memory, &self.ephemeral_storage].into_iter().chain(self.scalars.values());
+        if amounts.max() == Some(&i64::MAX) {
+            *self = Self::default();
+            return rest.for_each(|other| self.add(other));
+        }
+        self.subtract(part);
+        self.scalars.retain(|_, amount| *amount != 0);
+    }
+
     pub fn maximum(&mut self, other: &Resources) {
         self.combine(other, i64::max);
     }
@@ -226,5 +237,14 @@ mod tests {
         }))
         .expect("a pod");
         assert_eq!(Requests::new(&pod).exact.milli_cpu, 2000);
+    }
+
+    #[test]
+    fn a_vast_part_does_not_take_the_rest_along() {
+        let [small, vast] = [5, i64::MAX].map(|memory| Resources { memory, ..Resources::default() });
+        let mut sum = small.clone();
+        sum.add(&vast);
+        sum.withdraw(&vast, [&small].into_iter());
+        assert_eq!(sum.memory, 5);
     }
 }

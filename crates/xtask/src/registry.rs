@@ -43,6 +43,18 @@ impl Registry {
         Ok(Self { dir: dir.to_owned(), tags })
     }
 
+    /// Every repository is there a second time below `private/`, for `user` with the password `secret`.
+    fn admit<B>(&self, request: &Request<B>) -> Answer {
+        let (method, path) = (request.method(), request.uri().path());
+        let Some(rest) = path.strip_prefix("/v2/private/") else { return self.answer(method, path) };
+        if request.headers().get(header::AUTHORIZATION).is_some_and(|given| given == "Basic dXNlcjpzZWNyZXQ=") {
+            return self.answer(method, &format!("/v2/{rest}"));
+        }
+        let mut refusal = refuse(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "authentication required");
+        refusal.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"private\""));
+        refusal
+    }
+
     /// The answer to one request; `path` without the query.
     fn answer(&self, method: &Method, path: &str) -> Answer {
         if method != Method::GET && method != Method::HEAD {
@@ -144,7 +156,7 @@ impl Registry {
             let registry = registry.clone();
             tokio::spawn(async move {
                 let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-                    let response = registry.answer(request.method(), request.uri().path());
+                    let response = registry.admit(&request);
                     async move { Ok::<_, Infallible>(response) }
                 });
                 let mut http = hyper::server::conn::http1::Builder::new();

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
+use crate::index::Index;
 use crate::informers::Cache;
 use crate::work::Controller;
 
@@ -23,17 +24,20 @@ pub fn build(setup: &mut Setup) -> Built {
     let pool = setup.flags.load_balancer_addresses.clone();
     if !pool.is_empty() {
         work.on_self(&mut setup.informers.services);
-        let (waker, services) = (work.clone(), setup.caches.services.clone());
+        let waits = |service: &Service| balancer::is_waiting(service).then(String::new);
+        let (waker, waiting) = (work.clone(), Index::follow(&mut setup.informers.services, waits));
         setup.informers.services.on_change(move |change| {
-            let before = match change {
-                Change::Updated { old, .. } | Change::Deleted(old) => balancer::ingress(old),
-                Change::Added(_) => return,
+            // An address may be set aside for a service that does not show it yet.
+            let frees = match change {
+                Change::Added(_) => false,
+                Change::Deleted(_) => true,
+                Change::Updated { old, new } => {
+                    (&old.spec, balancer::is_balanced(old)) != (&new.spec, balancer::is_balanced(new))
+                        || balancer::ingress(old).iter().any(|address| !balancer::ingress(new).contains(address))
+                }
             };
-            let now = if let Change::Updated { new, .. } = change { balancer::ingress(new) } else { Vec::new() };
-            if before.iter().any(|address| !now.contains(address)) {
-                let services = services.list();
-                let waiting = services.iter().filter(|s| balancer::is_balanced(s) && balancer::ingress(s).is_empty());
-                waiting.for_each(|service| waker.add(Key::of(service.as_ref())));
+            if frees {
+                waker.add_each(&waiting.get(""));
             }
         });
     }

@@ -1,20 +1,29 @@
 //! Four controllers that hold what is used. Each is woken by its own kind, and by users that go or change.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use client::Key;
+use client::kube::{Api, Client};
 use controllers::meta::Meta as _;
 use controllers::{Failure, Plan, in_use};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
+use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
+use crate::index::Index;
 use crate::informers::{Cache, Feed, Object};
-use crate::work::{Controller, Work};
+use crate::work::{Controller, Work, is_unused};
 
 struct Claims {
     claims: Cache<PersistentVolumeClaim>,
-    pods: Cache<Pod>,
+    pods: Index<Pod>,
+    /// Uids of claims that were being deleted when a list of pods began, and that none of these holds: one list serves many.
+    cleared: Arc<Mutex<HashMap<Key, String>>>,
 }
 
 pub fn claims(setup: &mut Setup) -> Built {
@@ -30,14 +39,44 @@ pub fn claims(setup: &mut Setup) -> Built {
             }
         }
     });
-    built(work, 1, Claims { claims: setup.caches.claims.clone(), pods: setup.caches.pods.clone() })
+    built(
+        work,
+        1,
+        Claims {
+            claims: setup.caches.claims.clone(),
+            pods: setup.indexes.pods_by_claim.clone(),
+            cleared: Arc::default(),
+        },
+    )
 }
 
 impl Controller for Claims {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(claim) = self.claims.get(key) else { return Plan::default() };
-        let pods = if claim.deleting() { self.pods.list_in(&key.namespace) } else { Vec::new() };
-        in_use::claim(&claim, &pods, now)
+        let Some(claim) = self.claims.get(key) else {
+            self.cleared.lock().remove(key);
+            return Plan::default();
+        };
+        in_use::claim(&claim, &self.pods.get(&key.to_string()), now)
+    }
+
+    fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+        let claim = self.claims.get(key).filter(|_| plan.lets_go())?;
+        if self.cleared.lock().get(key).is_some_and(|uid| uid == claim.uid()) {
+            return None;
+        }
+        let going = self.claims.list_in(&key.namespace).into_iter().filter(|claim| claim.deleting());
+        let mut free: HashMap<_, _> = going.map(|claim| (Key::of(&*claim), claim.uid().to_owned())).collect();
+        let (pods, key, cleared) = (Api::namespaced(client.clone(), &key.namespace), key.clone(), self.cleared.clone());
+        Some(Box::pin(async move {
+            let holds = |pod: &Pod| {
+                let held = in_use::claims(pod).filter(|name| in_use::holds(pod, name));
+                held.for_each(|name| drop(free.remove(&Key::new(&key.namespace, &name))));
+                !free.contains_key(&key)
+            };
+            let is_free = is_unused(pods, holds).await;
+            cleared.lock().extend(free.into_iter().filter(|_| is_free));
+            is_free
+        }))
     }
 }
 

@@ -1,6 +1,6 @@
-//! Woken by nodes. One worker: shares are handed out one after the other.
+//! Woken by nodes that lack a share; for all of them when a node goes. One worker: shares are handed out one after the other.
 
-use client::Key;
+use client::{Change, Key};
 use controllers::node_ipam::{self, Observed, Pool, Reserved};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
+use crate::index::Index;
 use crate::informers::Cache;
 use crate::work::Controller;
 
@@ -22,10 +23,20 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("node_ipam");
     let pools = setup.flags.pools.clone();
     if !pools.is_empty() {
-        work.on_self(&mut setup.informers.nodes);
+        let (waker, waiting) =
+            (work.clone(), Index::follow(&mut setup.informers.nodes, |node| lacks(node).then(String::new)));
+        setup.informers.nodes.on_change(move |change| {
+            let nodes =
+                if matches!(change, Change::Deleted(_)) { waiting.get("") } else { vec![change.object().clone()] };
+            nodes.iter().filter(|node| lacks(node)).for_each(|node| waker.add(Key::of(node.as_ref())));
+        });
     }
     let services = setup.flags.service_cluster_ip_range.clone();
     built(work, 1, Shell { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() })
+}
+
+fn lacks(node: &Node) -> bool {
+    node_ipam::cidrs(node).is_empty()
 }
 
 impl Controller for Shell {

@@ -19,6 +19,7 @@ use crate::work::Controller;
 struct Shell {
     caches: Caches,
     indexes: Indexes,
+    counted: Index<Node>,
     config: Config,
     heartbeats: Mutex<HashMap<String, Heartbeat>>,
     rates: Rates,
@@ -27,6 +28,7 @@ struct Shell {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("node_lifecycle_controller");
+    let counted = Index::follow(&mut setup.informers.nodes, node_lifecycle::headings);
     work.on_self(&mut setup.informers.nodes);
     let waker = work.clone();
     setup.informers.leases.on_change(move |change| waker.add(Key::new("", &Key::of(change.object().as_ref()).name)));
@@ -48,7 +50,8 @@ pub fn build(setup: &mut Setup) -> Built {
         unhealthy: setup.flags.unhealthy_zone_threshold,
         large: setup.flags.large_cluster_size_threshold,
     };
-    let shell = Shell { caches, indexes, config, heartbeats: Mutex::default(), rates, turns: Mutex::default() };
+    let shell =
+        Shell { caches, indexes, counted, config, heartbeats: Mutex::default(), rates, turns: Mutex::default() };
     built(work, 4, shell)
 }
 
@@ -74,7 +77,9 @@ impl Shell {
         if is_ready(node) {
             return Turn::Now;
         }
-        let Some(zone) = node_lifecycle::census(&self.caches.nodes.list(), &zone_of(node)) else { return Turn::Nobody };
+        let Some(zone) = node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node)) else {
+            return Turn::Nobody;
+        };
         if is_driven_out(node) {
             return Turn::Later(None);
         }

@@ -32,21 +32,16 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.pods.on_change(move |change| {
         let pod = change.object();
         let node = pods::node_name(pod);
-        let lost = !node.is_empty() && nodes.get(&Key::new("", node)).is_none();
-        let stuck = pod.deleting() && node.is_empty();
+        let known = nodes.get(&Key::new("", node));
+        let lost = !node.is_empty() && known.is_none();
+        let stuck = pod.deleting() && known.is_none_or(|node| pod_gc::is_out_of_service(&node));
         if !matches!(change, Change::Deleted(_)) && (lost || stuck || pods::is_terminal(pod)) {
             waker.add_after(Key::default(), GATHER);
         }
     });
     let waker = work.clone();
     setup.informers.nodes.on_change(move |change| {
-        let tainted = change
-            .object()
-            .spec
-            .iter()
-            .flat_map(|spec| spec.taints.iter().flatten())
-            .any(|taint| taint.key == "node.kubernetes.io/out-of-service");
-        if matches!(change, Change::Deleted(_)) || tainted {
+        if matches!(change, Change::Deleted(_)) || pod_gc::is_out_of_service(change.object()) {
             waker.add_after(Key::default(), GATHER);
         }
     });

@@ -1,16 +1,18 @@
 //! Woken by ServiceCIDRs, each of which may hold what another one that is to go holds, and by addresses that are given
 //! back.
 
+use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::service_cidr::{self, Observed};
 use controllers::{Failure, Plan};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 
 use super::{Built, Setup, built};
 use crate::informers::Cache;
-use crate::work::{Controller, Work};
+use crate::work::{Controller, Work, is_unused};
 
 struct Shell {
     ranges: Cache<ServiceCIDR>,
@@ -42,5 +44,10 @@ impl Controller for Shell {
         let Some(range) = self.ranges.get(key) else { return Plan::default() };
         let (ranges, addresses) = (self.ranges.list(), self.addresses.list());
         service_cidr::plan(&range, &Observed { ranges: &ranges, addresses: &addresses }, now)
+    }
+
+    fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+        let range = self.ranges.get(key).filter(|_| plan.lets_go())?;
+        Some(Box::pin(is_unused(Api::all(client.clone()), service_cidr::needing(&range, &self.ranges.list()))))
     }
 }

@@ -4,16 +4,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::volumes::{claim_ref, volume_name};
+use api::volumes::volume_name;
 use client::Key;
 use controllers::meta::Meta;
 use controllers::volume::attach::{self, Cluster, Observed, Unneeded, unique_name, volumes_of};
-use controllers::{Failure, Plan, in_use, pods};
+use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use parking_lot::Mutex;
 
+use super::volume_binder::claim_key;
 use super::{Built, Setup, built};
 use crate::index::Index;
 use crate::informers::{Caches, Feed, Object};
@@ -26,8 +27,7 @@ const VOLUMES: &str = "volumes";
 struct Known {
     caches: Caches,
     pods_by_node: Index<Pod>,
-    /// Pods that have claims, by namespace.
-    users: Index<Pod>,
+    pods_by_claim: Index<Pod>,
     by_node: Index<VolumeAttachment>,
     by_volume: Index<VolumeAttachment>,
     /// By their unique names.
@@ -45,7 +45,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let known = Known {
         caches: setup.caches.clone(),
         pods_by_node: setup.indexes.pods_by_node.clone(),
-        users: Index::follow(&mut feeds.pods, |pod| in_use::claims(pod).next().map(|_| pod.namespace().to_owned())),
+        pods_by_claim: setup.indexes.pods_by_claim.clone(),
         by_node: Index::follow(&mut feeds.attachments, |of| Some(of.spec.node_name.clone())),
         by_volume: Index::follow(&mut feeds.attachments, |of| of.spec.source.persistent_volume_name.clone()),
         twins: Index::follow(&mut feeds.volumes, unique_name),
@@ -125,10 +125,10 @@ impl Controller for Shell {
         let Some(volume) = twins.iter().min_by_key(|volume| volume.name()) else { return Plan::default() };
         let (mut users, mut attachments) = (Vec::new(), Vec::new());
         for twin in &twins {
-            let namespace = claim_ref(twin).and_then(|claim| claim.namespace.as_deref()).unwrap_or_default();
+            let claim = claim_key(twin).unwrap_or_default().to_string();
             let uses = |pod: &Arc<Pod>| volumes_of(pod, known).iter().any(|used| used == twin.name());
             users.extend(
-                known.users.get(namespace).into_iter().filter(|pod| !pods::node_name(pod).is_empty() && uses(pod)),
+                known.pods_by_claim.get(&claim).into_iter().filter(|pod| !pods::node_name(pod).is_empty() && uses(pod)),
             );
             attachments.extend(known.by_volume.get(twin.name()));
         }

@@ -1,91 +1,81 @@
 //! One queue for claims and for volumes, which have no namespace: each of them wakes the other.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use api::volumes;
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::volume::{claim, release};
-use controllers::{Failure, Plan};
+use controllers::{Failure, Plan, in_use};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 
 use super::{Built, Setup, built};
-use crate::informers::Cache;
-use crate::work::{Controller, Work};
+use crate::index::Index;
+use crate::informers::Caches;
+use crate::work::Controller;
+
+/// After so long a claim tells which pod it waits for.
+const TO_SCHEDULE: Duration = Duration::from_secs(15);
 
 struct Shell {
-    claims: Cache<PersistentVolumeClaim>,
-    volumes: Cache<PersistentVolume>,
-    classes: Cache<StorageClass>,
-    nodes: Cache<Node>,
+    caches: Caches,
+    /// By the keys of their claims; those that are free have an empty one.
+    volumes: Index<PersistentVolume>,
+    pods_by_claim: Index<Pod>,
+}
+
+pub fn claim_key(volume: &PersistentVolume) -> Option<Key> {
+    let of = volumes::claim_ref(volume)?;
+    Some(Key { namespace: of.namespace.clone().unwrap_or_default(), name: of.name.clone().unwrap_or_default() })
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("claims");
-    let (claims, volumes) = (setup.caches.claims.clone(), setup.caches.volumes.clone());
-    work.on_self(&mut setup.informers.claims);
-    let waker = work.clone();
-    setup.informers.claims.on_change(move |change| {
-        let claim = change.object();
-        let named = volumes::volume_name(claim);
-        if !named.is_empty() {
-            waker.add(Key::new("", named));
-        }
-        let is_named_now = matches!(change, Change::Updated { old, .. } if volumes::volume_name(old) != named);
-        if is_named_now || matches!(change, Change::Deleted(_)) {
-            wake_volumes_of(claim, &volumes, &waker);
+    let (work, feeds) = (setup.work("claims"), &mut *setup.informers);
+    let volumes = Index::follow(&mut feeds.volumes, |volume| [claim_key(volume).unwrap_or_default().to_string()]);
+    let unbound = Index::follow(&mut feeds.claims, |claim| (!volumes::is_bound(claim)).then(String::new));
+    let naming = Index::follow(&mut feeds.claims, |claim| [volumes::volume_name(claim).to_owned()]);
+    work.on_self(&mut feeds.claims);
+    work.on_self(&mut feeds.volumes);
+    let (waker, promised) = (work.clone(), volumes.clone());
+    feeds.claims.on_change(move |change| waker.add_each(&promised.get(&Key::of(&**change.object()).to_string())));
+    let (waker, waiting) = (work.clone(), unbound.clone());
+    feeds.volumes.on_change(move |change| {
+        waker.add_each(&naming.get(change.object().name()));
+        match claim_key(change.object()) {
+            Some(key) => waker.add(key),
+            None => waker.add_each(&waiting.get("")),
         }
     });
-    work.on_self(&mut setup.informers.volumes);
     let waker = work.clone();
-    setup.informers.volumes.on_change(move |change| match volumes::claim_ref(change.object()) {
-        Some(of) => {
-            let text = |field: &Option<String>| field.clone().unwrap_or_default();
-            waker.add(Key { namespace: text(&of.namespace), name: text(&of.name) });
+    feeds.storage_classes.on_change(move |_| waker.add_each(&unbound.get("")));
+    let waker = work.clone();
+    feeds.pods.on_change(move |change| {
+        if let Change::Added(pod) = change {
+            in_use::claims(pod).for_each(|name| waker.add_after(Key::new(pod.namespace(), &name), TO_SCHEDULE));
         }
-        None => wake_unbound(&claims, &waker),
     });
-    let (claims, waker) = (setup.caches.claims.clone(), work.clone());
-    setup.informers.storage_classes.on_change(move |_| wake_unbound(&claims, &waker));
-    let caches = &setup.caches;
-    let (claims, volumes) = (caches.claims.clone(), caches.volumes.clone());
-    let (classes, nodes) = (caches.storage_classes.clone(), caches.nodes.clone());
-    built(work, 1, Shell { claims, volumes, classes, nodes })
-}
-
-/// A claim that went, or took another volume, while only its volume knew of the two.
-fn wake_volumes_of(claim: &PersistentVolumeClaim, volumes: &Cache<PersistentVolume>, work: &Work) {
-    let own = |volume: &&Arc<PersistentVolume>| {
-        volumes::claim_ref(volume).is_some_and(|of| of.uid.as_deref() == Some(claim.uid()))
-    };
-    volumes.list().iter().filter(own).for_each(|volume| work.add(Key::of(volume.as_ref())));
-}
-
-fn wake_unbound(claims: &Cache<PersistentVolumeClaim>, work: &Work) {
-    let unbound = |claim: &&Arc<PersistentVolumeClaim>| !volumes::is_bound(claim);
-    claims.list().iter().filter(unbound).for_each(|claim| work.add(Key::of(claim.as_ref())));
+    built(work, 1, Shell { caches: setup.caches.clone(), volumes, pods_by_claim: setup.indexes.pods_by_claim.clone() })
 }
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
+        let Caches { claims, volumes, storage_classes, nodes, .. } = &self.caches;
         if key.namespace.is_empty() {
-            return self.volumes.get(key).map(|volume| self.plan_volume(&volume)).unwrap_or_default();
+            let Some(volume) = volumes.get(key) else { return Plan::default() };
+            return release::plan(&volume, claim_key(&volume).and_then(|key| claims.get(&key)).as_deref());
         }
-        let Some(found) = self.claims.get(key).filter(|claim| !claim.deleting()) else { return Plan::default() };
-        let class = self.classes.get(&Key::new("", volumes::class_of(&found)));
-        let node = volumes::selected_node(&found).and_then(|name| self.nodes.get(&Key::new("", name)));
-        let volumes = self.volumes.list();
-        let (class, classes, node) = (class.as_deref(), &self.classes.list(), node.as_deref());
-        claim::plan(&found, &claim::Observed { volumes: &volumes, class, classes, node })
-    }
-}
-
-impl Shell {
-    fn plan_volume(&self, volume: &PersistentVolume) -> Plan {
-        let of = volumes::claim_ref(volume).cloned().unwrap_or_default();
-        let key = Key { namespace: of.namespace.unwrap_or_default(), name: of.name.unwrap_or_default() };
-        release::plan(volume, self.claims.get(&key).as_deref())
+        let Some(found) = claims.get(key).filter(|claim| !claim.deleting()) else { return Plan::default() };
+        let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));
+        let node = volumes::selected_node(&found).and_then(|name| nodes.get(&Key::new("", name)));
+        let volumes = &match volumes::volume_name(&found) {
+            "" => [self.volumes.get(""), self.volumes.get(&key.to_string())].concat(),
+            named => Vec::from_iter(volumes.get(&Key::new("", named))),
+        };
+        let (classes, users) = (&storage_classes.list(), &self.pods_by_claim.get(&key.to_string()));
+        claim::plan(
+            &found,
+            &claim::Observed { volumes, class: class.as_deref(), classes, node: node.as_deref(), users },
+        )
     }
 }

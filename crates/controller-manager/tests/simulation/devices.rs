@@ -6,30 +6,28 @@ use api::meta;
 use serde_json::{Value, json};
 
 use crate::rules::{Api, of};
-use crate::world::World;
+use crate::world::{World, named};
 
-const GROUP: &str = "resource.k8s.io";
 const EXTENDED: &str = "example.com/gpu";
 /// On each node. A workload's pods and those that replace them must fit, in two namespaces.
-const DEVICES: usize = 8;
+const DEVICES: usize = 9;
 
 pub fn publish(world: &World, nodes: &[&str], namespaces: &[&str]) {
     let mut api = world.api.lock();
     let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": EXTENDED}});
-    api.create(of(GROUP, "deviceclasses"), "", class).expect("a class");
+    api.create(of("deviceclasses"), "", class).expect("a class");
     for node in nodes {
         let devices = Vec::from_iter((0..DEVICES).map(|n| json!({"name": format!("gpu-{n}")})));
         let pool = json!({"name": node, "generation": 1, "resourceSliceCount": 1});
         let spec = json!({"driver": "gpu.example.com", "nodeName": node, "pool": pool, "devices": devices});
-        api.create(of(GROUP, "resourceslices"), "", json!({"metadata": {"name": node}, "spec": spec}))
-            .expect("a slice");
+        api.create(of("resourceslices"), "", json!({"metadata": {"name": node}, "spec": spec})).expect("a slice");
     }
     let spec = json!({"devices": {"requests": [{"name": "one", "exactly": {"deviceClassName": "gpu"}}]}});
     for namespace in namespaces {
         let template = json!({"metadata": {"name": "own"}, "spec": {"spec": spec}});
-        api.create(of(GROUP, "resourceclaimtemplates"), namespace, template).expect("a template");
+        api.create(of("resourceclaimtemplates"), namespace, template).expect("a template");
         let shared = json!({"metadata": {"name": "shared"}, "spec": spec});
-        api.create(of(GROUP, "resourceclaims"), namespace, shared).expect("a claim");
+        api.create(of("resourceclaims"), namespace, shared).expect("a claim");
     }
 }
 
@@ -44,6 +42,19 @@ pub fn claim(world: &World, workload: &mut Value) {
         false => json!({"name": "gpu", "resourceClaimName": "shared"}),
     };
     workload["spec"]["template"]["spec"]["resourceClaims"] = json!([entry]);
+}
+
+/// The first device of a node breaks: who has it must go.
+pub fn taint(world: &World) {
+    let slice = world.any("resourceslices").expect("each node has one");
+    let mut devices = slice["spec"]["devices"].clone();
+    devices[0]["taints"] = json!([{"key": "example.com/broken", "effect": "NoExecute"}]);
+    world.patch("resourceslices", named(&slice), json!({"spec": {"devices": devices}}));
+}
+
+fn is_tainted(api: &Api, (pool, name): (&str, &str)) -> bool {
+    let first = &api.store.named("resourceslices", &pool.into()).expect("slices stay")["spec"]["devices"][0];
+    first["name"] == name && first["taints"].is_array()
 }
 
 fn device(claim: &Value) -> Option<(&str, &str)> {
@@ -68,7 +79,7 @@ pub fn bound(api: &Api) -> Result<usize, String> {
     let (mut claims, mut bound) = (HashMap::<&str, &Value>::new(), 0);
     for change in &api.store.log {
         let (old, new) = (change.old.as_deref(), change.new.as_deref());
-        if change.kind == of(GROUP, "resourceclaims") {
+        if change.kind == of("resourceclaims") {
             old.map(|old| claims.remove(meta::uid(old)));
             let Some(new) = new else { continue };
             if device(new).is_some() && claims.values().any(|other| device(other) == device(new)) {
@@ -92,11 +103,12 @@ pub fn bound(api: &Api) -> Result<usize, String> {
 /// At rest a claim has its device exactly if a pod that has not ended uses it.
 pub fn left_over(api: &Api, claim: &Value) -> Vec<String> {
     let runs = |pod: &Value| !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-    let users = api.store.list(of("", "pods")).filter(|pod| runs(pod) && is_reserved(claim, pod)).count();
+    let users = api.store.list(of("pods")).filter(|pod| runs(pod) && is_reserved(claim, pod)).count();
     let listed = claim["status"]["reservedFor"].as_array().map_or(0, Vec::len);
     let is_used = users > 0;
     let is_right = users == listed
         && device(claim).is_some() == is_used
+        && !device(claim).is_some_and(|device| is_tainted(api, device))
         && meta::finalizers(claim).is_empty() != is_used
         && (is_used || meta::controller(claim).is_none());
     Vec::from_iter((!is_right).then(|| format!("{users} pods use it: {claim}")))

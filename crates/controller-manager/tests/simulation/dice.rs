@@ -33,6 +33,10 @@ impl Dice {
         (len > 0).then(|| &of[usize::try_from(self.within(0..len)).expect("below a usize")])
     }
 
+    pub fn one<T: Copy, const N: usize>(&self, of: [T; N]) -> T {
+        *self.pick(&of).expect("there are some")
+    }
+
     pub fn percent(&self, chance: u64) -> bool {
         self.within(0..100) < chance
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::processes::{Outcome, run_all};
 use crate::server::Line;
 use crate::world::{Figures, World};
-use crate::{clock, run, scenario};
+use crate::{clock, run, scenes};
 
 /// As the units of a cluster have it.
 fn election(identity: &str) -> Election {
@@ -28,26 +28,28 @@ fn contend(
     world: &Arc<World>,
     name: &'static str,
     leads: &mpsc::UnboundedSender<&'static str>,
+    lingers: Duration,
 ) -> [CancellationToken; 2] {
     let (killed, asked) = (CancellationToken::new(), CancellationToken::new());
-    let (client, token, leads) = (Line::client(world, &killed, 0), asked.clone(), leads.clone());
+    let (client, token, leads) = (Line::new(world, &killed, 0).client("kube-scheduler"), asked.clone(), leads.clone());
     tokio::spawn(leader::run(client, election(name), token, move |leading| async move {
         leads.send(name).expect("somebody listens");
         leading.cancelled().await;
+        sleep(lingers).await;
     }));
     [killed, asked]
 }
 
 /// How long it takes until the other one leads, when the first ends like that.
-async fn takes(end: fn(&[CancellationToken; 2])) -> Duration {
+async fn takes(end: fn(&[CancellationToken; 2]), lingers: Duration) -> Duration {
     clock::start();
     let world = World::new(1);
     world.calm();
-    scenario::found(&world);
+    scenes::found(&world);
     let (leads, mut leader) = mpsc::unbounded_channel();
-    let first = contend(&world, "first", &leads);
+    let first = contend(&world, "first", &leads, lingers);
     assert_eq!(leader.recv().await, Some("first"));
-    let _second = contend(&world, "second", &leads);
+    let _second = contend(&world, "second", &leads, lingers);
     sleep(Duration::from_secs(10)).await;
     assert!(leader.try_recv().is_err(), "two lead");
     let ended = Instant::now();
@@ -58,7 +60,7 @@ async fn takes(end: fn(&[CancellationToken; 2])) -> Duration {
 }
 
 fn replaced(end: fn(&[CancellationToken; 2]), within: Duration) -> Outcome {
-    let took = run(takes(end));
+    let took = run(takes(end, Duration::ZERO));
     if took <= within { Ok(Figures::new()) } else { Err(format!("took {took:?}")) }
 }
 
@@ -72,4 +74,14 @@ fn a_leader_that_is_killed_is_replaced_within_three_seconds() {
 fn a_leader_that_goes_is_replaced_at_once() {
     let asked = |_| replaced(|[_, asked]| asked.cancel(), Duration::from_millis(200));
     assert_eq!(run_all(1..20, asked), Ok(Figures::new()));
+}
+
+#[test]
+fn a_leader_that_is_slow_to_go_leads_until_then() {
+    const LINGERS: Duration = Duration::from_secs(10);
+    let slow = |_| match run(takes(|[_, asked]| asked.cancel(), LINGERS)) {
+        took if took < LINGERS => Err(format!("two lead after {took:?}")),
+        _ => Ok(Figures::new()),
+    };
+    assert_eq!(run_all(1..3, slow), Ok(Figures::new()));
 }

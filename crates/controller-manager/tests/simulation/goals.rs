@@ -1,6 +1,6 @@
 //! What a cluster comes to once nothing goes wrong any more.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use api::meta;
 use serde_json::Value;
@@ -9,38 +9,39 @@ use crate::rules::{Api, kind, of};
 use crate::world::World;
 
 /// What of an object is not as it should be.
-type Check = fn(&Api, &Value) -> Vec<String>;
+pub type Check = fn(&Api, &Value) -> Vec<String>;
 
 /// What does not hold yet.
 pub fn missing(world: &World) -> Vec<String> {
     let api = &*world.api.lock();
     let mut found: Vec<String> = Vec::new();
-    let checks: [(&str, &str, Check); 7] = [
-        ("apps", "deployments", deployment),
-        ("apps", "replicasets", replica_set),
-        ("apps", "statefulsets", stateful_set),
-        ("apps", "daemonsets", daemon_set),
-        ("batch", "jobs", job),
-        ("", "pods", pod),
-        ("resource.k8s.io", "resourceclaims", crate::devices::left_over),
+    let checks: [(&str, Check); 9] = [
+        ("nodes", node),
+        ("deployments", deployment),
+        ("replicasets", replica_set),
+        ("replicationcontrollers", replica_set),
+        ("statefulsets", stateful_set),
+        ("daemonsets", daemon_set),
+        ("jobs", job),
+        ("pods", pod),
+        ("resourceclaims", crate::devices::left_over),
     ];
-    for (group, plural, check) in checks {
-        for object in api.store.list(of(group, plural)) {
+    for (plural, check) in checks.iter().chain(world.scene.goals) {
+        for object in api.store.list(of(plural)) {
             let name = format!("{plural} {}/{}", meta::namespace(object), meta::name(object));
             found.extend(check(api, object).into_iter().map(|what| format!("{name}: {what}")));
         }
     }
     found.extend(going_or_orphaned(api));
-    found.extend(endpoints(api));
     found
 }
 
 /// Collects what is not as it should be.
 #[derive(Default)]
-struct Wanted(Vec<String>);
+pub struct Wanted(pub Vec<String>);
 
 impl Wanted {
-    fn equal(&mut self, what: &str, found: &Value, expected: i64) {
+    pub fn equal(&mut self, what: &str, found: &Value, expected: i64) {
         let found = found.as_i64().unwrap_or(0);
         if found != expected {
             self.0.push(format!("{what} is {found}, not {expected}"));
@@ -52,17 +53,31 @@ impl Wanted {
     }
 }
 
-fn owned<'a>(api: &'a Api, plural: (&str, &str), owner: &'a Value) -> Vec<&'a Value> {
+pub fn owned<'a>(api: &'a Api, plural: &str, owner: &'a Value) -> Vec<&'a Value> {
     let controlled = |object: &&Value| meta::controller(object).is_some_and(|by| by["uid"] == meta::uid(owner));
-    api.store.list(of(plural.0, plural.1)).map(|object| &**object).filter(controlled).collect()
+    api.store.each(plural).filter(controlled).collect()
 }
 
-fn is_live(pod: &Value) -> bool {
+/// For a check that has one thing to say.
+pub fn unless(holds: bool, object: &Value) -> Vec<String> {
+    Vec::from_iter((!holds).then(|| format!("is {object}")))
+}
+
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// The condition of this type, if it has this status.
+pub fn condition<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
+    items(&object["status"]["conditions"]).find(|one| one["type"] == kind && one["status"] == status)
+}
+
+pub fn is_live(pod: &Value) -> bool {
     !meta::is_deleting(pod) && !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
 fn live_pods<'a>(api: &'a Api, owner: &'a Value) -> Vec<&'a Value> {
-    owned(api, ("", "pods"), owner).into_iter().filter(|pod| is_live(pod)).collect()
+    owned(api, "pods", owner).into_iter().filter(|pod| is_live(pod)).collect()
 }
 
 fn observed(wanted: &mut Wanted, object: &Value) {
@@ -76,7 +91,7 @@ fn deployment(api: &Api, object: &Value) -> Vec<String> {
     for field in ["replicas", "updatedReplicas", "availableReplicas", "readyReplicas"] {
         wanted.equal(field, &object["status"][field], replicas);
     }
-    let sets = owned(api, ("apps", "replicasets"), object);
+    let sets = owned(api, "replicasets", object);
     let in_use = sets.iter().filter(|set| set["spec"]["replicas"].as_i64().unwrap_or(1) > 0).count();
     wanted.count("ReplicaSets in use", in_use, replicas.min(1));
     wanted.0
@@ -107,7 +122,7 @@ fn stateful_set(api: &Api, object: &Value) -> Vec<String> {
 }
 
 fn daemon_set(api: &Api, object: &Value) -> Vec<String> {
-    let nodes = api.store.list(of("", "nodes")).count();
+    let nodes = api.store.list(of("nodes")).count();
     let expected = i64::try_from(nodes).expect("few nodes");
     let mut wanted = Wanted::default();
     observed(&mut wanted, object);
@@ -123,8 +138,7 @@ fn daemon_set(api: &Api, object: &Value) -> Vec<String> {
 
 fn job(api: &Api, object: &Value) -> Vec<String> {
     let mut wanted = Wanted::default();
-    let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    let is = |kind: &str| conditions.clone().any(|c| c["type"] == kind && c["status"] == "True");
+    let is = |kind| condition(object, kind, "True").is_some();
     if is("Complete") {
         let completions = object["spec"]["completions"].as_i64().unwrap_or(1);
         wanted.equal("succeeded", &object["status"]["succeeded"], completions);
@@ -140,6 +154,10 @@ fn job(api: &Api, object: &Value) -> Vec<String> {
     wanted.0
 }
 
+fn node(_: &Api, node: &Value) -> Vec<String> {
+    unless(condition(node, "Ready", "True").is_none() || items(&node["spec"]["taints"]).next().is_none(), node)
+}
+
 fn pod(_: &Api, object: &Value) -> Vec<String> {
     let mut wanted = Wanted::default();
     if !meta::finalizers(object).is_empty() {
@@ -149,8 +167,7 @@ fn pod(_: &Api, object: &Value) -> Vec<String> {
         wanted.0.push("does not run".to_owned());
     }
     // Whoever marked it died before the deletion. The mark is taken back after two minutes.
-    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    if is_live(object) && conditions.any(|c| c["type"] == "DisruptionTarget" && c["status"] == "True") {
+    if is_live(object) && condition(object, "DisruptionTarget", "True").is_some() {
         wanted.0.push("is marked for a disruption that does not come".to_owned());
     }
     wanted.0
@@ -170,20 +187,4 @@ fn going_or_orphaned(api: &Api) -> Vec<String> {
         }
     }
     found
-}
-
-/// The slices of the service hold the pods that are ready.
-fn endpoints(api: &Api) -> Vec<String> {
-    let takes = |pod: &&std::sync::Arc<Value>| {
-        meta::namespace(pod) == crate::scenario::NAMESPACE && meta::label(pod, "app") == Some("web") && is_live(pod)
-    };
-    let pods: BTreeMap<&str, ()> = api.store.list(of("", "pods")).filter(takes).map(|p| (meta::name(p), ())).collect();
-    let slices = api.store.list(of("discovery.k8s.io", "endpointslices"));
-    let endpoints = slices.flat_map(|slice| slice["endpoints"].as_array().into_iter().flatten());
-    let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] == true);
-    let listed: BTreeMap<&str, ()> = ready.filter_map(|e| Some((e["targetRef"]["name"].as_str()?, ()))).collect();
-    if pods == listed {
-        return Vec::new();
-    }
-    vec![format!("the service has {:?} for {:?}", listed.keys(), pods.keys())]
 }

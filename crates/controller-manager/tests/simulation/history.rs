@@ -4,8 +4,10 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use api::meta;
+use serde::Deserialize as _;
 use serde_json::Value;
 
+use crate::goals::condition;
 use crate::rules::{Api, kind, of};
 use crate::store::Change;
 
@@ -14,6 +16,7 @@ use crate::store::Change;
 struct Owner {
     /// The most replicas it ever wanted.
     most: i64,
+    made: usize,
     succeeded: i64,
     failed: i64,
     finished: bool,
@@ -30,13 +33,14 @@ pub fn broken(api: &Api) -> Result<(), String> {
     let mut live = Live::new();
     let mut over = Over::new();
     let mut done = BTreeSet::new();
-    let pods = of("", "pods");
-    let counted = [of("apps", "replicasets"), of("", "replicationcontrollers"), of("batch", "jobs")];
+    let pods = of("pods");
+    let counted = [of("replicasets"), of("replicationcontrollers"), of("jobs")];
     for change in &api.store.log {
         let at = |what: String| Err(format!("at revision {}: {what}", change.revision));
         match &change.new {
-            Some(new) if change.kind == pods => {
-                if let Err(what) = pod(change.old.as_deref(), new, &owners, &mut live, &mut over, &mut done) {
+            _ if change.kind == pods => {
+                let new = change.new.as_ref().or(change.old.as_ref()).expect("a change has an object");
+                if let Err(what) = pod(change.old.as_deref(), new, &mut owners, &mut live, &mut over, &mut done) {
                     return at(what);
                 }
             }
@@ -45,10 +49,6 @@ pub fn broken(api: &Api) -> Result<(), String> {
                 if let Err(what) = owner.follow(new, &over) {
                     return at(format!("{}: {what}", meta::name(new)));
                 }
-            }
-            None if change.kind == pods => {
-                let last = change.old.as_deref().unwrap_or(&Value::Null);
-                forget(&mut live, last);
             }
             _ => {}
         }
@@ -63,7 +63,11 @@ impl Owner {
         self.most = self.most.max(wanted);
         for (field, before, well) in [("succeeded", &mut self.succeeded, true), ("failed", &mut self.failed, false)] {
             let now = object["status"][field].as_i64().unwrap_or(0);
-            let ended = over.get(&(meta::uid(object).to_owned(), well)).map_or(0, HashSet::len);
+            let ended = match condition(object, "FailureTarget", "True") {
+                // What is stopped because its Job has failed has failed with it, however it ends.
+                Some(_) if !well => self.made - usize::deserialize(&object["status"]["succeeded"]).unwrap_or(0),
+                _ => over.get(&(meta::uid(object).to_owned(), well)).map_or(0, HashSet::len),
+            };
             if now < *before {
                 return Err(format!("{field} went from {before} to {now}"));
             }
@@ -85,7 +89,7 @@ impl Owner {
 fn pod(
     old: Option<&Value>,
     new: &Value,
-    owners: &HashMap<String, Owner>,
+    owners: &mut HashMap<String, Owner>,
     live: &mut Live,
     over: &mut Over,
     done: &mut BTreeSet<(String, String)>,
@@ -98,7 +102,8 @@ fn pod(
     };
     if ends(new) || meta::is_deleting(new) {
         over.entry((owner.clone(), phase(new) == "Succeeded")).or_default().insert(meta::uid(new).to_owned());
-        if phase(new) == "Succeeded" && !index(new).is_empty() {
+        // One without its finalizer was dismissed before.
+        if phase(new) == "Succeeded" && !index(new).is_empty() && !meta::finalizers(new).is_empty() {
             done.insert((owner.clone(), index(new)));
         }
     }
@@ -112,6 +117,7 @@ fn pod(
             return Err(format!("{} was made for an index that has succeeded", meta::name(new)));
         }
         here.insert((meta::uid(new).to_owned(), slot));
+        owners.entry(owner.clone()).and_modify(|owner| owner.made += 1);
         let most = owners.get(&owner).map(|owner| owner.most);
         if most.is_some_and(|most| i64::try_from(here.len()).is_ok_and(|count| count > most)) {
             return Err(format!("{} is one more than was ever wanted", meta::name(new)));
@@ -152,10 +158,11 @@ pub fn story(log: &[Change]) -> String {
                 index(object),
             ]
             .join(" "),
-            _ => text("/status/observedGeneration"),
+            _ => text("/status"),
         };
         let (revision, name) = (change.revision, meta::name(object));
-        Some(format!("{revision} {} {}/{name} {word}{going} {details}\n", row.kind, meta::namespace(object)))
+        let at = change.at.strftime("%M:%S%.3f");
+        Some(format!("{revision} {at} {} {}/{name} {word}{going} {details}\n", row.kind, meta::namespace(object)))
     };
     log.iter().filter_map(line).collect()
 }

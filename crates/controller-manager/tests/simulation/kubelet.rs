@@ -37,22 +37,33 @@ enum Step {
 }
 
 impl Nodes {
-    pub fn new(world: &Arc<World>, names: &[&str]) -> Arc<Self> {
-        let mut api = world.api.lock();
-        for name in names {
-            let node = json!({"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}}});
-            api.create(of("", "nodes"), "", node).expect("a valid node");
-            let lease = json!({"metadata": {"name": name}, "spec": {"holderIdentity": name}});
-            api.create(of("coordination.k8s.io", "leases"), LEASES, lease).expect("a valid lease");
-        }
-        drop(api);
-        let running = names.iter().map(|name| ((*name).to_owned(), true)).collect();
-        Arc::new(Self {
-            world: world.clone(),
-            running: Mutex::new(running),
-            turned: Notify::new(),
-            back: Notify::new(),
-        })
+    pub fn new(world: &Arc<World>) -> Arc<Self> {
+        Arc::new(Self { world: world.clone(), running: Mutex::default(), turned: Notify::new(), back: Notify::new() })
+    }
+
+    pub fn join(&self, name: &str) {
+        let node = json!({"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name},
+            "annotations": {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}}});
+        self.world.make("nodes", "", node);
+        self.world.make("leases", LEASES, json!({"metadata": {"name": name}, "spec": {"holderIdentity": name}}));
+        self.set_running(name, true);
+    }
+
+    /// For good, unless it joins again.
+    pub fn switch_off(&self, name: &str) {
+        self.running.lock().remove(name);
+    }
+
+    /// One of them is silent for up to some minutes.
+    pub fn lose_any(self: &Arc<Self>) {
+        let Some(name) = self.world.dice.pick(&self.names()).cloned() else { return };
+        self.world.count("nodes lost");
+        self.set_running(&name, false);
+        let nodes = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(nodes.world.dice.millis(5_000..240_000)).await;
+            nodes.set_running(&name, true);
+        });
     }
 
     pub fn set_running(&self, name: &str, runs: bool) {
@@ -67,7 +78,7 @@ impl Nodes {
         names
     }
 
-    fn runs(&self, name: &str) -> bool {
+    pub fn runs(&self, name: &str) -> bool {
         self.running.lock().get(name) == Some(&true)
     }
 
@@ -85,9 +96,10 @@ impl Nodes {
     fn report(&self, name: &str) {
         let now = clock::now();
         let api = &mut *self.world.api.lock();
-        let renewed = json!({"spec": {"renewTime": meta::format_micro_time(now), "leaseDurationSeconds": 40}});
-        api.patch(of("coordination.k8s.io", "leases"), (LEASES, name), "", &Patch::Merge(renewed)).expect("a lease");
-        let nodes = of("", "nodes");
+        let mut lease = Value::clone(&api.read(of("leases"), LEASES, name).expect("a lease"));
+        lease["spec"]["renewTime"] = meta::format_micro_time(now).into();
+        api.store.put(of("leases"), lease);
+        let nodes = of("nodes");
         let node = api.read(nodes, "", name).expect("nodes stay");
         let conditions = node["status"]["conditions"].as_array();
         if conditions.is_some_and(|all| all.iter().any(|c| c["type"] == "Ready" && c["status"] == "True")) {
@@ -103,7 +115,7 @@ impl Nodes {
 
     /// Runs the pods.
     pub async fn run(self: Arc<Self>) {
-        let mut changes = self.world.api.lock().store.follow(of("", "pods"));
+        let mut changes = self.world.api.lock().store.follow(of("pods"));
         let mut plans: HashMap<String, (Instant, Step)> = HashMap::new();
         loop {
             changes.mark_unchanged();
@@ -125,7 +137,7 @@ impl Nodes {
 
     /// Does what is due, and plans what is to come.
     fn look(&self, plans: &mut HashMap<String, (Instant, Step)>) {
-        let pods: Vec<Arc<Value>> = self.world.api.lock().store.list(of("", "pods")).cloned().collect();
+        let pods: Vec<Arc<Value>> = self.world.api.lock().store.list(of("pods")).cloned().collect();
         plans.retain(|uid, _| pods.iter().any(|pod| meta::uid(pod) == uid));
         for pod in pods {
             let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
@@ -156,7 +168,7 @@ impl Nodes {
     fn take(&self, pod: &Value, step: Step) {
         let failed = self.world.dice.percent(FAILURES);
         let mut api = self.world.api.lock();
-        let (pods, name) = (of("", "pods"), (meta::namespace(pod), meta::name(pod)));
+        let (pods, name) = (of("pods"), (meta::namespace(pod), meta::name(pod)));
         let status = match step {
             Step::Start => running(pod),
             Step::End => ended(pod, failed),
@@ -171,7 +183,7 @@ impl Nodes {
     }
 }
 
-fn is_over(pod: &Value) -> bool {
+pub fn is_over(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 

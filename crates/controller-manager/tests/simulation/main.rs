@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The controllers, the scheduler and their clients are the real ones. Simulated are the API server ([`rules`], [`server`]),
-//! the kubelets ([`kubelet`]), the people ([`scenario`]) and time. What goes wrong: daemons are killed between any two
+//! the kubelets ([`kubelet`]), the people ([`scenes`]) and time. What goes wrong: daemons are killed between any two
 //! writes, requests and answers are lost, watches lag behind by seconds, end or begin anew, nodes are silent for minutes.
 //! What is checked: all workloads come to what was asked for and nothing is left over ([`goals`]), nothing is written any
 //! more after that, and on the way no slot was ever filled twice and nothing was counted twice ([`history`]).
@@ -26,8 +26,9 @@ mod history;
 mod kubelet;
 #[allow(unsafe_code)]
 mod processes;
+mod rights;
 mod rules;
-mod scenario;
+mod scenes;
 mod server;
 mod store;
 mod world;
@@ -35,18 +36,20 @@ mod world;
 use std::io::Write as _;
 use std::time::Duration;
 
+use scenes::Scene;
 use world::{Daemon, Figures, World};
 
-/// `hack/test controllers` runs 2,000.
-const SEEDS: u64 = 300;
-const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+/// 300 of each scene.
+const SEEDS: u64 = 2_100;
 /// How long a cluster may take to come to rest: longer than the longest back-off.
 const TO_REST: Duration = Duration::from_secs(30 * 60);
 /// How long it is watched then, twice: at first there may be something that controllers look at once more.
 const AT_REST: Duration = Duration::from_secs(60);
 
 /// What a run of this many seeds must have seen, else it shows nothing.
-const MUST_HAPPEN: [&str; 14] = [
+const MUST_HAPPEN: [&str; 16] = [
+    "leaders that handed over",
+    "writes done, but said to have failed",
     "answers lost",
     "namespaces deleted",
     "nodes lost",
@@ -66,26 +69,26 @@ const MUST_HAPPEN: [&str; 14] = [
 async fn live(seed: u64) -> Result<Figures, String> {
     clock::start();
     let world = World::new(seed);
-    scenario::found(&world);
-    devices::publish(&world, &NODES, &[scenario::NAMESPACE, scenario::SHORT_LIVED]);
-    let nodes = kubelet::Nodes::new(&world, &NODES);
+    scenes::found(&world);
+    let nodes = kubelet::Nodes::new(&world);
     let kubelets = [tokio::spawn(nodes.clone().beat()), tokio::spawn(nodes.clone().run())];
     let daemons = [Daemon::keep(&world, world::controllers), Daemon::keep(&world, world::schedulers)];
-    scenario::play(&world, &nodes).await;
-    scenario::end(&world, &nodes).await;
+    world.scene.play(&world, &nodes).await;
     world.calm();
     let rested = world::settles(TO_REST, || goals::missing(&world)).await;
+    let stayed = stays(&world).await;
     if number("COXSWAIN_SEED").is_some() {
         std::io::stderr()
             .write_all(history::story(&world.api.lock().store.log).as_bytes())
             .expect("standard error is open");
     }
     history::broken(&world.api.lock())?;
+    world.api.lock().store.review(world.scene.forbids)?;
     let bound = devices::bound(&world.api.lock())?;
     (0..bound).for_each(|_| world.count("pods given devices"));
     rested.map_err(|missing| format!("does not come to rest:\n  {}", missing.join("\n  ")))?;
     world.count("came to rest");
-    stays(&world).await?;
+    stayed?;
     drop(daemons);
     kubelets.iter().for_each(tokio::task::JoinHandle::abort);
     Ok(world.figures())
@@ -115,7 +118,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 #[test]
-fn seeds() {
+fn all_scenes() {
     let seeds = match number("COXSWAIN_SEED") {
         Some(seed) => seed..seed + 1,
         None => number("COXSWAIN_FIRST_SEED").unwrap_or(1)..1 + number("COXSWAIN_SEEDS").unwrap_or(SEEDS),
@@ -123,7 +126,7 @@ fn seeds() {
     let count = seeds.end - seeds.start;
     let figures = match processes::run_all(seeds, check) {
         Ok(figures) => figures,
-        Err((seed, what)) => panic!("seed {seed}: {what}\nreplay with COXSWAIN_SEED={seed}"),
+        Err((seed, what)) => panic!("{}: {what}\nreplay with COXSWAIN_SEED={seed}", Scene::of(seed).name),
     };
     // Past what the test runner keeps to itself as long as all is well.
     writeln!(std::io::stderr(), "{count} seeds: {figures:?}").expect("standard error is open");
@@ -136,6 +139,27 @@ fn seeds() {
 #[test]
 fn a_seed_replays_what_happened() {
     let figures = |seed| processes::run_all(seed..seed + 1, check).expect("a right cluster");
-    assert_eq!(figures(3), figures(3));
-    assert_ne!(figures(3), figures(4));
+    assert_eq!(figures(7), figures(7));
+    assert_ne!(figures(7), figures(14));
+}
+
+#[test]
+fn every_controller_has_a_scene() {
+    for (_, name) in controller_manager::manager::names() {
+        assert!(scenes::SCENES.iter().any(|scene| scene.is_about(name)), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "it tries the scenes, not the controllers: `hack/test controllers`"]
+fn a_controller_that_is_left_out_is_missed() {
+    let is_spare = |&name: &&'static str| {
+        let without = move |seed| {
+            world::LEFT_OUT.get_or_init(|| name);
+            if Scene::of(seed).is_about(name) { check(seed) } else { Ok(Figures::new()) }
+        };
+        processes::run_all(1..700, without).is_ok()
+    };
+    let names = controller_manager::manager::names().into_iter().map(|(_, name)| name);
+    assert_eq!(Vec::from_iter(names.filter(is_spare)), [""; 0]);
 }

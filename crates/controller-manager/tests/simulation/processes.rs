@@ -3,6 +3,7 @@
 
 use std::io::{PipeReader, PipeWriter, Read as _, Write as _};
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -20,7 +21,10 @@ const LONGEST: Duration = Duration::from_secs(600);
 pub type Outcome = Result<Figures, String>;
 
 /// Runs the seeds, one on each processor. Returns the first that failed.
-pub fn run_all(seeds: Range<u64>, run: fn(u64) -> Outcome) -> Result<Figures, (u64, String)> {
+pub fn run_all(
+    seeds: Range<u64>,
+    run: impl Fn(u64) -> Outcome + Copy + Send + Sync + 'static,
+) -> Result<Figures, (u64, String)> {
     // Nobody may be about it when a process is forked.
     crate::rules::prepare();
     let next = AtomicU64::new(seeds.start);
@@ -46,7 +50,7 @@ pub fn run_all(seeds: Range<u64>, run: fn(u64) -> Outcome) -> Result<Figures, (u
     failed.into_inner().map_or(Ok(all.into_inner()), Err)
 }
 
-fn run_one(seed: u64, run: fn(u64) -> Outcome) -> Outcome {
+fn run_one(seed: u64, run: impl Fn(u64) -> Outcome + Send + 'static) -> Outcome {
     let (child, mut told) = start(seed, run);
     let mut text = String::new();
     told.read_to_string(&mut text).expect("the child has closed its end");
@@ -54,7 +58,7 @@ fn run_one(seed: u64, run: fn(u64) -> Outcome) -> Outcome {
     serde_json::from_str(&text).unwrap_or_else(|_| Err("ended without a word, or hung".to_owned()))
 }
 
-fn start(seed: u64, run: fn(u64) -> Outcome) -> (Pid, PipeReader) {
+fn start(seed: u64, run: impl Fn(u64) -> Outcome + Send + 'static) -> (Pid, PipeReader) {
     /// No child is to hold the end of another's pipe.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
@@ -69,12 +73,15 @@ fn start(seed: u64, run: fn(u64) -> Outcome) -> (Pid, PipeReader) {
     }
 }
 
-fn live(seed: u64, run: fn(u64) -> Outcome, mut tell: PipeWriter) -> ! {
+fn live(seed: u64, run: impl Fn(u64) -> Outcome + Send + 'static, mut tell: PipeWriter) -> ! {
     alarm::set(LONGEST.as_secs().try_into().expect("minutes"));
     crate::chance::follow(seed);
+    // Also of a task that the daemons get over.
+    static PANIC: OnceLock<String> = OnceLock::new();
+    std::panic::set_hook(Box::new(|panic| drop(PANIC.set(panic.to_string()))));
     // A thread of its own, which knows nothing of what its parent drew.
     let outcome = thread::spawn(move || run(seed)).join();
-    let outcome = outcome.unwrap_or_else(|_| Err("panicked".to_owned()));
+    let outcome = PANIC.get().cloned().map_or_else(|| outcome.expect("nothing has panicked"), Err);
     let text = serde_json::to_string(&outcome).expect("plain data");
     let written = tell.write_all(text.as_bytes());
     std::process::exit(i32::from(written.is_err()));

@@ -1,6 +1,7 @@
-//! The verbs of the API server of a world, with the rules of each kind as the real one has them, but without admission,
-//! authorization and managed fields.
+//! The verbs of the API server of a world, with the rules of each kind as the real one has them, but without admission
+//! and managed fields.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use api::selector::{FieldSelector, Selector};
@@ -17,39 +18,9 @@ use crate::store::Store;
 
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
-
-/// What is served here: enough for every controller that moves pods.
-const SERVED: &[(&str, &str)] = &[
-    ("", "pods"),
-    ("", "nodes"),
-    ("", "namespaces"),
-    ("", "services"),
-    ("", "endpoints"),
-    ("", "serviceaccounts"),
-    ("", "replicationcontrollers"),
-    ("", "persistentvolumes"),
-    ("", "persistentvolumeclaims"),
-    ("", "events"),
-    ("apps", "deployments"),
-    ("apps", "replicasets"),
-    ("apps", "statefulsets"),
-    ("apps", "daemonsets"),
-    ("apps", "controllerrevisions"),
-    ("batch", "jobs"),
-    ("batch", "cronjobs"),
-    ("coordination.k8s.io", "leases"),
-    ("discovery.k8s.io", "endpointslices"),
-    ("policy", "poddisruptionbudgets"),
-    ("resource.k8s.io", "deviceclasses"),
-    ("resource.k8s.io", "resourceclaims"),
-    ("resource.k8s.io", "resourceclaimtemplates"),
-    ("resource.k8s.io", "resourceslices"),
-    ("storage.k8s.io", "csidrivers"),
-    ("storage.k8s.io", "csinodes"),
-    ("storage.k8s.io", "csistoragecapacities"),
-    ("storage.k8s.io", "storageclasses"),
-    ("storage.k8s.io", "volumeattachments"),
-];
+/// The finalizers that admission gives.
+const PROTECTED: [(&str, &str); 2] =
+    [("PersistentVolumeClaim", "kubernetes.io/pvc-protection"), ("PersistentVolume", "kubernetes.io/pv-protection")];
 
 pub struct Kind {
     pub row: Arc<Resource>,
@@ -59,10 +30,19 @@ pub struct Kind {
 
 /// The same for every world.
 pub static TABLE: LazyLock<Table> = LazyLock::new(|| {
-    let rows = Table::builtin();
-    let served = |row: &&Arc<Resource>| SERVED.contains(&(&*row.group, &*row.plural)) && row.version == "v1";
+    let rows = Table::new(api::resources::all().into_iter().chain(api::resources::workloads()));
+    // One row for each plural.
+    let served = |row: &&Arc<Resource>| match &*row.plural {
+        "events" => row.group.is_empty(),
+        "horizontalpodautoscalers" => row.version == "v2",
+        "csinodes" | "csistoragecapacities" => true,
+        plural => crate::scenes::SCENES.iter().any(|scene| scene.has(plural)),
+    };
     Table::from_shared(rows.rows().iter().filter(served).cloned().collect())
 });
+
+static PLACES: LazyLock<BTreeMap<&str, usize>> =
+    LazyLock::new(|| KINDS.iter().map(|kind| &*kind.row.plural).zip(0..).collect());
 
 static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
     let kind = |row: &Arc<Resource>| Kind {
@@ -75,7 +55,9 @@ static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
 
 /// Makes what all worlds share.
 pub fn prepare() {
-    LazyLock::force(&KINDS);
+    LazyLock::force(&PLACES);
+    LazyLock::force(&crate::rights::ROLES);
+    kind(of("pods")).strategy.default(&mut json!({})).expect("a pod");
     LazyLock::force(&crate::server::DOCUMENTS);
 }
 
@@ -83,13 +65,13 @@ pub fn kind(index: usize) -> &'static Kind {
     &KINDS[index]
 }
 
-pub fn find(group: &str, plural: &str) -> Option<usize> {
-    KINDS.iter().position(|kind| kind.row.group == group && kind.row.plural == plural)
+pub fn find(plural: &str) -> Option<usize> {
+    PLACES.get(plural).copied()
 }
 
 /// The place of a kind that is served.
-pub fn of(group: &str, plural: &str) -> usize {
-    find(group, plural).unwrap_or_else(|| panic!("{plural}.{group} is served"))
+pub fn of(plural: &str) -> usize {
+    find(plural).unwrap_or_else(|| panic!("{plural} is served"))
 }
 
 pub enum Patch {
@@ -148,6 +130,9 @@ impl Api {
         if kind.strategy.has_generation() {
             metadata.insert("generation".to_owned(), 1.into());
         }
+        if let Some((_, finalizer)) = PROTECTED.iter().find(|(name, _)| *name == kind.row.kind) {
+            metadata.insert("finalizers".to_owned(), json!([finalizer]));
+        }
         let ctx = context(&object, false);
         kind.strategy.prepare_create(&mut object, &ctx).map_err(misfit)?;
         meta::set_type(&mut object, &kind.row);
@@ -157,7 +142,7 @@ impl Api {
     }
 
     fn check_namespace(&self, kind: &Kind, namespace: &str, object: &Value) -> Result<(), ApiError> {
-        let namespaces = of("", "namespaces");
+        let namespaces = of("namespaces");
         let found = self.read(namespaces, "", namespace)?;
         if !meta::is_deleting(&found) {
             return Ok(());
@@ -232,7 +217,7 @@ impl Api {
     }
 
     pub fn bind(&mut self, namespace: &str, name: &str, binding: &Value) -> Result<Arc<Value>, ApiError> {
-        let pods = of("", "pods");
+        let pods = of("pods");
         self.update(pods, (namespace, name), "binding", |pod| {
             let conflict = |why| Err(ApiError::conflict(kind(pods).row.group_resource(), name, why));
             if pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty()) {

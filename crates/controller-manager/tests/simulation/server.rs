@@ -1,11 +1,13 @@
 //! The API server of a world as a client sees it: HTTP without a network, but with everything a network does. Requests are
 //! late, refused, or carried out without an answer; watches lag, end, or have to begin anew.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::selector::{FieldSelector, Selector};
+use api::table::Table;
 use api::{ApiError, meta};
 use bytes::Bytes;
 use client::kube::Client;
@@ -21,6 +23,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::rules::{self, Patch, Selection, TABLE};
+use crate::scenes::{SCENES, Scene};
 use crate::world::World;
 
 type Answer = Response<UnsyncBoxBody<Bytes, std::io::Error>>;
@@ -49,21 +52,28 @@ struct Asked {
 }
 
 impl Line {
-    /// A client of a process that is killed after so many writes, or with `killed`.
-    pub fn client(world: &Arc<World>, killed: &CancellationToken, writes_left: u64) -> Client {
-        let writes_left = AtomicU64::new(writes_left);
-        let line = Arc::new(Self { world: world.clone(), killed: killed.clone(), writes_left });
-        Client::new(tower::service_fn(move |request| line.clone().answer(request)), "default")
+    /// Of a process that is killed after so many writes, or with `killed`.
+    pub fn new(world: &Arc<World>, killed: &CancellationToken, writes_left: u64) -> Arc<Self> {
+        Arc::new(Self { world: world.clone(), killed: killed.clone(), writes_left: writes_left.into() })
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Body>) -> Result<Answer, std::io::Error> {
+    pub fn client(self: &Arc<Self>, role: &str) -> Client {
+        let (line, role) = (self.clone(), Arc::<str>::from(role));
+        Client::new(tower::service_fn(move |request| line.clone().answer(role.clone(), request)), "default")
+    }
+
+    async fn answer(self: Arc<Self>, role: Arc<str>, request: Request<Body>) -> Result<Answer, std::io::Error> {
         let (parts, body) = request.into_parts();
         let body = body.collect_bytes().await.map_err(std::io::Error::other)?;
         self.travel().await?;
-        if let Some(document) = document(parts.uri.path()) {
+        if let Some(document) = document(self.world.scene, parts.uri.path()) {
             return Ok(whole_text(200, document.clone()));
         }
+        if let Some(answer) = (self.world.scene.answers)(&self.world, &parts, &body) {
+            return Ok(answer.map_or_else(refusal, |answer| whole(200, &answer)));
+        }
         let Some(asked) = Asked::parse(&parts) else { return Ok(refusal(ApiError::no_such_path())) };
+        asked.authorize(&role, &parts.method);
         if asked.watch {
             let events = watch(self, asked).map(|line| Ok(Frame::data(line)));
             return Ok(Response::new(StreamBody::new(events).boxed_unsync()));
@@ -77,6 +87,10 @@ impl Line {
         let body = std::str::from_utf8(&body).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
         let written = self.write(&parts, &asked, body);
         self.return_from_write().await?;
+        if self.world.is_rough() && self.world.dice.percent(1) {
+            self.world.count("writes done, but said to have failed");
+            return Ok(refusal(ApiError::internal("etcdserver: request timed out")));
+        }
         Ok(written.map_or_else(refusal, |object| whole(200, &object)))
     }
 
@@ -177,7 +191,7 @@ impl Asked {
         let said = |name: &str| query.get(name).map(String::as_str).unwrap_or_default();
         let accept = parts.headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok());
         Some(Self {
-            kind: rules::find(group, &part(0))?,
+            kind: rules::find(&part(0))?,
             namespace: namespace.to_owned(),
             name: part(1),
             sub: part(2),
@@ -192,6 +206,23 @@ impl Asked {
         })
     }
 
+    fn authorize(&self, role: &str, method: &Method) {
+        let verb = match (method.as_str(), self.name.is_empty()) {
+            _ if self.watch => "watch",
+            ("GET", true) => "list",
+            ("POST", _) => "create",
+            ("PUT", _) => "update",
+            ("DELETE", true) => "deletecollection",
+            (other, _) => &other.to_lowercase(),
+        };
+        let resource = format!("{}/{}", rules::kind(self.kind).row.plural, self.sub);
+        let resource = resource.trim_end_matches('/');
+        assert!(
+            resource == "events" || crate::rights::allows(role, verb, resource),
+            "{role} may not {verb} {resource}"
+        );
+    }
+
     fn shown(&self, object: &Value) -> String {
         if !self.metadata_only {
             return object.to_string();
@@ -200,13 +231,17 @@ impl Asked {
     }
 }
 
-/// Discovery, aggregated: of the core group, and of all others.
-pub static DOCUMENTS: LazyLock<[Bytes; 2]> = LazyLock::new(|| {
-    [true, false].map(|legacy| schema::discovery::aggregated(&TABLE, legacy, Aggregated::V2).to_string().into())
+/// Discovery, aggregated, for each scene: of the core group, and of all others.
+pub static DOCUMENTS: LazyLock<BTreeMap<&str, [Bytes; 2]>> = LazyLock::new(|| {
+    let of = |scene: &Scene| {
+        let table = Table::from_shared(TABLE.rows().iter().filter(|row| scene.has(&row.plural)).cloned().collect());
+        [true, false].map(|legacy| schema::discovery::aggregated(&table, legacy, Aggregated::V2).to_string().into())
+    };
+    SCENES.iter().map(|scene| (scene.name, of(scene))).collect()
 });
 
-fn document(path: &str) -> Option<&'static Bytes> {
-    ["api", "apis"].iter().position(|of| *of == path.trim_matches('/')).map(|at| &DOCUMENTS[at])
+fn document(scene: &Scene, path: &str) -> Option<&'static Bytes> {
+    ["api", "apis"].iter().position(|of| *of == path.trim_matches('/')).map(|at| &DOCUMENTS[scene.name][at])
 }
 
 fn whole(code: u16, value: &Value) -> Answer {
@@ -301,6 +336,7 @@ impl Watch {
                 world.count("watches late by seconds");
                 sleep(dice.millis(1_000..10_000)).await;
             }
+            6..50 if self.asked.kind == world.laggard => sleep(dice.millis(5_000..50_000)).await,
             _ => sleep(dice.millis(0..30)).await,
         }
         Some(event)

@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::meta;
+use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::watch;
+
+use crate::clock;
+use crate::rules::of;
 
 /// The kind's place in the table, namespace and name.
 pub type Id = (usize, String, String);
@@ -13,9 +17,29 @@ pub type Id = (usize, String, String);
 /// One change: `new` is missing after a deletion, and `old` holds the object as it was last.
 pub struct Change {
     pub revision: u64,
+    pub at: Timestamp,
     pub kind: usize,
     pub old: Option<Arc<Value>>,
     pub new: Option<Arc<Value>>,
+}
+
+impl Change {
+    /// The object after it, if that is of this kind.
+    pub fn written(&self, plural: &str) -> Option<&Value> {
+        self.new.as_deref().filter(|_| self.kind == of(plural))
+    }
+
+    pub fn made(&self, plural: &str) -> Option<&Value> {
+        self.written(plural).filter(|_| self.old.is_none())
+    }
+
+    pub fn removed(&self, plural: &str) -> Option<&Value> {
+        self.old.as_deref().filter(|_| self.new.is_none() && self.kind == of(plural))
+    }
+}
+
+fn id(kind: usize, object: &Value) -> Id {
+    (kind, meta::namespace(object).to_owned(), meta::name(object).to_owned())
 }
 
 pub struct Store {
@@ -50,6 +74,28 @@ impl Store {
         self.objects.range(range).map(|(_, object)| object)
     }
 
+    pub fn each(&self, plural: &str) -> impl Iterator<Item = &Value> + use<'_> {
+        self.list(of(plural)).map(|object| &**object)
+    }
+
+    /// In whichever namespace. The name is a field of another object.
+    pub fn named(&self, plural: &str, name: &Value) -> Option<&Value> {
+        self.each(plural).find(|object| *name == meta::name(object))
+    }
+
+    /// The first change that `forbids` has words for. It sees the objects as they were after that, and all changes before.
+    pub fn review(&self, forbids: fn(&Store, &Change, &[Change]) -> Option<String>) -> Result<(), String> {
+        let mut then = Self::new(0);
+        for (at, change) in self.log.iter().enumerate() {
+            change.old.as_ref().map(|old| then.objects.remove(&id(change.kind, old)));
+            then.objects.extend(change.new.clone().map(|new| (id(change.kind, &new), new)));
+            if let Some(what) = forbids(&then, change, &self.log[..at]) {
+                return Err(format!("at revision {}: {what}", change.revision));
+            }
+        }
+        Ok(())
+    }
+
     pub fn all(&self) -> impl Iterator<Item = (usize, &Arc<Value>)> {
         self.objects.iter().map(|((kind, ..), object)| (*kind, object))
     }
@@ -57,10 +103,9 @@ impl Store {
     pub fn put(&mut self, kind: usize, mut object: Value) -> Arc<Value> {
         let revision = self.revision + 1;
         meta::set_resource_version(&mut object, revision);
-        let id = (kind, meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
         let new = Arc::new(object);
-        let old = self.objects.insert(id, new.clone());
-        self.note(Change { revision, kind, old, new: Some(new.clone()) });
+        let old = self.objects.insert(id(kind, &new), new.clone());
+        self.note(Change { revision, at: clock::now(), kind, old, new: Some(new.clone()) });
         new
     }
 
@@ -68,9 +113,9 @@ impl Store {
     pub fn remove(&mut self, kind: usize, mut last: Value) -> Arc<Value> {
         let revision = self.revision + 1;
         meta::set_resource_version(&mut last, revision);
-        self.objects.remove(&(kind, meta::namespace(&last).to_owned(), meta::name(&last).to_owned()));
+        self.objects.remove(&id(kind, &last));
         let last = Arc::new(last);
-        self.note(Change { revision, kind, old: Some(last.clone()), new: None });
+        self.note(Change { revision, at: clock::now(), kind, old: Some(last.clone()), new: None });
         last
     }
 

@@ -1,12 +1,12 @@
 //! A cluster in one thread: the real controllers and the real scheduler, with an API server and kubelets that are simulated.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api::meta;
 use clap::Parser;
-use client::kube::Client;
 use controller_manager::flags::{Args, Flags};
 use controller_manager::manager::{self, Manager};
 use daemon::CancellationToken;
@@ -17,28 +17,37 @@ use scheduler::core::Core;
 use scheduler::metrics::Metrics;
 use scheduler::scheduler::Shared;
 use scheduler::writer::Writer;
+use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::clock;
 use crate::dice::Dice;
-use crate::rules::Api;
+use crate::rules::{Api, Patch, of};
+use crate::scenes::Scene;
 use crate::server::Line;
 
 pub type Figures = BTreeMap<String, u64>;
 
 pub struct World {
+    pub scene: &'static Scene,
     pub api: Mutex<Api>,
     pub dice: Dice,
+    /// The kind whose watches are often far behind the others.
+    pub laggard: usize,
     rough: AtomicBool,
     figures: Mutex<Figures>,
 }
 
 impl World {
     pub fn new(seed: u64) -> Arc<Self> {
+        let (scene, dice) = (Scene::of(seed), Dice::new(!seed));
+        let laggard = of(dice.pick(&Vec::from_iter(scene.kinds.split_whitespace())).expect("there are some"));
         Arc::new(Self {
+            scene,
+            laggard,
             api: Mutex::new(Api::new(seed)),
-            dice: Dice::new(!seed),
+            dice,
             rough: AtomicBool::new(true),
             figures: Mutex::default(),
         })
@@ -62,6 +71,42 @@ impl World {
     }
 }
 
+/// What people do. An object that they name may have come or gone meanwhile; what they send is valid.
+impl World {
+    pub fn all(&self, plural: &str) -> Vec<Arc<Value>> {
+        self.api.lock().store.list(of(plural)).cloned().collect()
+    }
+
+    pub fn any(&self, plural: &str) -> Option<Arc<Value>> {
+        self.dice.pick(&self.all(plural)).cloned()
+    }
+
+    pub fn make(&self, plural: &str, namespace: &str, object: Value) {
+        tolerate(self.api.lock().create(of(plural), namespace, object));
+    }
+
+    pub fn patch(&self, plural: &str, name: (&str, &str), patch: Value) {
+        let sub = if patch["status"].is_null() { "" } else { "status" };
+        tolerate(self.api.lock().patch(of(plural), name, sub, &Patch::Merge(patch)));
+    }
+
+    pub fn delete(&self, plural: &str, name: (&str, &str)) {
+        tolerate(self.api.lock().delete(of(plural), name, &Value::Null));
+    }
+
+    pub fn delete_any(&self, plural: &str) {
+        self.any(plural).inspect(|object| self.delete(plural, named(object)));
+    }
+}
+
+pub fn named(object: &Value) -> (&str, &str) {
+    (meta::namespace(object), meta::name(object))
+}
+
+fn tolerate(outcome: Result<Arc<Value>, api::ApiError>) {
+    assert!(outcome.as_ref().err().is_none_or(|error| matches!(error.code(), 403 | 404 | 409)), "{outcome:?}");
+}
+
 /// A daemon that is started again whenever it is killed, as systemd would.
 pub struct Daemon {
     task: JoinHandle<()>,
@@ -70,7 +115,7 @@ pub struct Daemon {
 impl Daemon {
     pub fn keep<F, Fut>(world: &Arc<World>, run: F) -> Self
     where
-        F: Fn(Client, CancellationToken, u64) -> Fut + Send + 'static,
+        F: Fn(Arc<World>, Arc<Line>, CancellationToken) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + Send,
     {
         let world = world.clone();
@@ -78,8 +123,9 @@ impl Daemon {
             loop {
                 let killed = CancellationToken::new();
                 let writes = if world.is_rough() { world.dice.within(1..60) } else { 0 };
-                let client = Line::client(&world, &killed, writes);
-                run(client, killed.clone(), world.dice.roll()).await;
+                killed
+                    .run_until_cancelled(run(world.clone(), Line::new(&world, &killed, writes), killed.clone()))
+                    .await;
                 sleep(world.dice.millis(0..3_000)).await;
             }
         });
@@ -93,21 +139,50 @@ impl Drop for Daemon {
     }
 }
 
-pub async fn controllers(client: Client, token: CancellationToken, _seed: u64) {
-    // Without those whose kinds are not served here.
-    let off = "*,-resourcequota,-horizontalpodautoscaling,-clusterrole-aggregation,-root-ca-cert-publisher";
-    let args = Args::parse_from(["kube-controller-manager", "--kubeconfig=none", &format!("--controllers={off}")]);
-    let flags = Flags::check(args, &manager::names()).expect("valid flags");
-    let health = Health::new();
-    Manager::new(client, Arc::new(flags), &health).with_clock(clock::now).run(token).await;
+/// For the controller manager of this process's world, if that is to do without one.
+pub static LEFT_OUT: OnceLock<&str> = OnceLock::new();
+
+fn flags(scene: &Scene) -> Arc<Flags> {
+    let off = LEFT_OUT.get().map(|name| format!("-{name},")).unwrap_or_default();
+    let all = format!("--controllers={off}*,bootstrapsigner,tokencleaner");
+    let args = Args::parse_from(["kube-controller-manager", "--kubeconfig=none", &all].iter().chain(scene.flags));
+    let mut flags = Flags::check(args, &manager::names()).expect("valid flags");
+    (scene.equip)(&mut flags);
+    Arc::new(flags)
 }
 
-pub async fn schedulers(client: Client, token: CancellationToken, seed: u64) {
+/// Now and then two of them: one is stopped, and the other, who has stood by, takes over.
+pub async fn controllers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
+    static FLAGS: OnceLock<Arc<Flags>> = OnceLock::new();
+    let flags = FLAGS.get_or_init(|| flags(world.scene));
+    let manager = || {
+        let (own, line) = (line.client("kube-controller-manager"), line.clone());
+        let accounts = Some(move |account: &str| line.client(account));
+        Manager::new(own, flags.clone(), &Health::new()).with_clock(clock::now).with_accounts(accounts)
+    };
+    if !(world.is_rough() && world.dice.percent(10)) {
+        return manager().run(token).await;
+    }
+    let (first, second, stop) = (manager(), manager(), token.child_token());
+    let (Some(leader), Some(standby)) = tokio::join!(first.stand_by(&token), second.stand_by(&token)) else { return };
+    let stopping = async {
+        stop.run_until_cancelled(sleep(world.dice.millis(2_000..15_000))).await;
+        stop.cancel();
+    };
+    let (note, ()) = tokio::join!(first.take_over(leader, None, stop.clone()), stopping);
+    if !token.is_cancelled() {
+        world.count("leaders that handed over");
+        second.take_over(standby, note, token).await;
+    }
+}
+
+pub async fn schedulers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
+    let client = line.client("kube-scheduler");
     let config = Config::load(None).expect("the defaults are valid");
     let health = Health::new();
     let names = config.profiles.iter().map(|profile| &*profile.scheduler_name);
     let writer = Arc::new(Writer::new(client.clone(), names, None));
-    let core = Core::new(config.profiles, config.backoff, seed, Metrics::new(health.metrics()));
+    let core = Core::new(config.profiles, config.backoff, world.dice.roll(), Metrics::new(health.metrics()));
     let shared = Shared::new(core);
     let informers = scheduler::informers::start(&client, &shared, &token);
     tokio::select! { () = informers.synced() => {}, () = token.cancelled() => return }

@@ -42,6 +42,8 @@ struct View<'a> {
     nodes: &'a [Arc<Node>],
     by_node: ByNode<'a>,
     hash: String,
+    /// How many nodes want a pod.
+    desired: i32,
     now: jiff::Timestamp,
     changes: Changes<'a>,
 }
@@ -85,7 +87,8 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     plan.ops.extend(claimed.ops);
     let hash = revision::hash_of(&current).to_owned();
     let by_node = by_node(&claimed.mine);
-    let mut view = View { set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
+    let desired = observed.nodes.iter().map(|node| i32::from(placement::decide(set, node).should_run)).sum();
+    let mut view = View { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
     view.write_status(&mut plan);
     view.place(backoff, &mut plan);
     view.update(&mut plan);
@@ -204,6 +207,7 @@ impl<'a> View<'a> {
         for pod in self.changes.delete.into_values().take(BURST_REPLICAS) {
             plan.push(
                 Op::delete(pod.as_ref())
+                    .aside()
                     .on_success(normal(&about, "SuccessfulDelete", "Deleted pod: {name}"))
                     .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}")),
             );

@@ -22,19 +22,14 @@ impl<'a> View<'a> {
         (strategy.type_.as_deref() != Some("OnDelete")).then(|| strategy.rolling_update.unwrap_or_default())
     }
 
-    fn desired(&self) -> i32 {
-        let wanted = self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run).count();
-        i32::try_from(wanted).unwrap_or(i32::MAX)
-    }
-
     pub(super) fn max_surge(&self) -> i32 {
         let surge = self.rolling().and_then(|rolling| rolling.max_surge);
-        surge.map_or(0, |value| scaled_value(&value, self.desired(), Round::Up))
+        surge.map_or(0, |value| scaled_value(&value, self.desired, Round::Up))
     }
 
     fn max_unavailable(&self) -> i32 {
         let value = self.rolling().and_then(|rolling| rolling.max_unavailable);
-        let count = value.map_or(1, |value| scaled_value(&value, self.desired(), Round::Up));
+        let count = value.map_or(1, |value| scaled_value(&value, self.desired, Round::Up));
         if count == 0 && self.max_surge() == 0 { 1 } else { count }
     }
 

@@ -133,7 +133,8 @@ impl<'a> Rollout<'a> {
             .pods
             .iter()
             .any(|pod| !pods::is_terminal(pod) && !self.new.as_ref().is_some_and(|new| pod.controlled_by(new.uid())));
-        if !shrunk && !old_pods {
+        // A set may know of pods that are too new to be known here.
+        if !shrunk && !old_pods && self.old.iter().all(sets::is_settled_and_empty) {
             if self.new.is_none() {
                 self.create_new(observed.name_taken);
             } else {

@@ -155,7 +155,7 @@ fn failure_message(name: &str) -> String {
     format!("Failed to create new replica set \"{name}\": {{error}}")
 }
 
-fn is_settled_and_empty(set: &ReplicaSet) -> bool {
+pub(super) fn is_settled_and_empty(set: &ReplicaSet) -> bool {
     let status = set.status.clone().unwrap_or_default();
     status.replicas == 0 && replicas(set) == 0 && set.generation() <= status.observed_generation.unwrap_or_default()
 }

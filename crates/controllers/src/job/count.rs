@@ -47,8 +47,11 @@ impl View<'_> {
             .filter(|pod| pods::is_succeeded(pod) || self.counts_as_failed(pod))
             .cloned()
             .collect();
-        for pod in fresh.into_iter().take(MAX_UNCOUNTED.saturating_sub(noted.len())) {
-            if !pods::is_succeeded(&pod) {
+        for pod in fresh {
+            let is_full = self.uncounted_failed.len() + self.uncounted_succeeded.len() >= MAX_UNCOUNTED;
+            if is_full && !(self.indexed() && pods::is_succeeded(&pod)) {
+                self.has_unnoted |= !self.indexed();
+            } else if !pods::is_succeeded(&pod) {
                 if self.verdict(&pod) != Verdict::Ignore {
                     self.uncounted_failed.insert(pod.uid().to_owned());
                 }
@@ -103,7 +106,7 @@ impl View<'_> {
             let counted = noted.contains(pod.uid()) || by_index || ignored || needless;
             pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };
-        let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| untrack(pod)).collect();
+        let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| untrack(pod).aside()).collect();
         self.plan.ops.extend(ops);
     }
 }

@@ -36,7 +36,7 @@ impl View<'_> {
         let waits_for_end = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
         let occupied = size(active.len()) + if waits_for_end { self.terminating() } else { 0 };
         let missing = usize::try_from(wanted - occupied).unwrap_or_default().min(MAX_CHANGES_PER_SYNC);
-        if missing == 0 {
+        if missing == 0 || self.has_unnoted {
             return;
         }
         if self.spec.backoff_limit_per_index.is_some() {
@@ -59,11 +59,10 @@ impl View<'_> {
     fn start_indexes(&mut self, missing: usize) {
         let latest = self.latest_failures();
         let due = |index: &i32| latest.get(index).map(|failed| self.may_follow(failed)).filter(|at| *at > self.now);
-        let free: Vec<i32> = self.free_indexes().collect();
-        let (waiting, ready): (Vec<i32>, Vec<i32>) = free.into_iter().partition(|index| due(index).is_some());
-        let next = waiting.iter().filter_map(due).min();
-        let ops: Vec<Op> = ready
-            .into_iter()
+        let next = latest.keys().filter_map(due).min();
+        let ops: Vec<Op> = self
+            .free_indexes()
+            .filter(|index| due(index).is_none())
             .take(missing)
             .map(|index| self.creation(Some(index), latest.get(&index).map(|pod| pod.as_ref())))
             .collect();

@@ -51,6 +51,8 @@ struct View<'a> {
     succeeded_indexes: BTreeSet<i32>,
     /// Indexes that are not tried again; empty unless each has a limit of its own.
     failed_indexes: BTreeSet<i32>,
+    /// More pods have ended than the status takes at once: what is left to do is not known yet.
+    has_unnoted: bool,
     backoff_until: Option<jiff::Timestamp>,
     now: jiff::Timestamp,
     plan: Plan,
@@ -124,6 +126,7 @@ impl<'a> View<'a> {
             uncounted_failed: uncounted.failed.into_iter().flatten().collect(),
             succeeded_indexes,
             failed_indexes,
+            has_unnoted: false,
             backoff_until: None,
             status,
             now,

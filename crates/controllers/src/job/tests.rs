@@ -192,3 +192,17 @@ fn a_pod_is_released_when_its_very_job_has_gone() {
     assert!(!is_released(Some("u"), live()));
     assert!(is_released(Some("u"), None) && is_released(Some("earlier"), live()) && is_released(None, live()));
 }
+
+#[test]
+fn more_successes_than_one_status_takes_are_not_run_again() {
+    let pods = Vec::from_iter((0..600).map(|n| pod(&n.to_string(), "Succeeded", true)));
+    assert!(
+        !run(&job(json!({"completions": 600, "parallelism": 600}), json!({})), &pods).ops.iter().any(Op::is_create)
+    );
+}
+
+#[test]
+fn not_all_indexes_are_looked_at() {
+    let vast = json!({"completionMode": "Indexed", "completions": i32::MAX, "backoffLimitPerIndex": 1});
+    check(vast, &[], &["create pods/j-0-", "create pods/j-1-"]);
+}

@@ -22,6 +22,9 @@ mod retention;
 mod tests;
 mod update;
 
+/// Of one plan; the next goes on.
+const MAX_WRITES: usize = 500;
+
 pub struct Observed<'a> {
     pub set: &'a StatefulSet,
     /// Pods it owns and pods of its namespace nobody owns.
@@ -55,9 +58,9 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     plan.ops.extend(history.ops);
     let collisions = set.status.as_ref().and_then(|status| status.collision_count);
     let Some(ensured) = revision::ensure(set, &spec.template, &history.mine, collisions, observed.name_taken) else {
-        return raise_collision_count(set, plan);
+        return if set.deleting() { plan } else { raise_collision_count(set, plan) };
     };
-    plan.ops.extend(ensured.op);
+    plan.ops.extend(ensured.op.filter(|_| !set.deleting()));
     let update = ensured.revision;
     let claimed = claim_members(set, spec, observed.pods, &mut plan);
     let view = View::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
@@ -181,7 +184,7 @@ impl<'a> View<'a> {
                     Health::Available => true,
                 },
             };
-            if !settled && self.ordered() {
+            if !settled && (self.ordered() || plan.ops.len() >= MAX_WRITES) {
                 return false;
             }
         }

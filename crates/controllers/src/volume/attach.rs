@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::meta::{Meta, after_seconds};
-use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
+use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
 /// A kubelet that leaves attaching to this controller says so.
@@ -99,7 +99,7 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
     let is_stray = |name: &str| strays.iter().any(|stray| attaches(stray, name));
     wanted.retain(|of| !of.name.starts_with(CSI) || (is_stray(&of.name) && is_in_use(node, &of.name)));
     let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, &needed, cluster));
-    plan.ops.extend(idle.map(|stray| Op::delete(&***stray)));
+    plan.ops.extend(idle.map(|stray| Op::delete(&***stray).guarded(Guard::unchanged(node))));
     let mut wanted: BTreeMap<String, &str> =
         wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
     for attachment in
@@ -164,11 +164,10 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
         let since = unneeded.get(attachment.name()).copied().unwrap_or(now);
         waiting.insert(attachment.name().to_owned(), since);
         // A Node may be deleted while its kubelet runs on.
-        match cluster
-            .node(&attachment.spec.node_name)
-            .map_or(Some(after_seconds(since, UNMOUNT_SECONDS)), |node| detached_at(&node, &name, since, now))
-        {
-            Some(at) if at <= now => plan.push(Op::delete(&**attachment)),
+        let node = cluster.node(&attachment.spec.node_name);
+        let as_seen = node.as_deref().map_or_else(|| Guard::no::<Node>(&attachment.spec.node_name), Guard::unchanged);
+        match node.map_or(Some(after_seconds(since, UNMOUNT_SECONDS)), |node| detached_at(&node, &name, since, now)) {
+            Some(at) if at <= now => plan.push(Op::delete(&**attachment).guarded(as_seen)),
             Some(at) => plan.requeue_at(at, now),
             None => {}
         }

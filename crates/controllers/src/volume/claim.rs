@@ -7,14 +7,15 @@ use api::volumes::{
     BOUND, DEFAULT_MARKS, NO_PROVISIONER, OLD_CLASS, SELECTED_NODE, candidates, claim_ref, class_of, is_promised,
     misfit, selected_node, volume_name,
 };
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 
 use super::{BY_CONTROLLER, provision};
 use crate::meta::Meta;
 use crate::metrics::LATE_CLASSES;
 use crate::node_match::reaches;
-use crate::plan::{Op, Plan, normal, reference, warning};
+use crate::plan::{Event, Guard, Op, Plan, normal, reference, warning};
+use crate::pods;
 
 pub struct Observed<'a> {
     pub volumes: &'a [Arc<PersistentVolume>],
@@ -24,6 +25,8 @@ pub struct Observed<'a> {
     pub classes: &'a [Arc<StorageClass>],
     /// The one that was selected for its first pod, if it is there.
     pub node: Option<&'a Node>,
+    /// The pods that name the claim.
+    pub users: &'a [Arc<Pod>],
 }
 
 pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
@@ -51,8 +54,10 @@ fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
         Some(_) => ("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly"),
     };
     if phase(claim) != "Lost" {
-        set_phase(claim, "Lost", plan);
-        plan.events.push(warning(&reference(claim), lost.0, lost.1));
+        // The volume may be too new to be known here.
+        let absent = Some(volume_name(claim)).filter(|name| !name.is_empty()).map(Guard::no::<PersistentVolume>);
+        let guard = volume.map(|volume| Guard::unchanged(&**volume)).or(absent);
+        plan.push(Op { guard, ..unbound(claim, "Lost") }.on_success(warning(&reference(claim), lost.0, lost.1)));
     }
 }
 
@@ -106,10 +111,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
             let message = format!("storageclass.storage.k8s.io {class:?} not found");
             plan.events.push(warning(&about, "ProvisioningFailed", message));
         }
-        (Some(_), None) if waits => {
-            let message = "waiting for first consumer to be created before binding";
-            plan.events.push(normal(&about, "WaitForFirstConsumer", message));
-        }
+        (Some(_), None) if waits => plan.events.push(awaited(claim, observed.users)),
         // The scheduler has to choose again.
         (Some(_), Some(_)) if made_by_hand || observed.node.is_none() => {
             let mut free = claim.clone();
@@ -122,6 +124,18 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
         }
         (Some(class), selected) => provision::plan(claim, class, selected, plan),
     }
+}
+
+fn awaited(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Event {
+    let waiting = users.iter().filter(|pod| pods::node_name(pod).is_empty() && !pods::is_terminal(pod));
+    let mut names = Vec::from_iter(waiting.map(|pod| pod.name()));
+    names.sort_unstable();
+    let (reason, message) = match names[..] {
+        [] => ("WaitForFirstConsumer", "waiting for first consumer to be created before binding".to_owned()),
+        [one] => ("WaitForPodScheduled", format!("waiting for pod {one} to be scheduled")),
+        _ => ("WaitForPodScheduled", format!("waiting for pods {} to be scheduled", names.join(","))),
+    };
+    normal(&reference(claim), reason, message)
 }
 
 /// For a claim that was made before there was a default (KEP-3333). Of several the newest counts, as at admission.
@@ -176,11 +190,15 @@ fn phase(claim: &PersistentVolumeClaim) -> &str {
 
 fn set_phase(claim: &PersistentVolumeClaim, wanted: &str, plan: &mut Plan) {
     if phase(claim) != wanted {
-        let mut shown = claim.clone();
-        let status = shown.status.get_or_insert_default();
-        (status.phase, status.access_modes, status.capacity) = (Some(wanted.to_owned()), None, None);
-        plan.push(Op::update_status(&shown));
+        plan.push(unbound(claim, wanted));
     }
+}
+
+fn unbound(claim: &PersistentVolumeClaim, phase: &str) -> Op {
+    let mut shown = claim.clone();
+    let status = shown.status.get_or_insert_default();
+    (status.phase, status.access_modes, status.capacity) = (Some(phase.to_owned()), None, None);
+    Op::update_status(&shown)
 }
 
 #[cfg(test)]
@@ -205,7 +223,7 @@ mod tests {
     }
 
     fn check(claim: &PersistentVolumeClaim, volumes: &[Arc<PersistentVolume>], ops: &[&str], events: &[&str]) {
-        let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None });
+        let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None, users: &[] });
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), ops);
         let said: Vec<String> =
             said(&plan).iter().map(|e| e.split(':').next().unwrap_or_default().to_owned()).collect();
@@ -241,7 +259,8 @@ mod tests {
             let node: Node = object(json!({"metadata": {"name": "here"}}));
             let claim = claim(json!({"annotations": selected}), Value::Null, "Pending");
             let volumes = [Arc::new(far.clone())];
-            let observed = Observed { volumes: &volumes, class: Some(&class), classes: &[], node: Some(&node) };
+            let observed =
+                Observed { volumes: &volumes, class: Some(&class), classes: &[], node: Some(&node), users: &[] };
             assert_eq!(plan(&claim, &observed).ops.iter().map(line).collect::<Vec<_>>(), expected, "{claim:?}");
         };
         let here = || json!({SELECTED_NODE: "here"});
@@ -271,7 +290,9 @@ mod tests {
         for (named, writes) in [(Value::Null, 1), (json!(""), 0)] {
             let claim = object(json!({"spec": {"storageClassName": named}, "status": {"phase": "Pending"}}));
             assert_eq!(
-                plan(&claim, &Observed { volumes: &[], class: None, classes: &classes, node: None }).ops.len(),
+                plan(&claim, &Observed { volumes: &[], class: None, classes: &classes, node: None, users: &[] })
+                    .ops
+                    .len(),
                 writes
             );
         }

@@ -60,7 +60,7 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
     match (policy(volume), volume.annotation(PROVISIONED_BY)) {
         _ if volume.deleting() => {}
         // Its data are removed by the node that has them; others take care of the volumes that they made.
-        ("Delete", Some(LOCAL)) => plan.push(Op { guard, ..Op::delete(volume) }),
+        ("Delete", Some(LOCAL)) => plan.push(Op { guard, ..Op::delete_unchanged(volume) }),
         ("Delete", None) if !has_driver => {
             let name = volume.name();
             let why =

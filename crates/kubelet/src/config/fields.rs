@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{API_VERSION, KIND, parse_duration};
 use crate::cgroups::Driver;
+use crate::images::pulls::Verification;
 
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -90,6 +91,8 @@ pub struct KubeletConfiguration {
     pub serialize_image_pulls: Option<bool>,
     pub max_parallel_image_pulls: Option<u16>,
     pub image_service_endpoint: String,
+    pub image_pull_credentials_verification_policy: Verification,
+    pub preloaded_images_verification_allowlist: Vec<String>,
     pub rotate_certificates: bool,
     pub tls_min_version: String,
     pub tls_cipher_suites: Vec<String>,
@@ -271,6 +274,8 @@ impl Default for KubeletConfiguration {
             container_log_links_dir: "/var/log/containers".into(),
             serialize_image_pulls: None,
             max_parallel_image_pulls: None,
+            image_pull_credentials_verification_policy: Verification::NeverVerifyPreloadedImages,
+            preloaded_images_verification_allowlist: Vec::new(),
             image_service_endpoint: String::new(),
             rotate_certificates: false,
             tls_min_version: String::new(),

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use serde_json::Value;
 
 /// Periods of polls, limits of rates, profiles, and the cgroups of daemons, which are systemd's business.
-const IDLE: [&str; 33] = [
+const IDLE: [&str; 35] = [
     "configMapAndSecretChangeDetectionStrategy",
     "containerLogMaxWorkers",
     "contentType",
@@ -31,8 +31,10 @@ const IDLE: [&str; 33] = [
     "makeIPTablesUtilChains",
     "maxOpenFiles",
     "memoryThrottlingFactor",
+    "podInfraContainerImage",
     "registryBurst",
     "registryPullQPS",
+    "runtimeCgroups",
     "runtimeRequestTimeout",
     "streamingConnectionIdleTimeout",
     "syncFrequency",
@@ -42,9 +44,8 @@ const IDLE: [&str; 33] = [
 ];
 
 /// They go with something that is refused or not there.
-const DEPENDENT: [&str; 8] = [
+const DEPENDENT: [&str; 7] = [
     "podCIDR",
-    "preloadedImagesVerificationAllowlist",
     "showHiddenMetricsForVersion",
     "staticPodURLHeader",
     "topologyManagerPolicyOptions",
@@ -54,13 +55,12 @@ const DEPENDENT: [&str; 8] = [
 ];
 
 /// With the one value that each may have, in JSON.
-const SETTLED: [(&str, &str); 15] = [
+const SETTLED: [(&str, &str); 14] = [
     ("cpuCFSQuotaPeriod", r#""100ms""#),
     ("cpuManagerPolicyOptions", "{}"),
     ("enableControllerAttachDetach", "true"),
     ("enableServer", "true"),
     ("enforceNodeAllocatable", r#"["pods"]"#),
-    ("imagePullCredentialsVerificationPolicy", r#""NeverVerify""#),
     ("memoryManagerPolicy", r#""None""#),
     ("memorySwap", r#"{"swapBehavior":"NoSwap"}"#),
     ("qosReserved", "{}"),

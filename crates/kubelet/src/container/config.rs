@@ -34,8 +34,8 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
     let Wanted { pod, container, .. } = *wanted;
     security::check_non_root(pod, container, wanted.image)?;
     let environment = environment(ctx, wanted).await?;
-    let expand = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| environment.expand(text)).collect();
-    let (command, args) = (expand(&container.command), expand(&container.args));
+    let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
+    let (command, args) = (expand(&container.command)?, expand(&container.args)?);
     let mounts = mounts(ctx, wanted, &environment).await?;
     let huge = resources::huge_page_limits(pod, container, &ctx.machine.capacity);
     let mut config = ContainerConfig {

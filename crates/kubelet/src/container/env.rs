@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
-use podsync::expand::expand;
+use podsync::expand::{check_size, expand};
 
 use crate::container::downward::{self, Facts};
 use crate::objects::Objects;
@@ -16,16 +16,20 @@ use crate::volumes::Volumes;
 pub struct Environment {
     names: Vec<String>,
     values: BTreeMap<String, Vec<u8>>,
+    /// Of all that was ever set.
+    bytes: usize,
 }
 
 impl Environment {
     pub fn set(&mut self, name: &str, value: impl Into<Vec<u8>>) {
-        if self.values.insert(name.to_owned(), value.into()).is_none() {
+        let value = value.into();
+        self.bytes += name.len() + value.len();
+        if self.values.insert(name.to_owned(), value).is_none() {
             self.names.push(name.to_owned());
         }
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    pub fn text(&self, name: &str) -> Option<String> {
         self.values.get(name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 
@@ -76,6 +80,7 @@ pub async fn build(
         if let Some(value) = value {
             known.set(&var.name, value.clone());
             env.set(&var.name, value);
+            check_size(env.bytes)?;
         }
     }
     for (name, value) in services {
@@ -90,10 +95,14 @@ async fn env_from(pod: &Pod, container: &Container, objects: &Objects, env: &mut
     let namespace = podsync::pod::namespace(pod);
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
+        let mut set = |key: &str, value: &[u8]| {
+            env.set(&format!("{prefix}{key}"), value);
+            check_size(env.bytes)
+        };
         if let Some(wanted) = &source.config_map_ref {
             let found = objects.config_map(namespace, &wanted.name).await.map_err(|e| e.to_string())?;
             match found {
-                Some(map) => map.data.iter().flatten().for_each(|(k, v)| env.set(&format!("{prefix}{k}"), v.clone())),
+                Some(map) => map.data.iter().flatten().try_for_each(|(key, value)| set(key, value.as_bytes()))?,
                 None if wanted.optional == Some(true) => {}
                 None => return Err(format!("configmap {:?} not found", wanted.name)),
             }
@@ -102,7 +111,7 @@ async fn env_from(pod: &Pod, container: &Container, objects: &Objects, env: &mut
             let found = objects.secret(namespace, &wanted.name).await.map_err(|e| e.to_string())?;
             match found {
                 Some(secret) => {
-                    secret.data.iter().flatten().for_each(|(k, v)| env.set(&format!("{prefix}{k}"), v.0.clone()));
+                    secret.data.iter().flatten().try_for_each(|(key, value)| set(key, &value.0))?;
                 }
                 None if wanted.optional == Some(true) => {}
                 None => return Err(format!("secret {:?} not found", wanted.name)),

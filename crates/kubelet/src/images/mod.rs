@@ -2,17 +2,21 @@
 
 mod keyring;
 pub mod providers;
+pub mod pulls;
 
 use std::path::PathBuf;
 use std::time::Instant;
 
 use client::recorder::Type;
-use cri::v1::{AuthConfig, ImageSpec, ImageStatusRequest, PodSandboxConfig, PullImageRequest};
+use cri::v1::{
+    AuthConfig, Image, ImageSpec, ImageStatusRequest, ListImagesRequest, PodSandboxConfig, PullImageRequest,
+};
 use k8s_openapi::api::core::v1::Pod;
 use podsync::duration::go;
 use podsync::{Reason, image_name};
 use tokio::sync::Semaphore;
 
+use self::pulls::{ANYBODY, Pulls};
 use crate::config::Settings;
 use crate::events::Events;
 use crate::objects::Objects;
@@ -24,7 +28,11 @@ pub struct Images {
     slots: Semaphore,
     root_dir: PathBuf,
     providers: Vec<providers::Provider>,
+    pub pulls: Pulls,
 }
+
+/// One way to ask a registry, and what it proves if that answers.
+type Attempt = (Option<AuthConfig>, Vec<String>);
 
 /// `nginx` is `docker.io/library/nginx:latest` to the runtime; only an explicit tag or digest
 /// changes the default pull policy.
@@ -56,10 +64,30 @@ pub struct Present {
     pub username: String,
 }
 
+impl From<Image> for Present {
+    fn from(found: Image) -> Self {
+        Self { image_ref: found.id, uid: found.uid.map(|uid| uid.value), username: found.username }
+    }
+}
+
 impl Images {
     pub fn new(cri: cri::Client, events: Events, objects: Objects, settings: &Settings) -> Images {
         let (root_dir, providers) = (settings.root_dir.clone(), settings.credential_providers.clone());
-        Images { cri, events, objects, slots: Semaphore::new(settings.config.pulls_at_once()), root_dir, providers }
+        let pulls = Pulls {
+            dir: root_dir.join("image_manager"),
+            policy: settings.config.image_pull_credentials_verification_policy,
+            allowlist: settings.config.preloaded_images_verification_allowlist.clone(),
+            writing: Default::default(),
+        };
+        Images {
+            pulls,
+            cri,
+            events,
+            objects,
+            slots: Semaphore::new(settings.config.pulls_at_once()),
+            root_dir,
+            providers,
+        }
     }
 
     pub async fn ensure(&self, wanted: &Wanted<'_>, sandbox: &PodSandboxConfig) -> Result<Present, Reason> {
@@ -75,7 +103,7 @@ impl Images {
                 format!("Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {why}");
             return Err(fail("InspectFailed", &message, Reason::new("InvalidImageName", message.clone())));
         }
-        let present = self.status(image).await.map_err(|error| {
+        let present = self.accessible(wanted).await.map_err(|error| {
             let message = format!("Failed to inspect image {image:?}: {error}");
             fail("InspectFailed", &message, Reason::new("ImageInspectError", message.clone()))
         })?;
@@ -86,24 +114,28 @@ impl Images {
                 Err(fail("ErrImageNeverPull", &message, Reason::new("ErrImageNeverPull", message.clone())))
             }
             ("Never" | "IfNotPresent", Some(present)) => {
-                let message = format!("Container image {image:?} already present on machine");
+                let message =
+                    format!("Container image {image:?} already present on machine and can be accessed by the pod");
                 self.tell(wanted, Type::Normal, "Pulled", &message);
-                Ok(present)
+                Ok(present.into())
             }
-            _ => self.pull(wanted, sandbox).await.map_err(|reason| {
+            _ => Box::pin(self.pull(wanted, sandbox)).await.map_err(|reason| {
                 fail("Failed", &format!("Failed to pull image {image:?}: {}", reason.message), reason)
             }),
         }
     }
 
-    async fn status(&self, image: &str) -> cri::Result<Option<Present>> {
+    async fn status(&self, image: &str) -> cri::Result<Option<Image>> {
         let spec = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
-        let answer = self.cri.image_status(ImageStatusRequest { image: Some(spec), verbose: false }).await?;
-        Ok(answer.image.map(|found| Present {
-            image_ref: found.id,
-            uid: found.uid.map(|uid| uid.value),
-            username: found.username,
-        }))
+        Ok(self.cri.image_status(ImageStatusRequest { image: Some(spec), verbose: false }).await?.image)
+    }
+
+    /// If it is there, and the pod may have it without asking its registry.
+    async fn accessible(&self, wanted: &Wanted<'_>) -> cri::Result<Option<Image>> {
+        let Some(found) = self.status(wanted.image).await? else { return Ok(None) };
+        let Some(demanded) = self.pulls.demanded(wanted.image, &found) else { return Ok(Some(found)) };
+        let own = Box::pin(self.of_secrets(wanted.pod, wanted.image)).await;
+        Ok(own.iter().flat_map(|(_, proofs)| proofs).any(|proof| demanded.contains(proof)).then_some(found))
     }
 
     fn tell(&self, wanted: &Wanted<'_>, kind: Type, reason: &str, message: &str) {
@@ -120,40 +152,53 @@ impl Images {
         let _slot = self.slots.acquire().await.map_err(|e| error(e.to_string()))?;
         self.tell(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
         let pulling = Instant::now();
-        self.pull_with_any(wanted.pod, image, sandbox).await.map_err(error)?;
-        let present = self.status(image).await.map_err(|e| error(e.to_string()))?;
-        let present = present.ok_or_else(|| error("the runtime does not know the image it just pulled".into()))?;
+        let present = self.pull_on_record(wanted.pod, image, sandbox).await.map_err(error)?;
         let rounded = |since: Instant| {
             go(std::time::Duration::from_millis(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)))
         };
-        let size = self.size(image).await;
+        let size = present.size;
         let message = format!(
             "Successfully pulled image {image:?} in {} ({} including waiting). Image size: {size} bytes.",
             rounded(pulling),
             rounded(waiting)
         );
         self.tell(wanted, Type::Normal, "Pulled", &message);
-        Ok(present)
+        Ok(present.into())
     }
 
-    async fn size(&self, image: &str) -> u64 {
-        let spec = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
-        let answer = self.cri.image_status(ImageStatusRequest { image: Some(spec), verbose: false }).await;
-        answer.ok().and_then(|a| a.image).map_or(0, |found| found.size)
+    async fn pull_on_record(&self, pod: &Pod, image: &str, sandbox: &PodSandboxConfig) -> Result<Image, String> {
+        let before = self.cri.list_images(ListImagesRequest::default()).await.map_err(|e| e.to_string())?.images;
+        let own = self.of_secrets(pod, image).await;
+        // What comes without them is everybody's, as what is preloaded.
+        let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
+        let proofs = self.pull_with_any(own, image, sandbox).await;
+        let found = self.status(image).await.map_err(|e| e.to_string())?;
+        // A preloaded image stays everybody's: its pods may have no registry to ask.
+        let was_free =
+            |found: &Image| before.iter().any(|one| one.id == found.id) && self.pulls.demanded(image, found).is_none();
+        if let (Some(found), Ok(proofs)) = (found.as_ref().filter(|found| !was_free(found)), &proofs) {
+            self.pulls.grant(image, &found.id, proofs)?;
+        }
+        pull.map_or(Ok(()), |pull| self.pulls.end(&pull)).and(proofs)?;
+        found.ok_or_else(|| "the runtime does not know the image it just pulled".into())
     }
 
-    /// Each matching credential in turn, or none at all.
-    async fn pull_with_any(&self, pod: &Pod, image: &str, sandbox: &PodSandboxConfig) -> Result<(), String> {
-        let credentials = self.credentials(pod, image).await;
-        let attempts: Vec<Option<AuthConfig>> =
-            if credentials.is_empty() { vec![None] } else { credentials.into_iter().map(Some).collect() };
+    /// Each matching credential in turn, or none at all. Returns what the one that worked proves.
+    async fn pull_with_any(
+        &self,
+        mut attempts: Vec<Attempt>,
+        image: &str,
+        sandbox: &PodSandboxConfig,
+    ) -> Result<Vec<String>, String> {
+        attempts.extend(self.of_node(image).await.into_iter().map(|auth| (Some(auth), vec![ANYBODY.into()])));
+        attempts.extend(attempts.is_empty().then(|| (None, vec![ANYBODY.into()])));
         let mut last = String::new();
-        for auth in attempts {
+        for (auth, proofs) in attempts {
             let spec =
                 ImageSpec { image: image.to_owned(), user_specified_image: image.to_owned(), ..ImageSpec::default() };
             let request = PullImageRequest { image: Some(spec), auth, sandbox_config: Some(sandbox.clone()) };
             match self.cri.pull_image(request).await {
-                Ok(_) => return Ok(()),
+                Ok(_) => return Ok(proofs),
                 Err(error) => last = error.to_string().replace("rpc error: code = Unknown desc = ", ""),
             }
         }
@@ -161,12 +206,16 @@ impl Images {
     }
 
     /// A missing pull secret is no error: the image may be public.
-    async fn credentials(&self, pod: &Pod, image: &str) -> Vec<AuthConfig> {
+    async fn of_secrets(&self, pod: &Pod, image: &str) -> Vec<Attempt> {
         let references = pod.spec.as_ref().and_then(|s| s.image_pull_secrets.as_deref()).unwrap_or_default();
         let mut found = Vec::new();
         for reference in references.iter().filter(|reference| !reference.name.is_empty()) {
             match self.objects.secret(podsync::pod::namespace(pod), &reference.name).await {
-                Ok(Some(secret)) => found.extend(keyring::matching(&keyring::of_secret(&secret), image)),
+                Ok(Some(secret)) => {
+                    let uid = secret.metadata.uid.as_deref().unwrap_or_default();
+                    let logins = keyring::matching(&keyring::of_secret(&secret), image);
+                    found.extend(logins.iter().map(|auth| (Some(auth.clone()), pulls::proofs(uid, auth))));
+                }
                 Ok(None) => {
                     let message = format!(
                         "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
@@ -177,7 +226,11 @@ impl Images {
                 Err(error) => tracing::warn!(%error, secret = reference.name, "cannot read an image pull secret"),
             }
         }
-        found.extend(keyring::matching(&keyring::of_node(&self.root_dir), image));
+        found
+    }
+
+    async fn of_node(&self, image: &str) -> Vec<AuthConfig> {
+        let mut found = keyring::matching(&keyring::of_node(&self.root_dir), image);
         for provider in &self.providers {
             found.extend(Box::pin(provider.credentials(image)).await);
         }

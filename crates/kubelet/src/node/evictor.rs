@@ -34,15 +34,21 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
             if !pods.sources_are_ready() {
                 continue;
             }
-            if ctx.settings.config.local_storage_capacity_isolation {
-                hold_to_limits(&ctx, &pods).await;
-            }
             if let (_, Some(crossed)) = pressure::look(&ctx).await {
                 relieve(&ctx, &pods, crossed).await;
             }
         }
     };
-    tokio::select! { () = token.cancelled() => {}, () = work => {} }
+    // Apart, for a pod decides how long it takes to count its files.
+    let limits = async {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if pods.sources_are_ready() && ctx.settings.config.local_storage_capacity_isolation {
+                hold_to_limits(&ctx, &pods).await;
+            }
+        }
+    };
+    tokio::select! { () = token.cancelled() => {}, () = work => {}, () = limits => {} }
 }
 
 /// Pods that wrote more to the node's disk than they may, whether it is full or not.

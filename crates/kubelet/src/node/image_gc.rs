@@ -63,6 +63,7 @@ pub async fn collect(ctx: &Context, pods: &Pods, wanted: u64) -> u64 {
         match ctx.cri.remove_image(RemoveImageRequest { image: Some(asked) }).await {
             Ok(_) => {
                 tracing::info!(image.id, image.bytes, "removed an image that nobody uses");
+                ctx.images.pulls.forget(&image.id);
                 freed += image.bytes;
             }
             Err(error) => tracing::warn!(%error, image.id, "cannot remove the image"),
@@ -84,6 +85,9 @@ async fn survey(ctx: &Context, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet
     }
     names.extend(containerd::facts(ctx).await?.sandbox_image);
     let listed = ctx.cri.list_images(ListImagesRequest::default()).await?.images;
+    if let Err(error) = ctx.images.pulls.expire(&listed, Timestamp::now()) {
+        tracing::warn!(error, "cannot clear old pulls away");
+    }
     let (mut images, mut in_use) = (Vec::new(), BTreeSet::new());
     for image in listed.into_iter().filter(|image| !image.pinned) {
         let known_as = image.repo_tags.iter().chain(&image.repo_digests).chain([&image.id]);

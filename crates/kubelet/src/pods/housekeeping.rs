@@ -2,7 +2,7 @@
 //!
 //! Nothing is touched before every source has said which pods there are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use cri::v1::{
     ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandboxFilter, RemoveContainerRequest,
@@ -50,8 +50,8 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }
-    let all = pods.all();
-    ctx.objects.retain(|reference| all.iter().any(|entry| references(&entry.desired().pod).contains(reference)));
+    let used: HashSet<_> = pods.all().iter().flat_map(|entry| references(&entry.desired().pod)).collect();
+    ctx.objects.retain(|reference| used.contains(reference));
 }
 
 /// Everything a pod may read: its volumes, environment and pull secrets.

@@ -1,10 +1,13 @@
 //! All pods of this node, and the one place where sources meet workers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use client::Change;
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use podsync::pod as spec;
@@ -14,6 +17,8 @@ use crate::objects::Reference;
 use crate::pods::worker::Worker;
 use crate::pods::{Entry, housekeeping, mirror};
 use crate::volumes;
+
+const AFTER_PANIC: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct Table {
@@ -113,7 +118,16 @@ impl Pods {
             mirror::ensure(ctx, &entry);
         }
         self.table.lock().entries.insert(entry.uid.clone(), entry.clone());
-        tokio::spawn(Worker::new(ctx.clone(), self.clone(), entry).run());
+        tokio::spawn(self.clone().supervise(ctx.clone(), entry));
+    }
+
+    /// After a panic a new worker finds the pod as a new kubelet would. Else the pod could never end.
+    async fn supervise(self: Arc<Self>, ctx: Arc<Context>, entry: Arc<Entry>) {
+        let work = || AssertUnwindSafe(Worker::new(ctx.clone(), self.clone(), entry.clone()).run()).catch_unwind();
+        while work().await.is_err() {
+            tracing::error!(pod = entry.uid, "the pod's worker has panicked, and is replaced");
+            tokio::time::sleep(AFTER_PANIC).await;
+        }
     }
 
     fn apply_mirror(&self, ctx: &Arc<Context>, pod: &Arc<Pod>, deleted: bool) {

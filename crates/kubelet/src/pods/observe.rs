@@ -162,7 +162,7 @@ fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &Container
 
 /// A container can make the file as long as it likes, at no cost.
 fn end_of(path: &Path) -> io::Result<Vec<u8>> {
-    let (mut file, mut end) = (std::fs::File::open(path)?, Vec::new());
+    let (mut file, mut end) = (crate::volumes::sub_path::open_at_once(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
     file.take(MAX_MESSAGE_BYTES).read_to_end(&mut end)?;
     Ok(end)

@@ -34,6 +34,9 @@ pub async fn run(ctx: Arc<Context>, entry: Arc<Entry>, mut states: watch::Receiv
                 Err(error) => {
                     tracing::warn!(%error, pod = entry.uid, "cannot write the pod's status");
                     tokio::time::sleep(pause).await;
+                    if states.has_changed().is_err() {
+                        return;
+                    }
                     pause = (pause * 2).min(RETRY_MOST);
                 }
             }

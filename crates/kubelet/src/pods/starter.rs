@@ -8,6 +8,7 @@ use cri::v1::{
     CreateContainerRequest, PodSandboxConfig, PodSandboxStatusRequest, RunPodSandboxRequest, StartContainerRequest,
 };
 use daemon::CancellationToken;
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use podsync::{Job, Reason, Start, pod as spec};
@@ -19,6 +20,9 @@ use crate::context::Context;
 use crate::images;
 use crate::pods::{hooks, killer};
 use crate::volumes::{self, Volumes};
+
+/// For volumes under way when the pod is to end: time for a driver's call to be answered, but not for a pull that trickles.
+const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
 
 /// News for the worker while the job runs.
 #[derive(Debug)]
@@ -68,7 +72,11 @@ impl Starter {
         let mount = |message: String| ("FailedMount", message);
         let before = config::facts(&self.ctx, &known_ips);
         let earlier = self.volumes.as_ref();
-        let mut volumes = volumes::setup(&self.ctx, &self.pod, &before, earlier).await.map_err(mount)?;
+        let setup = volumes::setup(&self.ctx, &self.pod, &before, earlier);
+        let mut volumes = tokio::select! {
+            volumes = setup => volumes.map_err(mount)?,
+            () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return Ok(()),
+        };
         Box::pin(crate::devices::prepare(&self.ctx, &self.pod)).await?;
         self.ctx.cgroups.create_pod(&self.pod).await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));

@@ -155,7 +155,10 @@ impl Worker {
             () = self.entry.woken() => {}
             () = timer => {}
             Some(note) = self.notes.1.recv() => self.take_note(note),
-            Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => self.take_done(done.ok()),
+            Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => match done {
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                done => self.take_done(done.ok()),
+            },
         }
     }
 

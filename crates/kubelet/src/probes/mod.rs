@@ -173,8 +173,7 @@ impl Task {
             // Only by variables whose values stand in the pod.
             let variables = || self.container.env.iter().flatten();
             let value = |name: &str| Some(variables().rfind(|var| var.name == name)?.value.clone().unwrap_or_default());
-            let command =
-                Vec::from_iter(exec.command.iter().flatten().map(|word| podsync::expand::expand(word, value)));
+            let command = podsync::expand::expand_all(&exec.command, value)?;
             let answer = self.ctx.cri.exec_sync(&self.id, command.clone(), timeout).await;
             return judge_exec(answer, &command, timeout);
         }

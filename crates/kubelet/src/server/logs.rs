@@ -21,8 +21,8 @@ use crate::server::request::{self, Query};
 const READ: usize = 64 << 10;
 /// Chunks waiting for a slow client.
 const CHUNKS: usize = 8;
-/// How soon a follower notices that its container has ended without another line.
-const FOLLOW_CHECK: Duration = Duration::from_secs(1);
+/// How often a follower looks. Not by inotify: all of root on the node has 128 of these.
+const FOLLOW_CHECK: Duration = Duration::from_millis(200);
 /// A line without an end is passed on in pieces of this size.
 const MAX_LINE: usize = 1 << 20;
 
@@ -298,10 +298,7 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
 }
 
 async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
-    let dir = reader.path.parent().unwrap_or(Path::new("/")).to_owned();
     let follow = reader.filter.options.follow;
-    // Set up before the first read, so that nothing written meanwhile goes unnoticed.
-    let mut watch = if follow { daemon::watch_file::Watch::new([dir.as_path()]).ok() } else { None };
     loop {
         match reader.next() {
             Ok(Some(chunk)) => {
@@ -327,14 +324,7 @@ async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>
             }
             return;
         }
-        let changed = async {
-            match &mut watch {
-                Some(watch) => drop(watch.changed().await),
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
-            () = changed => {}
             () = tokio::time::sleep(FOLLOW_CHECK) => {}
             () = chunks.closed() => return,
         }

@@ -1,13 +1,17 @@
 //! How full a file system is, and what a directory takes of it. Both block.
 
-use std::os::unix::fs::MetadataExt;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt as _};
 use std::path::Path;
+use std::rc::Rc;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::plugins::wire::csi::VolumeUsage;
 use crate::plugins::wire::csi::volume_usage::Unit;
+
+const LONG_PATH: usize = 1_024;
 
 /// `FsStats` of the summary API. What is used may be one directory's; the rest is of the whole file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -82,8 +86,12 @@ pub fn below(dir: &Path) -> Used {
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };
     // Not even looked at: its server may be away.
     let mounted = crate::volumes::mounts_below(&dir).unwrap_or_default();
-    let (mut open, mut linked) = (vec![dir], std::collections::HashSet::new());
-    while let Some(dir) = open.pop() {
+    let (mut open, mut linked) = (vec![(dir, None)], std::collections::HashSet::new());
+    while let Some((mut dir, mut anchor)) = open.pop() {
+        // No path reaches further than 4 KiB, but a pod does.
+        if let Some(Ok(opened)) = (dir.as_os_str().len() > LONG_PATH).then(|| open_directory(&dir)) {
+            (dir, anchor) = (format!("/proc/self/fd/{}", opened.as_raw_fd()).into(), Some(Rc::new(opened)));
+        }
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| !mounted.contains(&entry.path())) {
             let Some(found) = entry.metadata().ok().filter(|found| found.dev() == top.dev()) else { continue };
@@ -91,10 +99,14 @@ pub fn below(dir: &Path) -> Used {
                 continue;
             }
             used = Used { bytes: used.bytes + found.blocks() * 512, inodes: used.inodes + 1 };
-            open.extend(found.is_dir().then(|| entry.path()));
+            open.extend(found.is_dir().then(|| (entry.path(), anchor.clone())));
         }
     }
     used
+}
+
+fn open_directory(path: &Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::options().read(true).custom_flags(nix::libc::O_DIRECTORY | nix::libc::O_NOFOLLOW).open(path)
 }
 
 #[cfg(test)]
@@ -112,5 +124,17 @@ mod tests {
         assert!(disk.available_bytes < disk.capacity_bytes, "{disk:?}");
         assert_eq!(below(&dir.path().join("missing")), Used::default());
         assert_eq!(Disk::at(Path::new("/dev/null")), None, "a device has no file system of its own");
+    }
+
+    #[test]
+    fn nothing_hides_behind_a_long_path() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (top, above) = (dir.path().join("top"), dir.path().join("above"));
+        std::fs::write(&top, vec![1; 1 << 20]).expect("writable");
+        for _ in 0..20 {
+            let wrapped = std::fs::create_dir(&above).and_then(|()| std::fs::rename(&top, above.join("d".repeat(255))));
+            wrapped.and_then(|()| std::fs::rename(&above, &top)).expect("writable");
+        }
+        assert!(below(dir.path()).bytes >= 1 << 20);
     }
 }

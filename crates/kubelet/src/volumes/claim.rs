@@ -1,7 +1,8 @@
 //! PersistentVolumeClaims: the directory or device on this node that the claim's volume is, unless a driver has it.
 //!
 //! A link in the pod's directory remembers where that is, for as long as there is the pod. Directories that were made for a
-//! volume are removed when the volume has gone: a note of each is kept in `provisioned/`.
+//! volume are removed when the volume has gone: a note of each is kept in `provisioned/`, and another in `retained/` for as long as
+//! its policy was last seen not to be `Delete`.
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +17,7 @@ use super::plain::{describe, give, host_path};
 use super::{Place, Result, csi, mounts_below, nfs, place};
 use crate::context::Context;
 
+const RETAINED: &str = "retained";
 const NOTES: &str = "provisioned";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const PROVISIONER: &str = "coxswain.io/local";
@@ -118,6 +120,9 @@ fn directory(ctx: &Context, volume: &PersistentVolume, fs_group: Option<i64>) ->
     if fresh {
         note(&ctx.settings.root_dir, volume.metadata.name.as_deref().unwrap_or_default(), &source.path)?;
     }
+    if provisioned {
+        note_policy(&ctx.settings.root_dir, volume)?;
+    }
     let path = host_path(source)?;
     // One without a type need not be there: the runtime would make it.
     if !path.exists() {
@@ -134,31 +139,50 @@ fn note(root: &Path, name: &str, path: &str) -> Result<()> {
     std::fs::create_dir_all(&notes).and_then(|()| std::fs::write(notes.join(name), path)).map_err(describe(&notes))
 }
 
+fn note_policy(root: &Path, volume: &PersistentVolume) -> Result<()> {
+    let mark = root.join(RETAINED).join(volume.metadata.name.as_deref().unwrap_or_default());
+    match volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) {
+        Some("Delete") if mark.exists() => std::fs::remove_dir(&mark).map_err(describe(&mark)),
+        Some("Delete") => Ok(()),
+        _ => std::fs::create_dir_all(&mark).map_err(describe(&mark)),
+    }
+}
+
 /// Removes what was made for volumes that are no more.
 pub async fn sweep(ctx: &Context) {
     let Some(client) = &ctx.api else { return };
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
     for note in std::fs::read_dir(ctx.settings.root_dir.join(NOTES)).into_iter().flatten().flatten() {
         let name = note.file_name().to_string_lossy().into_owned();
-        if !matches!(volumes.get_opt(&name).await, Ok(None)) {
-            continue;
-        }
-        if let Err(error) = remove(&note.path(), &name) {
-            tracing::warn!(%error, volume = name, "cannot remove the data of a volume that is no more");
+        let (root, note) = (ctx.settings.root_dir.clone(), note.path());
+        let is_idle = |path: String| !is_in_use(ctx, path.as_ref());
+        let done = match volumes.get_opt(&name).await {
+            Ok(Some(volume)) => note_policy(&root, &volume),
+            Ok(None) if std::fs::read_to_string(&note).is_ok_and(is_idle) => {
+                let name = name.clone();
+                let removed = tokio::task::spawn_blocking(move || remove(&root, &name)).await;
+                removed.map_err(std::io::Error::other).flatten().map_err(|error| error.to_string())
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = done {
+            tracing::warn!(error, volume = name, "cannot reclaim the volume");
         }
     }
 }
 
 /// Only a directory that is named after its volume, and nothing that is mounted in it.
-fn remove(note: &Path, name: &str) -> std::io::Result<()> {
+fn remove(root: &Path, name: &str) -> std::io::Result<()> {
+    let [note, mark] = &[NOTES, RETAINED].map(|folder| root.join(folder).join(name));
+    if mark.exists() {
+        tracing::warn!(volume = name, path = std::fs::read_to_string(note)?, "it was to be retained: its data stays");
+        return std::fs::remove_file(note).and_then(|()| std::fs::remove_dir(mark));
+    }
     let path = PathBuf::from(std::fs::read_to_string(note)?);
     if path.file_name().is_none_or(|last| last != name) || !mounts_below(&path)?.is_empty() {
         return Err(std::io::Error::other(format!("{} is in use, or not the volume's", path.display())));
     }
-    match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => std::fs::remove_file(note),
-    }
+    super::remove_tree(&path).and_then(|()| std::fs::remove_file(note))
 }
 
 #[cfg(test)]
@@ -172,10 +196,26 @@ mod tests {
             let data = dir.path().join("data/pvc-1");
             std::fs::create_dir_all(&data).expect("writable");
             note(dir.path(), name, &data.display().to_string()).expect("noted");
-            assert_eq!(remove(&dir.path().join(NOTES).join(name), name).is_ok(), expected, "{name}");
+            assert_eq!(remove(dir.path(), name).is_ok(), expected, "{name}");
             assert_eq!(data.exists(), !expected);
         };
         check("pvc-2", false);
         check("pvc-1", true);
+    }
+
+    #[test]
+    fn what_is_retained_outlives_its_volume() {
+        for (policies, stays) in [(["Delete", "Retain"], true), (["Retain", "Delete"], false)] {
+            let root = tempfile::tempdir().expect("a temporary directory");
+            let data = root.path().join("pvc-1");
+            std::fs::create_dir(&data).expect("writable");
+            note(root.path(), "pvc-1", &data.display().to_string()).expect("noted");
+            for policy in policies {
+                let volume = serde_json::json!({"metadata": {"name": "pvc-1"}, "spec": {"persistentVolumeReclaimPolicy": policy}});
+                note_policy(root.path(), &serde_json::from_value(volume).expect("a volume")).expect("noted");
+            }
+            remove(root.path(), "pvc-1").expect("reclaimed");
+            assert_eq!(data.exists(), stays);
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use client::Key;
+use client::recorder::Type;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
 use podsync::pod as spec;
@@ -72,7 +73,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     let dir = ctx.settings.pod_dir(spec::uid(pod));
     std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
-    let used = used(pod);
+    let (used, mut lacking) = (used(pod), None);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
         if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)) {
             volumes.paths.insert(volume.name.clone(), place);
@@ -92,12 +93,20 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
                     volumes.failures.push(message);
                     (place, None)
                 }
-                (Err(message), None) => return Err(message),
+                (Err(message), None) => {
+                    // The caller tells of the last. Drivers and servers may each take minutes to fail.
+                    let is_slow = projection::of(volume).is_none();
+                    lacking.replace(message).inspect(|other| ctx.events.pod(pod, Type::Warning, "FailedMount", other));
+                    if is_slow {
+                        break;
+                    }
+                    continue;
+                }
             };
         volumes.refresh_at = [volumes.refresh_at, refresh_at].into_iter().flatten().min();
         volumes.paths.insert(volume.name.clone(), place);
     }
-    Ok(volumes)
+    lacking.map_or(Ok(volumes), Err)
 }
 
 fn place(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
@@ -238,10 +247,14 @@ fn remove_pod_dir(dir: &Path) -> std::io::Result<()> {
     if !mounts_below(dir)?.is_empty() {
         return Err(std::io::Error::other("something is still mounted there"));
     }
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    remove_tree(dir)
+}
+
+/// For what a pod has written, if it is there. The standard library recurses, and a deep enough tree would end the kubelet.
+fn remove_tree(top: &Path) -> std::io::Result<()> {
+    let ended =
+        std::process::Command::new("rm").args(["-rf", "--"]).arg(top).stderr(std::process::Stdio::null()).status()?;
+    if ended.success() { Ok(()) } else { Err(std::io::Error::other(format!("rm -rf {}: {ended}", top.display()))) }
 }
 
 fn unmount_below(dir: &Path) -> std::io::Result<()> {
@@ -308,5 +321,19 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::os::unix::fs::symlink("/", dir.path().join("root")).expect("a link");
         assert_eq!(plain::is_mount(&dir.path().join("root/proc")), Ok(true));
+    }
+
+    #[test]
+    fn no_tree_is_too_deep() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (top, above) = (dir.path().join("top"), dir.path().join("above"));
+        std::fs::create_dir(&top).expect("writable");
+        for _ in 0..2_000 {
+            let wrapped = std::fs::create_dir(&above).and_then(|()| std::fs::rename(&top, above.join("d")));
+            wrapped.and_then(|()| std::fs::rename(&above, &top)).expect("writable");
+        }
+        let removal = std::thread::Builder::new().stack_size(128 << 10).spawn(move || remove_pod_dir(&top));
+        removal.expect("a thread").join().expect("no panic").expect("removed");
+        assert_eq!(dir.path().read_dir().expect("there").count(), 0);
     }
 }

@@ -15,6 +15,8 @@ use crate::container::downward::{self, Facts};
 use crate::context::Context;
 
 const DEFAULT_MODE: i32 = 0o644;
+/// Of one volume: thousands of items may name the same large key.
+const MAX_BYTES: usize = 64 << 20;
 
 pub struct Projection {
     /// The directory upstream keeps volumes of this kind in.
@@ -64,14 +66,14 @@ pub async fn payload(
     facts: &Facts,
 ) -> Result<Payload> {
     let mut payload = Payload { files: Files::new(), refresh_at: None };
-    let mode = projection.default_mode;
+    let (mode, spent) = (projection.default_mode, &mut Spent(0));
     for source in &projection.sources {
         if let Some(source) = &source.config_map {
-            payload.files.extend(config_map(ctx, pod, source, mode).await?);
+            payload.files.extend(config_map(ctx, pod, source, mode, spent).await?);
         } else if let Some(source) = &source.secret {
-            payload.files.extend(secret(ctx, pod, source, mode).await?);
+            payload.files.extend(secret(ctx, pod, source, mode, spent).await?);
         } else if let Some(source) = &source.downward_api {
-            payload.files.extend(downward_api(pod, source, mode, facts)?);
+            payload.files.extend(downward_api(pod, source, mode, facts, spent)?);
         } else if let Some(source) = &source.service_account_token {
             let refresh_at = token(ctx, pod, volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
@@ -86,52 +88,88 @@ fn file(data: Vec<u8>, mode: i32) -> File {
     File { data, mode: u32::try_from(mode).unwrap_or(0o644) & 0o777, uid: None }
 }
 
-/// All keys, or just the listed ones under their new names. The error is a key that is missing.
-fn select(data: BTreeMap<String, Vec<u8>>, items: Option<&[KeyToPath]>, mode: i32, optional: bool) -> Result<Files> {
+/// The bytes of a volume's files so far.
+struct Spent(usize);
+
+impl Spent {
+    fn file(&mut self, data: &[u8], mode: i32) -> Result<File> {
+        self.0 += data.len();
+        if self.0 > MAX_BYTES {
+            Err(format!("its files are larger than {} MiB", MAX_BYTES >> 20))
+        } else {
+            Ok(file(data.into(), mode))
+        }
+    }
+}
+
+/// All keys, or just the listed ones under their new names. `missing` are the words for a key that is not there, unless it need not be.
+fn select(
+    data: &BTreeMap<&str, &[u8]>,
+    items: Option<&[KeyToPath]>,
+    mode: i32,
+    missing: Option<&str>,
+    spent: &mut Spent,
+) -> Result<Files> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
-        return Ok(data.into_iter().map(|(key, data)| (key, file(data, mode))).collect());
+        return data.iter().map(|(key, data)| Ok(((*key).to_owned(), spent.file(data, mode)?))).collect();
     };
     let mut files = Files::new();
     for item in items {
-        match data.get(&item.key) {
-            Some(data) => drop(files.insert(item.path.clone(), file(data.clone(), item.mode.unwrap_or(mode)))),
-            None if optional => {}
-            None => return Err(item.key.clone()),
+        match (data.get(&*item.key), missing) {
+            (Some(data), _) => drop(files.insert(item.path.clone(), spent.file(data, item.mode.unwrap_or(mode))?)),
+            (None, Some(words)) => return Err(format!("{words}: {}", item.key)),
+            (None, None) => {}
         }
     }
     Ok(files)
 }
 
-async fn config_map(ctx: &Context, pod: &Pod, source: &ConfigMapProjection, mode: i32) -> Result<Files> {
+async fn config_map(
+    ctx: &Context,
+    pod: &Pod,
+    source: &ConfigMapProjection,
+    mode: i32,
+    spent: &mut Spent,
+) -> Result<Files> {
     let found = ctx.objects.config_map(spec::namespace(pod), &source.name).await.map_err(|e| e.to_string())?;
     let optional = source.optional == Some(true);
     let mut data = BTreeMap::new();
-    match found {
+    match &found {
         Some(map) => {
-            data.extend(map.data.iter().flatten().map(|(k, v)| (k.clone(), v.clone().into_bytes())));
-            data.extend(map.binary_data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone())));
+            data.extend(map.data.iter().flatten().map(|(k, v)| (&**k, v.as_bytes())));
+            data.extend(map.binary_data.iter().flatten().map(|(k, v)| (&**k, &v.0[..])));
         }
         None if optional => {}
         None => return Err(format!("configmap {:?} not found", source.name)),
     }
-    select(data, source.items.as_deref(), mode, optional)
-        .map_err(|key| format!("configmap references non-existent config key: {key}"))
+    select(
+        &data,
+        source.items.as_deref(),
+        mode,
+        (!optional).then_some("configmap references non-existent config key"),
+        spent,
+    )
 }
 
-async fn secret(ctx: &Context, pod: &Pod, source: &SecretProjection, mode: i32) -> Result<Files> {
+async fn secret(ctx: &Context, pod: &Pod, source: &SecretProjection, mode: i32, spent: &mut Spent) -> Result<Files> {
     let found = ctx.objects.secret(spec::namespace(pod), &source.name).await.map_err(|e| e.to_string())?;
     let optional = source.optional == Some(true);
     let mut data = BTreeMap::new();
-    match found {
-        Some(secret) => data.extend(secret.data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone()))),
+    match &found {
+        Some(secret) => data.extend(secret.data.iter().flatten().map(|(k, v)| (&**k, &v.0[..]))),
         None if optional => {}
         None => return Err(format!("secret {:?} not found", source.name)),
     }
-    select(data, source.items.as_deref(), mode, optional)
-        .map_err(|key| format!("references non-existent secret key: {key}"))
+    select(&data, source.items.as_deref(), mode, (!optional).then_some("references non-existent secret key"), spent)
 }
 
-fn downward_api(pod: &Pod, source: &DownwardAPIProjection, mode: i32, facts: &Facts) -> Result<Files> {
+fn downward_api(
+    pod: &Pod,
+    source: &DownwardAPIProjection,
+    mode: i32,
+    facts: &Facts,
+    spent: &mut Spent,
+) -> Result<Files> {
     let mut files = Files::new();
     for item in source.items.iter().flatten() {
         let text = match (&item.field_ref, &item.resource_field_ref) {
@@ -139,7 +177,7 @@ fn downward_api(pod: &Pod, source: &DownwardAPIProjection, mode: i32, facts: &Fa
             (None, Some(resource)) => downward::resource(pod, "", resource, facts)?,
             (None, None) => continue,
         };
-        files.insert(item.path.clone(), file(text.into_bytes(), item.mode.unwrap_or(mode)));
+        files.insert(item.path.clone(), spent.file(text.as_bytes(), item.mode.unwrap_or(mode))?);
     }
     Ok(files)
 }

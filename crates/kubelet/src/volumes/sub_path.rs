@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
@@ -61,6 +61,11 @@ fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     openat2(root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))
 }
 
+/// For a file of a container's, which may have taken a lease on it: then an open waits for 45 s.
+pub fn open_at_once(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)
+}
+
 /// The beginning of a plain file in a volume; a pipe would hold its reader for ever.
 pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
     let found = beneath(&File::open(volume)?.into(), Path::new(sub))?;
@@ -68,7 +73,7 @@ pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
     if !std::fs::metadata(&path)?.is_file() {
         return Err(io::Error::other("it is no plain file"));
     }
-    File::open(path)?.take(limit).read_to_end(&mut read)?;
+    open_at_once(path.as_ref())?.take(limit).read_to_end(&mut read)?;
     Ok(read)
 }
 

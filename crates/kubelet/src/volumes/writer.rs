@@ -32,7 +32,8 @@ pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<boo
     std::fs::create_dir_all(dir)?;
     let current = std::fs::read_link(dir.join(DATA)).ok();
     if current.as_ref().is_some_and(|name| is_same(&dir.join(name), files)) {
-        return Ok(false);
+        // A kubelet may have ended before this.
+        return link_tops(dir, files).map(|()| false);
     }
     let fresh = fresh_dir(dir)?;
     let gid = fs_group.and_then(|gid| u32::try_from(gid).ok());
@@ -42,7 +43,7 @@ pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<boo
     }
     give(dir, gid)?;
     give(&dir.join(&fresh), gid)?;
-    fill(&dir.join(&fresh), files, gid)?;
+    fill(&dir.join(&fresh), files, gid).inspect_err(|_| drop(std::fs::remove_dir_all(dir.join(&fresh))))?;
     let _ = std::fs::remove_file(dir.join(DATA_NEW));
     symlink(&fresh, dir.join(DATA_NEW))?;
     std::fs::rename(dir.join(DATA_NEW), dir.join(DATA))?;

@@ -114,7 +114,10 @@ spec:
     let started = eventually("a Started event", || async { event(api, "web-test-node", "Started") }).await;
     assert_eq!(started, "Started container c");
     let present = event(api, "web-test-node", "Pulled").expect("told before it was created");
-    assert_eq!(present, "Container image \"docker.io/library/tool:1\" already present on machine");
+    assert_eq!(
+        present,
+        "Container image \"docker.io/library/tool:1\" already present on machine and can be accessed by the pod"
+    );
     let (status, summary) = admin.get("/stats/summary").await;
     assert!(status == 200 && summary.contains("web-test-node"), "{summary}");
 }

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::pods::{self, Member, Pods};
 use super::rule::{self, Rule};
+
+/// Rules and selectors of one namespace in one direction. The kernel's time is quadratic in them, and all namespaces share a table.
+const MAX_WEIGHT: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
@@ -74,6 +77,7 @@ fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool {
 fn filter(direction: Direction, specs: &[Spec<'_>], local: &[&Member<'_>], pods: &Pods<'_>) -> Filter {
     let subject = |m: &&Member<'_>| Subject { name: key(&m.pod.metadata), ips: m.ips.clone(), policies: Vec::new() };
     let mut filter = Filter { pods: local.iter().map(subject).collect(), policies: Vec::new() };
+    let mut spent = BTreeMap::new();
     for (metadata, spec) in specs {
         let mut selected = Vec::new();
         for (member, subject) in local.iter().zip(&mut filter.pods) {
@@ -83,7 +87,17 @@ fn filter(direction: Direction, specs: &[Spec<'_>], local: &[&Member<'_>], pods:
             }
         }
         if !selected.is_empty() {
+            let spent = spent.entry(&metadata.namespace).or_insert(0);
+            let with_it = Some(*spent + weight(spec, direction)).filter(|all| *all <= MAX_WEIGHT);
+            *spent = with_it.unwrap_or(*spent);
             let rules = match direction {
+                _ if with_it.is_none() => {
+                    tracing::warn!(
+                        policy = key(metadata),
+                        "its namespace has too many rules and selectors: it allows nothing"
+                    );
+                    Vec::new()
+                }
                 Direction::Ingress => ingress(spec, pods::namespace(metadata), &selected, pods),
                 Direction::Egress => egress(spec, pods::namespace(metadata), pods),
             };
@@ -91,6 +105,16 @@ fn filter(direction: Direction, specs: &[Spec<'_>], local: &[&Member<'_>], pods:
         }
     }
     filter
+}
+
+fn weight(spec: &NetworkPolicySpec, direction: Direction) -> usize {
+    let of_rule = |peers: &Option<Vec<NetworkPolicyPeer>>| {
+        1 + peers.iter().flatten().filter(|peer| peer.ip_block.is_none()).count()
+    };
+    match direction {
+        Direction::Ingress => spec.ingress.iter().flatten().map(|rule| of_rule(&rule.from)).sum(),
+        Direction::Egress => spec.egress.iter().flatten().map(|rule| of_rule(&rule.to)).sum(),
+    }
 }
 
 fn ingress(spec: &NetworkPolicySpec, namespace: &str, selected: &[&Member<'_>], pods: &Pods<'_>) -> Vec<Rule> {

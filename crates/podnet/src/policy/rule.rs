@@ -58,7 +58,10 @@ pub fn peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> 
         let selected = candidates.into_iter().filter(|member| member.matches(peer.pod_selector.as_ref()));
         selected.flat_map(|member| &member.ips).map(|ip| IpNet::from(*ip)).collect()
     };
-    (!listed.is_empty()).then(|| IpNet::aggregate(&listed.iter().flat_map(networks).collect()))
+    // Many may select the same pods.
+    let mut all = BTreeSet::new();
+    listed.iter().for_each(|peer| all.extend(networks(peer)));
+    (!listed.is_empty()).then(|| IpNet::aggregate(&Vec::from_iter(all)))
 }
 
 /// Names are looked up in `destinations`.

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -127,17 +129,15 @@ fn a_failed_binding_gives_the_place_back_and_is_retried() {
 }
 
 #[test]
-fn an_assumption_that_is_never_confirmed_expires() {
+fn a_pod_that_was_bound_counts_until_it_is_deleted() {
     let mut rig = Rig::new(&["n"]);
     rig.pod(&pod("a", 600, 0));
     let binding = rig.binding();
-    rig.now += ASSUMPTION_LIFETIME * 2;
-    assert!(rig.step().is_none());
-    assert_eq!(rig.milli_cpu("n"), 600, "a binding under way does not expire");
     rig.core.bound(&binding, rig.now);
-    assert_eq!(rig.core.deadline(), Some(rig.now + ASSUMPTION_LIFETIME));
-    rig.now += ASSUMPTION_LIFETIME;
+    rig.now += Duration::from_secs(3600);
     assert!(rig.step().is_none());
+    assert_eq!(rig.milli_cpu("n"), 600);
+    rig.core.pod_deleted(&binding.pod, rig.now);
     assert_eq!(rig.milli_cpu("n"), 0);
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node};
+use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::Resource as _;
 use scheduling::plugins::volume_binding::{Match, matches};
@@ -25,6 +25,8 @@ pub struct Selection {
     pub volumes: Promises,
     /// Those that need a new volume, and are told the node.
     pub claims: Vec<Box<str>>,
+    /// Of each of these, as it was seen.
+    pub versions: Vec<Option<String>>,
 }
 
 fn name(volume: &PersistentVolume) -> Box<str> {
@@ -44,24 +46,38 @@ impl Core {
         let found = self.matches(&pod, &node);
         claims.retain(|name| found.iter().all(|(claim, _)| Some(&**name) != claim.metadata.name.as_deref()));
         self.hold(&node, &pod, now);
-        claims.iter().for_each(|name| self.suppose_told((pod.namespace.clone(), name.clone()), &node));
-        Selection { volumes: self.promise(found), pod, node, claims }
+        let versions =
+            claims.iter().map(|name| self.suppose_told((pod.namespace.clone(), name.clone()), &node)).collect();
+        Selection { volumes: self.promise(found), pod, node, claims, versions }
     }
 
     /// A profile without the plugin leaves them to somebody else.
-    pub(super) fn volume_claims(&self, pod: &PodInfo) -> Claims {
+    fn minds_claims(&self, pod: &PodInfo) -> bool {
         let is_ours = |profile: &Profile| profile.filters().any(|plugin| plugin.name() == "VolumeBinding");
-        match !pod.claims.is_empty() && self.profile(pod).is_some_and(is_ours) {
+        !pod.claims.is_empty() && self.profile(pod).is_some_and(is_ours)
+    }
+
+    pub(super) fn volumes_counted_on(&self, pod: &PodInfo) -> Vec<(Box<str>, String)> {
+        let known = |name: Box<str>| {
+            let claim = self.snapshot.storage.claims.get(&(pod.namespace.clone(), name.clone()));
+            (name, claim.map(|claim| volume_name(claim).to_owned()).unwrap_or_default())
+        };
+        pod.claims.iter().filter(|_| self.minds_claims(pod)).cloned().map(known).collect()
+    }
+
+    pub(super) fn volume_claims(&self, pod: &PodInfo) -> Claims {
+        match self.minds_claims(pod) {
             true => self.snapshot.storage.claims_of(pod),
             false => Claims::Bound,
         }
     }
 
-    /// Who shares the claim follows it, and does not tell it another node.
-    fn suppose_told(&mut self, key: Key, node: &str) {
-        let Some(claim) = self.snapshot.storage.claims.get_mut(&key) else { return };
+    /// Who shares the claim follows it, and does not tell it another node. Returns its version.
+    fn suppose_told(&mut self, key: Key, node: &str) -> Option<String> {
+        let claim = self.snapshot.storage.claims.get_mut(&key)?;
         self.told.insert(key, claim.clone());
         Arc::make_mut(claim).metadata.annotations.get_or_insert_default().insert(SELECTED_NODE.into(), node.into());
+        claim.metadata.resource_version.clone()
     }
 
     pub(super) fn matches(&self, pod: &PodInfo, node: &str) -> Vec<Match> {

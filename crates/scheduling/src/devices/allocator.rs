@@ -3,6 +3,9 @@
 //! Requests are met in their order, alternatives too, and devices by the names of their pools; the first set that does for
 //! all is the answer. The search ends after a number of steps, not of seconds, so that a decision can be replayed.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use api::devices::MAX_DEVICES;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use k8s_openapi::api::resource::v1::{
@@ -13,6 +16,7 @@ use super::Devices;
 use super::ask::{Ask, Class, Wanted};
 use super::capacity::{self, Amounts};
 use super::pool::{Current, Offer, PoolId};
+use super::steps::Needs;
 use crate::node::NodeInfo;
 use crate::schedule::mix;
 
@@ -20,6 +24,20 @@ use crate::schedule::mix;
 const MAX_STEPS: usize = 20_000;
 /// Of a request.
 const MAX_ALTERNATIVES: i64 = 8;
+const GIVEN_UP: &str = "timed out trying to allocate devices";
+
+/// Steps, and units of CEL's cost, that one pod has taken on all nodes together. Everybody else waits meanwhile.
+#[derive(Clone, Default)]
+pub(crate) struct Effort(Arc<AtomicUsize>);
+
+impl Effort {
+    /// Plain selectors for a million devices.
+    const MOST: usize = 20_000_000;
+
+    pub fn spend(&self, more: usize) -> Result<(), String> {
+        if self.0.fetch_add(more, Ordering::Relaxed) > Self::MOST { Err(GIVEN_UP.to_owned()) } else { Ok(()) }
+    }
+}
 
 /// What was found.
 pub(crate) struct Found<'a> {
@@ -62,12 +80,12 @@ struct Search<'a> {
     is_settled: bool,
     found: Found<'a>,
     steps: usize,
+    effort: &'a Effort,
 }
 
 /// `Ok(None)`: there is no such set of devices. An error is a selector's, or that the search was given up.
 pub(crate) fn allocate<'a>(
-    devices: &'a Devices,
-    wanted: &'a [Wanted<'a>],
+    Needs { devices, wanted, effort, .. }: &'a Needs<'a>,
     node: &NodeInfo,
 ) -> Result<Option<Found<'a>>, String> {
     let (mut candidates, mut is_settled) = (Vec::new(), true);
@@ -81,7 +99,7 @@ pub(crate) fn allocate<'a>(
     candidates.sort_by_key(|candidate| candidate.offer.device().binding_conditions.is_some());
     let requests = wanted.iter().enumerate().flat_map(|(at, of)| of.requests.iter().map(move |asks| (at, &asks[..])));
     let found = Found { wanted, picks: Vec::new(), preference: 0 };
-    let mut search = Search { devices, requests: requests.collect(), candidates, is_settled, found, steps: 0 };
+    let mut search = Search { devices, requests: requests.collect(), candidates, is_settled, found, steps: 0, effort };
     Ok(search.meet(0)?.then_some(search.found))
 }
 
@@ -110,7 +128,7 @@ impl<'a> Search<'a> {
             let is_gone = !of.ask.is_admin
                 && !candidate.offer.is_shared()
                 && self.is_used(candidate.id, candidate.offer.device());
-            if !(is_gone && of.ask.count.is_some()) && of.ask.selects(of.class, candidate.offer)? {
+            if !(is_gone && of.ask.count.is_some()) && of.ask.selects(of.class, candidate.offer, self.effort)? {
                 let amounts = capacity::consumed(&of.ask.capacity, candidate.offer.device());
                 selected.extend(amounts.map(|amounts| (candidate, amounts)));
             }
@@ -142,7 +160,7 @@ impl<'a> Search<'a> {
     fn spend(&mut self, steps: usize) -> Result<(), String> {
         self.steps += steps;
         let most = MAX_STEPS + self.candidates.len() * self.requests.len();
-        if self.steps > most { Err("timed out trying to allocate devices".to_owned()) } else { Ok(()) }
+        if self.steps > most { Err(GIVEN_UP.to_owned()) } else { self.effort.spend(steps) }
     }
 
     fn picks_of(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &Pick<'a>> + Clone {

@@ -7,6 +7,7 @@ use k8s_openapi::api::resource::v1::{
 };
 use schema::cel::{Expression, device};
 
+use super::allocator::Effort;
 use super::capacity::{self, Amounts};
 use super::pool::Offer;
 use super::{Claim, Devices};
@@ -109,12 +110,15 @@ impl Ask {
     }
 
     /// The class is asked first: a request's selector may count on attributes that only its devices have.
-    pub fn selects(&self, class: &Class, offer: &Offer) -> Result<bool, String> {
+    pub fn selects(&self, class: &Class, offer: &Offer, effort: &Effort) -> Result<bool, String> {
         let of_class = class.selectors.as_ref().map_err(|why| format!("class {}: {why}", self.class))?;
         for (whose, name, selectors) in [("class", &self.class, of_class), ("request", &self.name, &self.selectors)] {
             for (at, selector) in selectors.iter().enumerate() {
                 let failed = |cause: &str| format!("{whose} {name}: selector #{at}: CEL runtime error: {cause}");
-                if !offer.subject().is_selected_by(selector).map_err(|error| failed(error.cause()))? {
+                let mut cost = 0;
+                let is_selected = offer.subject().is_selected_by(selector, &mut cost);
+                effort.spend(cost)?;
+                if !is_selected.map_err(|error| failed(error.cause()))? {
                     return Ok(false);
                 }
             }

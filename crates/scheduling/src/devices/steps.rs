@@ -10,6 +10,7 @@ use api::devices::{MAX_CONSUMERS, consumers, is_reserved_for, results, tolerates
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 
+use super::allocator::Effort;
 use super::extended::Extended;
 use super::{Claim, Devices, PoolId, Wanted, allocate};
 use crate::node::NodeInfo;
@@ -18,6 +19,8 @@ use crate::selector::NodeTerm;
 
 /// How long a driver may take to prepare devices; upstream's default. It is looked at whenever the pod is tried.
 const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+/// Every init container may share with every other container, for each node that is looked at.
+const MAX_EXTENDED: usize = 128;
 
 /// What is still to be done about one claim.
 #[derive(Clone, Debug)]
@@ -52,6 +55,7 @@ pub(crate) struct Needs<'a> {
     extended: Option<Extended<'a>>,
     pub allocated: Vec<Allocated<'a>>,
     pub wanted: Vec<Wanted<'a>>,
+    pub effort: Effort,
     /// One for each of `wanted`.
     unallocated: Vec<&'a Claim>,
 }
@@ -65,12 +69,16 @@ pub(crate) struct Allocated<'a> {
 impl<'a> Needs<'a> {
     /// The error says why the pod can run nowhere for now.
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
-        Ok(Self { extended: Extended::new(devices, pod), ..Self::named(devices, pod)? })
+        let extended = Extended::new(devices, pod);
+        if extended.is_some() && pod.extended.len() > MAX_EXTENDED {
+            return Err(format!("containers ask for extended resources more than {MAX_EXTENDED} times"));
+        }
+        Ok(Self { extended, ..Self::named(devices, pod)? })
     }
 
     fn named(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
-        let (allocated, wanted, unallocated) = Default::default();
-        let mut needs = Needs { devices, pod, extended: None, allocated, wanted, unallocated };
+        let (allocated, wanted, unallocated, effort) = Default::default();
+        let mut needs = Needs { devices, pod, extended: None, allocated, wanted, unallocated, effort };
         for (at, named) in pod.device_claims.iter().enumerate() {
             let claim = find(devices, pod, named)?;
             if pod.device_claims[..at].iter().all(|earlier| earlier.name != named.name) {
@@ -102,7 +110,7 @@ impl<'a> Needs<'a> {
         let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
             return Ok(look(self));
         };
-        let mut all = Needs::named(self.devices, self.pod)?;
+        let mut all = Needs { effort: self.effort.clone(), ..Needs::named(self.devices, self.pod)? };
         all.add(&claim)?;
         Ok(look(&all))
     }
@@ -122,7 +130,7 @@ impl<'a> Needs<'a> {
     }
 
     fn steps(&self, node: &NodeInfo, seed: u64, now: Timestamp) -> Result<Vec<Step>, String> {
-        let found = allocate(self.devices, &self.wanted, node)?.ok_or("cannot allocate all claims")?;
+        let found = allocate(self, node)?.ok_or("cannot allocate all claims")?;
         let new = self.unallocated.iter().enumerate();
         let new =
             new.map(|(at, claim)| Step::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into()));

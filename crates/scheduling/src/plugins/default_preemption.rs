@@ -142,7 +142,9 @@ fn ineligible(attempt: &Attempt<'_>) -> Option<&'static str> {
     if pod.never_preempts {
         return Some("not eligible due to preemptionPolicy=Never.");
     }
-    let at = attempt.cycle.snapshot.place(&pod.nominated_node)?;
+    // Its status is written only after the last eviction.
+    let snapshot = attempt.cycle.snapshot;
+    let at = snapshot.place(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
     if attempt.diagnosis.of(at).is_some_and(|d| !d.rejection.resolvable) {
         return None;
     }

@@ -108,12 +108,12 @@ fn are_met(needs: &Needs<'_>, node: &NodeInfo) -> Result<(), String> {
     if !needs.allocated.iter().all(|claim| claim.reaches(node)) {
         return Err("resourceclaim not available on the node".into());
     }
-    allocate(needs.devices, &needs.wanted, node)?.map(drop).ok_or_else(|| "cannot allocate all claims".into())
+    allocate(needs, node)?.map(drop).ok_or_else(|| "cannot allocate all claims".into())
 }
 
 impl Score for Needs<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
-        allocate(self.devices, &self.wanted, node).ok().flatten().map_or(0, |found| found.preference)
+        allocate(self, node).ok().flatten().map_or(0, |found| found.preference)
     }
 
     fn normalize(&self, _nodes: &[&NodeInfo], scores: &mut [i64]) {

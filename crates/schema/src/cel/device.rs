@@ -60,11 +60,13 @@ impl Subject {
         Self { device: Cel::Map(map(fields)), by_domain: vec![attributes, capacity] }
     }
 
-    /// A domain that the device has nothing of is empty; a name that is missing there is an error.
-    pub fn is_selected_by(&self, selector: &Expression) -> Result<bool, EvaluationError> {
+    /// A domain that the device has nothing of is empty; a name that is missing there is an error. Adds what it has cost.
+    pub fn is_selected_by(&self, selector: &Expression, spent: &mut usize) -> Result<bool, EvaluationError> {
         let mut variables = Variables { lenient: self.by_domain.clone(), ..Variables::default() };
         variables.bind_value("device", self.device.clone());
-        selector.holds(&variables)
+        let holds = selector.holds(&variables);
+        *spent += variables.spent.get();
+        holds
     }
 }
 
@@ -120,7 +122,7 @@ mod tests {
         let device = json!({"name": "d", "attributes": attributes, "capacity": {"memory": {"value": "8Gi"}}});
         let subject = Subject::new("a.io", &serde_json::from_value(device).expect("a device"));
         let check = |text: &str, expected: Result<bool, &str>| {
-            let answer = subject.is_selected_by(&compile(text).expect("a selector"));
+            let answer = subject.is_selected_by(&compile(text).expect("a selector"), &mut 0);
             assert_eq!(answer.as_ref().copied().map_err(EvaluationError::cause), expected, "{text}");
         };
         check("device.driver == 'a.io' && device.attributes['a.io'].model == 'x'", Ok(true));

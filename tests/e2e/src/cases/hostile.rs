@@ -92,3 +92,21 @@ pub fn no_number_is_too_large_for_a_node(c: &Cluster) -> anyhow::Result<()> {
     c.await_json("pod patient vast", "{.items[*].status.reason}", "DeadlineExceeded OutOfmemory")?;
     c.k("delete pod patient vast").map(drop)
 }
+
+pub fn a_private_image_is_not_for_the_neighbours(c: &Cluster) -> anyhow::Result<()> {
+    let run = |name: &str, password: &str, policy: &str| {
+        let login = format!("--docker-server=images.invalid --docker-username=user --docker-password={password}");
+        c.k(&format!("create secret docker-registry {name} {login}"))?;
+        let container =
+            format!("{{name: c, image: 'images.invalid/private/coxswain/web:v1', imagePullPolicy: {policy}}}");
+        let spec = format!("{{nodeName: node-1, imagePullSecrets: [{{name: {name}}}], containers: [{container}]}}");
+        c.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {spec}\n"))
+    };
+    run("owner", "secret", "IfNotPresent")?;
+    c.await_json("pod owner", "{.status.phase}", "Running")?;
+    run("colleague", "secret", "Never")?;
+    run("neighbour", "guess", "Never")?;
+    c.await_json("pod colleague", "{.status.phase}", "Running")?;
+    c.await_json("pod neighbour", "{.status.containerStatuses[0].state.waiting.reason}", "ErrImageNeverPull")?;
+    c.k("delete pod,secret owner colleague neighbour --now").map(drop)
+}

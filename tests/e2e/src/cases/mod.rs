@@ -75,6 +75,7 @@ cases![ALL:
     sizes::a_pod_takes_the_room_of_one_that_was_deleted_by_force,
     pods::an_image_that_cannot_be_had_is_said_so,
     hostile::a_pod_stays_within_what_it_was_given,
+    hostile::a_private_image_is_not_for_the_neighbours,
     hostile::no_number_is_too_large_for_a_node,
     streams::logs_follow,
     streams::exec_has_stdin_a_terminal_and_an_exit_code,

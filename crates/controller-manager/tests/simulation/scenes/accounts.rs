@@ -1,0 +1,175 @@
+//! Accounts with their tokens, bootstrap tokens, roles that take in others, and kubelets' requests for certificates.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::meta;
+use controller_manager::controllers::certificate::Authority;
+use controller_manager::flags::Flags;
+use controller_manager::signer::Signer;
+use http::request::Parts;
+use jiff::SignedDuration;
+use k8s_openapi::ByteString;
+use serde_json::{Value, json};
+
+use super::{Answer, EMPTY, NAMESPACE, SHORT_LIVED, Scene};
+use crate::clock;
+use crate::goals::{condition, items, unless};
+use crate::kubelet::Nodes;
+use crate::rules::{Api, Patch, of};
+use crate::store::{Change, Store};
+use crate::world::World;
+
+pub const SCENE: Scene = Scene {
+    name: "accounts",
+    controllers:
+        "serviceaccount serviceaccount-token root-ca-cert-publisher clusterrole-aggregation csrsigning csrapproving
+        csrcleaner bootstrapsigner tokencleaner",
+    kinds: "namespaces serviceaccounts secrets configmaps clusterroles certificatesigningrequests",
+    equip,
+    begin,
+    act: |world, _| (0..2).for_each(|_| act(world)),
+    answers: review,
+    goals: &[
+        ("namespaces", namespace),
+        ("secrets", secret),
+        ("configmaps", signatures),
+        ("clusterroles", role),
+        (REQUESTS, request),
+    ],
+    forbids,
+    ..EMPTY
+};
+
+const REQUESTS: &str = "certificatesigningrequests";
+const ROOT: (&str, &str) = (NAMESPACE, "kube-root-ca.crt");
+const ACCOUNT: &str = "kubernetes.io/service-account.name";
+/// Who may ask for a kubelet's certificate.
+const JOINER: &str = "system:bootstrap:abcdef";
+
+fn equip(flags: &mut Flags) {
+    let pair = pki::Authority::create("test", clock::now()).expect("an authority");
+    let authority = pki::Authority::load(&pair).expect("an authority");
+    flags.authority = Some(Arc::new(Authority { authority, lifetime: SignedDuration::from_hours(24) }));
+    flags.signer = Some(Arc::new(Signer::load(pair.key_pem.as_bytes()).expect("a key")));
+    flags.root_ca = Some("root".to_owned());
+}
+
+fn begin(world: &Arc<World>, _: &Arc<Nodes>) {
+    world.make("configmaps", "kube-public", json!({"metadata": {"name": "cluster-info"}, "data": {"kubeconfig": "a"}}));
+    let rule = json!({"clusterRoleSelectors": [{"matchLabels": {"part": "yes"}}]});
+    world.make("clusterroles", "", json!({"metadata": {"name": "whole"}, "aggregationRule": rule}));
+}
+
+fn act(world: &World) {
+    let name = world.dice.one(["aaaaaa", "bbbbbb"]);
+    match world.dice.within(0..11) {
+        0 | 1 => {
+            world.make("serviceaccounts", NAMESPACE, json!({"metadata": {"name": name}}));
+            let metadata = json!({"name": name, "annotations": {ACCOUNT: name}});
+            world.make(
+                "secrets",
+                NAMESPACE,
+                json!({"metadata": metadata, "type": "kubernetes.io/service-account-token"}),
+            );
+        }
+        2 => world.delete("serviceaccounts", (NAMESPACE, world.dice.one([name, "default"]))),
+        3 if world.dice.percent(50) => world.delete("configmaps", ROOT),
+        3 => world.patch("configmaps", ROOT, json!({"data": {"ca.crt": "another"}})),
+        4 | 5 => bootstrap_token(world, name),
+        6 => {
+            let rules = json!([{"apiGroups": [""], "resources": [name], "verbs": ["get"]}]);
+            world.make(
+                "clusterroles",
+                "",
+                json!({"metadata": {"name": name, "labels": {"part": "yes"}}, "rules": rules}),
+            );
+        }
+        7 => world.delete("clusterroles", ("", name)),
+        8 => world.delete("namespaces", ("", SHORT_LIVED)),
+        9 => super::found(world),
+        _ => ask(world),
+    }
+}
+
+/// One that is there gets another end, or none.
+fn bootstrap_token(world: &World, id: &str) {
+    let (name, bytes) = (format!("bootstrap-token-{id}"), |text: &str| ByteString(text.into()));
+    let end = world.dice.percent(60).then(|| bytes(&meta::format_time(clock::now() + world.dice.millis(0..20_000))));
+    let data = json!({"token-id": bytes(id), "token-secret": bytes(id), "usage-bootstrap-signing": bytes("true")});
+    let token = json!({"metadata": {"name": name}, "type": "bootstrap.kubernetes.io/token", "data": data});
+    world.make("secrets", "kube-system", token);
+    world.patch("secrets", ("kube-system", &name), json!({"data": {"expiration": end}}));
+}
+
+fn ask(world: &World) {
+    let (pem, _) = pki::request::make(&pki::Leaf::client("system:node:a", Some("system:nodes"))).expect("a request");
+    let name = format!("csr-{}", world.dice.roll());
+    let spec = json!({"request": ByteString(pem.into()), "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
+        "usages": ["digital signature", "client auth"], "username": world.dice.one([JOINER, "stranger"])});
+    world.make(REQUESTS, "", json!({"metadata": {"name": name}, "spec": spec}));
+    if world.dice.percent(30) {
+        let long_ago = meta::format_time(clock::now() - SignedDuration::from_mins(59));
+        let denied =
+            json!({"status": {"conditions": [{"type": "Denied", "status": "True", "lastUpdateTime": long_ago}]}});
+        world.api.lock().patch(of(REQUESTS), ("", &name), "approval", &Patch::Merge(denied)).expect("it is there");
+    }
+}
+
+fn review(_: &World, parts: &Parts, body: &[u8]) -> Answer {
+    let is_review = parts.uri.path().ends_with("/subjectaccessreviews");
+    let mut review: Value = is_review.then(|| serde_json::from_slice(body).expect("JSON"))?;
+    review["status"]["allowed"] = (review["spec"]["user"] == JOINER).into();
+    Some(Ok(review))
+}
+
+fn namespace(api: &Api, namespace: &Value) -> Vec<String> {
+    let get = |plural, name| api.store.get(of(plural), meta::name(namespace), name);
+    let has_root = get("configmaps", ROOT.1).is_some_and(|root| root["data"]["ca.crt"] == "root");
+    unless(has_root && get("serviceaccounts", "default").is_some(), namespace)
+}
+
+/// The one that it has a token of, or is to get one of.
+fn account<'a>(store: &'a Store, secret: &Value) -> Option<&'a Value> {
+    let uid = meta::annotation(secret, "kubernetes.io/service-account.uid");
+    let account = store.named("serviceaccounts", &meta::annotation(secret, ACCOUNT)?.into())?;
+    uid.is_none_or(|uid| uid == meta::uid(account)).then_some(account)
+}
+
+fn secret(api: &Api, secret: &Value) -> Vec<String> {
+    match meta::namespace(secret) {
+        NAMESPACE => unless(account(&api.store, secret).is_some() && secret["data"]["token"].is_string(), secret),
+        _ => unless(secret["data"]["expiration"].is_null(), secret),
+    }
+}
+
+fn signatures(api: &Api, map: &Value) -> Vec<String> {
+    let tokens = api.store.each("secrets").filter_map(|secret| meta::name(secret).strip_prefix("bootstrap-token-"));
+    let keys = map["data"].as_object().into_iter().flatten().filter_map(|(key, _)| key.strip_prefix("jws-kubeconfig-"));
+    unless(meta::name(map) != "cluster-info" || tokens.eq(keys), map)
+}
+
+fn role(api: &Api, role: &Value) -> Vec<String> {
+    let parts = BTreeSet::from_iter(api.store.each("clusterroles").map(meta::name).filter(|name| *name != "whole"));
+    let granted = items(&role["rules"]).filter_map(|rule| rule["resources"][0].as_str());
+    unless(meta::name(role) != "whole" || parts == granted.collect(), role)
+}
+
+fn request(_: &Api, request: &Value) -> Vec<String> {
+    let is_right = request["status"]["certificate"].is_string() == (request["spec"]["username"] == JOINER);
+    unless(is_right && condition(request, "Denied", "True").is_none(), request)
+}
+
+/// Only controllers delete these.
+fn forbids(then: &Store, change: &Change, _: &[Change]) -> Option<String> {
+    if change.removed("configmaps").is_some_and(|map| meta::namespace(map) == SHORT_LIVED) {
+        let is_alive = then.named("namespaces", &SHORT_LIVED.into()).is_some_and(|of| !meta::is_deleting(of));
+        return is_alive.then(|| "a namespace is emptied in the place of its predecessor".to_owned());
+    }
+    let secret = change.removed("secrets")?;
+    let is_good = match meta::namespace(secret) {
+        NAMESPACE => account(then, secret).is_some() && secret["data"]["token"].is_string(),
+        _ => secret["data"]["expiration"].is_null(),
+    };
+    is_good.then(|| format!("{} is deleted, though it is good", meta::name(secret)))
+}

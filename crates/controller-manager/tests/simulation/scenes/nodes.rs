@@ -1,0 +1,83 @@
+//! Nodes join, are deleted, or die for good; there are more of them than networks for their pods.
+
+use std::sync::Arc;
+
+use api::meta;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::{EMPTY, NAMESPACE, NODES, Scene, replicated};
+use crate::goals::{condition, items, unless};
+use crate::kubelet::Nodes;
+use crate::rules::Api;
+use crate::store::{Change, Store};
+use crate::world::World;
+
+pub const SCENE: Scene = Scene {
+    name: "nodes",
+    controllers: "nodelifecycle taint-eviction nodeipam podgc",
+    kinds: "pods nodes leases replicasets",
+    flags: &["--allocate-node-cidrs", "--cluster-cidr=10.0.0.0/23"],
+    begin,
+    act,
+    goals: &[("nodes", node), ("pods", pod)],
+    forbids: |then, change, _| given_twice(then, change).or_else(|| given_up(then, change)),
+    ..EMPTY
+};
+
+const NETWORKS: usize = 2;
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
+    NODES.iter().for_each(|name| nodes.join(name));
+    world.make("replicasets", NAMESPACE, replicated("set", 3));
+}
+
+fn act(world: &Arc<World>, nodes: &Arc<Nodes>) {
+    let name = world.dice.one([NODES[1], NODES[2]]);
+    nodes.switch_off(name);
+    if world.dice.percent(30) {
+        let taints = json!([{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]);
+        return world.patch("nodes", ("", name), json!({"spec": {"taints": taints}}));
+    }
+    world.delete("nodes", ("", name));
+    if world.dice.percent(60) {
+        nodes.join(name);
+    }
+}
+
+fn taints(node: &Value, key: &str) -> usize {
+    items(&node["spec"]["taints"]).filter(|taint| taint["key"] == key).count()
+}
+
+fn node(api: &Api, node: &Value) -> Vec<String> {
+    let has_network = |node: &&Value| node["spec"]["podCIDR"].is_string();
+    let is_served = has_network(&node) || api.store.each("nodes").filter(has_network).count() == NETWORKS;
+    let (ready, unreachable) = if taints(node, OUT_OF_SERVICE) > 0 { ("Unknown", 2) } else { ("True", 0) };
+    let is_marked = taints(node, "node.kubernetes.io/unreachable") == unreachable;
+    unless(is_served && is_marked && condition(node, "Ready", ready).is_some(), node)
+}
+
+fn pod(api: &Api, pod: &Value) -> Vec<String> {
+    unless(
+        api.store.named("nodes", &pod["spec"]["nodeName"]).is_some_and(|node| taints(node, OUT_OF_SERVICE) == 0),
+        pod,
+    )
+}
+
+fn given_twice(then: &Store, change: &Change) -> Option<String> {
+    let network = change.written("nodes")?["spec"]["podCIDR"].as_str()?;
+    let holders = Vec::from_iter(then.each("nodes").filter(|node| node["spec"]["podCIDR"] == network).map(meta::name));
+    (holders.len() > 1).then(|| format!("{holders:?} have {network}"))
+}
+
+/// A pod is not taken for dead on a node that has been there for longer than a plan takes.
+fn given_up(then: &Store, change: &Change) -> Option<String> {
+    let is_marked =
+        |pod: &Value| condition(pod, "DisruptionTarget", "True").is_some_and(|why| why["reason"] == "DeletionByPodGC");
+    let pod = change.written("pods").filter(|pod| is_marked(pod) && !change.old.as_deref().is_some_and(is_marked))?;
+    let since: Timestamp =
+        meta::text(then.named("nodes", &pod["spec"]["nodeName"])?, "creationTimestamp").parse().ok()?;
+    (change.at.duration_since(since).as_secs() > 10)
+        .then(|| format!("{} is given up, but its node is there", meta::name(pod)))
+}

@@ -1,0 +1,16 @@
+//! How many ports of one object get rules. Each has all of the object's addresses, so a megabyte at the API server could be
+//! gigabytes on every node.
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+
+const MAX_PAIRS: usize = 100_000;
+
+pub fn ports_of_service(service: &Service) -> usize {
+    let listed = service.spec.iter().flat_map(|spec| spec.external_ips.iter().chain(&spec.load_balancer_source_ranges));
+    MAX_PAIRS / (1 + listed.map(Vec::len).sum::<usize>())
+}
+
+pub fn ports_of_slice(slice: &EndpointSlice) -> usize {
+    MAX_PAIRS / slice.endpoints.as_ref().map_or(0, Vec::len).max(1)
+}
