@@ -89,7 +89,8 @@ impl Wanted {
             );
             written.extend(files::ensure(&path, &text, PRIVATE)?.then_some(path));
         }
-        for Certificate { path, ca, leaf } in &self.certificates {
+        // One that cannot be renewed does not let the others expire.
+        let outcomes = Vec::from_iter(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
             let old = read_pair(&base)?;
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
@@ -97,8 +98,9 @@ impl Wanted {
                 write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("certificate {path}"))?)?;
                 written.push(suffixed(&base, "crt"));
             }
-        }
-        Ok(())
+            Ok(())
+        }));
+        outcomes.into_iter().collect()
     }
 }
 

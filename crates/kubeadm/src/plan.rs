@@ -180,8 +180,8 @@ impl Plan {
     pub fn reset(host: &Host, is_last: bool, keys: Option<PathBuf>) -> Self {
         let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
-        let mut remove = vec![paths::KUBELET, paths::STORE, paths::DECISIONS, paths::ETC, paths::RELEASES];
-        remove.extend((!is_last).then_some(paths::SNAPSHOTS));
+        // Not the backups: a restore begins with a reset.
+        let remove = vec![paths::KUBELET, paths::STORE, paths::DECISIONS, paths::ETC, paths::RELEASES];
         Self::default()
             .then("preflight", [])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])

@@ -34,9 +34,17 @@ pub struct Server {
     process: Process,
     store: Process,
     store_address: SocketAddr,
-    ca: Pair,
+    pub ca: Pair,
     /// Removed last.
     dir: tempfile::TempDir,
+}
+
+fn identified(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
+    client_config(
+        CertificateDer::from_pem_slice(ca.cert_pem.as_bytes())?,
+        CertificateDer::from_pem_slice(own.cert_pem.as_bytes())?,
+        PrivateKeyDer::from_pem_slice(own.key_pem.as_bytes())?,
+    )
 }
 
 impl Server {
@@ -60,11 +68,7 @@ impl Server {
         command.args(flags(&files, &ca, &authority, address, client)?);
         let process = Process::start(command, &dir.path().join("apiserver.log"))?;
         let admin = authority.issue(&Leaf::client("admin", Some("system:masters")), Timestamp::now())?;
-        let tls = client_config(
-            CertificateDer::from_pem_slice(ca.cert_pem.as_bytes())?,
-            CertificateDer::from_pem_slice(admin.cert_pem.as_bytes())?,
-            PrivateKeyDer::from_pem_slice(admin.key_pem.as_bytes())?,
-        )?;
+        let tls = identified(&ca, &admin)?;
         let mut server = Server { address, tls: Arc::new(tls), process, store, store_address: client, ca, dir };
         server.wait().await?;
         Ok(server)
@@ -94,9 +98,12 @@ impl Server {
         stream::iter(opening).buffered(CONCURRENCY).try_collect().await
     }
 
-    /// Where it is, and how to get in without a certificate, by HTTP/1.1, with a whole handshake each time.
-    pub fn for_strangers(&self) -> Result<(SocketAddr, Arc<ClientConfig>)> {
-        let mut tls = daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?;
+    /// Where it is, and how to get in by HTTP/1.1, with a whole handshake each time.
+    pub fn for_strangers(&self, identity: Option<Pair>) -> Result<(SocketAddr, Arc<ClientConfig>)> {
+        let mut tls = match identity {
+            Some(identity) => identified(&self.ca, &identity)?,
+            None => daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?,
+        };
         (tls.resumption, tls.alpn_protocols) = (rustls::client::Resumption::disabled(), Vec::new());
         Ok((self.address, Arc::new(tls)))
     }

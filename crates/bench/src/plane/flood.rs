@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
+use pki::{Authority, Leaf, Pair};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,25 +36,43 @@ const TOKEN: &str = "authorization: Bearer eyJhbGciOiJub25lIn0.eyJzdWIiOiJhZG1pb
 struct Flood {
     name: &'static str,
     strangers: usize,
-    has_tls: bool,
-    sent: fn() -> String,
-    /// It hangs up without a word.
-    leaves: bool,
+    way: Way,
+    sent: fn() -> Vec<u8>,
 }
 
-const FLOODS: [Flood; 6] = [
-    Flood { name: "silent", strangers: 2_000, has_tls: false, sent: String::new, leaves: false },
-    Flood { name: "slowloris", strangers: 2_000, has_tls: true, sent: || HEAD.to_owned(), leaves: false },
-    Flood { name: "plain-http", strangers: 64, has_tls: false, sent: || format!("{HEAD}\r\n"), leaves: false },
-    Flood { name: "handshakes", strangers: 64, has_tls: true, sent: String::new, leaves: true },
-    Flood {
-        name: "giant-headers",
-        strangers: 64,
-        has_tls: true,
-        sent: || format!("{HEAD}x: {}", "y".repeat(2 << 20)),
-        leaves: false,
-    },
-    Flood { name: "bad-tokens", strangers: 64, has_tls: true, sent: || format!("{HEAD}{TOKEN}"), leaves: false },
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    Plain,
+    Tls,
+    /// It hangs up after the handshake, as one does who expected another name.
+    Leaving,
+    Expired,
+    WrongAuthority,
+}
+
+const fn flood(name: &'static str, strangers: usize, way: Way, sent: fn() -> Vec<u8>) -> Flood {
+    Flood { name, strangers, way, sent }
+}
+
+fn request() -> Vec<u8> {
+    format!("{HEAD}\r\n").into()
+}
+
+const FLOODS: [Flood; 10] = [
+    flood("silent", 2_000, Way::Plain, Vec::new),
+    flood("slowloris", 2_000, Way::Tls, || HEAD.into()),
+    flood("plain-http", 64, Way::Plain, request),
+    flood("tls-1.1", 64, Way::Plain, || {
+        [&[22, 3, 1, 0, 45, 1, 0, 0, 41, 3, 2][..], &[0; 32], &[0, 0, 2, 0xc0, 9, 1, 0]].concat()
+    }),
+    flood("handshakes", 64, Way::Leaving, Vec::new),
+    flood("expired", 64, Way::Expired, request),
+    flood("wrong-authority", 64, Way::WrongAuthority, request),
+    flood("giant-headers", 64, Way::Tls, || format!("{HEAD}x: {}", "y".repeat(2 << 20)).into()),
+    flood("smuggling", 64, Way::Tls, || {
+        format!("{HEAD}content-length: 0\r\ncontent-length: 9\r\n\r\n{HEAD}\r\n").into()
+    }),
+    flood("bad-tokens", 64, Way::Tls, || format!("{HEAD}{TOKEN}").into()),
 ];
 
 /// Whom they are after.
@@ -66,10 +86,10 @@ struct Target {
 pub async fn measure(flags: &Flags) -> Result<Value> {
     let server = Server::start(&flags.bin, &flags.dir).await?;
     let user = server.connections(1).await?.remove(0);
-    let (address, tls) = server.for_strangers()?;
-    let target = Arc::new(Target { address, tls, attempts: 0.into() });
     let mut line = json!({"unit": "us"});
     for flood in &FLOODS {
+        let (address, tls) = server.for_strangers(flood.identity(&server.ca)?)?;
+        let target = Arc::new(Target { address, tls, attempts: 0.into() });
         let (mut calm, mut flooded, mut lasted) = (Vec::new(), Vec::new(), Duration::ZERO);
         let (mut calm_arrivals, mut arrivals) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
@@ -89,6 +109,7 @@ pub async fn measure(flags: &Flags) -> Result<Value> {
         let [calm, flooded, new_calm, new] = [calm, flooded, calm_arrivals, arrivals].map(p99);
         let ratio = (100.0 * flooded as f64 / calm as f64).round() / 100.0;
         line[flood.name] = json!({"p99_calm": calm, "p99": flooded, "ratio": ratio, "p99_new_calm": new_calm, "p99_new": new, "attempts_per_second": rate});
+        ensure!(flags.max_slowdown.is_none_or(|most| ratio < most), "{} slow a user down too much: {line}", flood.name);
     }
     Ok(line)
 }
@@ -123,6 +144,15 @@ fn p99(mut all: Vec<Duration>) -> u128 {
 }
 
 impl Flood {
+    fn identity(&self, ca: &Pair) -> Result<Option<Pair>> {
+        let (ca, at) = match (self.way, Timestamp::now()) {
+            (Way::Expired, now) => (ca.clone(), now - SignedDuration::from_hours(24 * 800)),
+            (Way::WrongAuthority, now) => (Authority::create("kubernetes", now)?, now),
+            _ => return Ok(None),
+        };
+        Ok(Some(Authority::load(&ca)?.issue(&Leaf::client("admin", Some("system:masters")), at)?))
+    }
+
     fn run(&self, target: &Target, stop: &CancellationToken) -> Result<()> {
         let thread = nix::unistd::gettid().to_string();
         let idle = std::process::Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status();
@@ -131,7 +161,7 @@ impl Flood {
         let stranger = async || {
             while !stop.is_cancelled() {
                 // They are refused in all sorts of ways.
-                let mut attempt = std::pin::pin!(self.attempt(target, sent.as_bytes()));
+                let mut attempt = std::pin::pin!(self.attempt(target, &sent));
                 let step = std::future::poll_fn(|cx| {
                     std::thread::yield_now();
                     attempt.as_mut().poll(cx)
@@ -147,7 +177,7 @@ impl Flood {
     async fn attempt(&self, target: &Target, sent: &[u8]) -> std::io::Result<()> {
         let socket = TcpStream::connect(target.address).await?;
         socket.set_zero_linger()?;
-        if !self.has_tls {
+        if self.way == Way::Plain {
             return self.pester(socket, target, sent).await;
         }
         let stream = TlsConnector::from(target.tls.clone()).connect(target.address.ip().into(), socket).await?;
@@ -167,7 +197,7 @@ impl Flood {
                 std::thread::yield_now();
             }
             stream.flush().await?;
-            if self.leaves || stream.read(&mut [0; 2048]).await? == 0 || !self.has_tls {
+            if self.way == Way::Leaving || stream.read(&mut [0; 2048]).await? == 0 || self.way == Way::Plain {
                 return Ok(());
             }
         }

@@ -62,6 +62,9 @@ pub struct Flags {
     /// How long a row may take, in seconds
     #[arg(long, default_value_t = 600)]
     seconds: u64,
+    /// Fail unless a user's p99 under each flood is less than this many times that without
+    #[arg(long, value_name = "RATIO")]
+    max_slowdown: Option<f64>,
 }
 
 type Row = fn(&Flags, usize) -> futures::future::LocalBoxFuture<'_, Result<Value>>;

@@ -61,7 +61,7 @@ impl Reset {
             &run,
             &host,
         )?;
-        if is_last && !files::is_empty(paths::SNAPSHOTS) {
+        if !files::is_empty(paths::SNAPSHOTS) {
             println!("Backups, with all keys, are still in {}", paths::SNAPSHOTS);
         }
         if !host.is_control_plane && !host.name().is_empty() && !run.dry_run {

@@ -59,6 +59,11 @@ pub struct Target {
 impl Target {
     fn host(&self, now: &Host) -> anyhow::Result<Host> {
         self.version.as_deref().map_or(Ok(()), config::check_version)?;
+        if !self.ignore_preflight_errors.is_empty() {
+            eprintln!(
+                "warning: --ignore-preflight-errors has no effect: --skip-phases=preflight leaves the checks out"
+            );
+        }
         let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
         let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
         for phase in &run.skip_phases {
@@ -112,7 +117,12 @@ impl Upgrade {
                 print!("{}", Release::of(&target.host(&now)?)?.differences());
                 Ok(())
             }
-            Self::Apply { target, dry_run, mut skip_phases, .. } => {
+            Self::Apply { target, dry_run, mut skip_phases, certificate_renewal, .. } => {
+                if certificate_renewal.is_some() {
+                    eprintln!(
+                        "warning: --certificate-renewal has no effect: certificates are renewed when they are due"
+                    );
+                }
                 // Who has switched an add-on off tells upstream's so again at every upgrade.
                 skip_phases.retain(|phase| {
                     let mut cluster = now.cluster.clone();
@@ -131,8 +141,10 @@ impl Upgrade {
             Self::Rollback => {
                 let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
                 let old = serde_json::from_str(&files::text(Path::new(RELEASES).join(&name).join("host.json"))?)?;
-                // Not checked first: that it does not serve may be why it is rolled back.
-                switch((&now, running), (&old, &name), false)?;
+                // Not checked first: that it does not serve may be why it is rolled back. Nor is it taken back: the other
+                // hosts may have to follow before there is a quorum.
+                Plan::switch(&old, None, &name).run(&old, false)?;
+                release::point(PREVIOUS, &running)?;
                 Plan::upgraded(&old, false).run(&old, false)
             }
         }

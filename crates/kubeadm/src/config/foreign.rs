@@ -10,10 +10,15 @@ use crate::rest::each;
 /// A warning, if there is any.
 type Judge = fn(&Value) -> anyhow::Result<Option<&'static str>>;
 
-const FIELDS: [(&str, Judge); 15] = [
+const FIELDS: [(&str, Judge); 20] = [
     ("kubernetesVersion", |value| check_version(value.as_str().unwrap_or_default()).map(|()| None)),
     ("imageRepository", image),
     ("dns.imageTag", image),
+    ("dns.imageRepository", image),
+    ("etcd.local.imageRepository", image),
+    ("nodeRegistration.imagePullPolicy", image),
+    ("nodeRegistration.imagePullSerial", image),
+    ("unmountFlags", |_| Ok(Some("what is still mounted is detached"))),
     ("etcd.local.imageTag", image),
     ("certificatesDir", |value| only(value, paths::PKI)),
     ("caCertPath", |value| only(value, paths::CA)),

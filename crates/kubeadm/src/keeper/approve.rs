@@ -14,6 +14,8 @@ pub const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
+/// Each is looked for among those of all nodes.
+const MAX_NAMES: usize = 32;
 
 struct Known<'a> {
     host: &'a Host,
@@ -61,7 +63,7 @@ impl Known<'_> {
                 user(NODE, NODES).filter(|_| fits).map(|_| "A node asks for one of its daemons.")
             }
             KUBELET_SERVING => {
-                let node = user(NODE, NODES).filter(|node| is_for(node))?;
+                let node = user(NODE, NODES).filter(|node| is_for(node) && hosts.len() <= MAX_NAMES)?;
                 hosts
                     .iter()
                     .all(|name| self.may_serve(node, name))

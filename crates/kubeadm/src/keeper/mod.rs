@@ -47,7 +47,8 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         .register(|all| all.register("coxswain_certificate_expiration_timestamp_seconds", help, keeper.ends.clone()));
     // Those that start after this unit find what has expired meanwhile renewed.
     if keeper.host.is_control_plane {
-        renew::ensure(&keeper.host, &Shared::known()?.servers, Renew::Due, None, &mut Vec::new())?;
+        renew::ensure(&keeper.host, &Shared::known()?.servers, Renew::Due, None, &mut Vec::new())
+            .unwrap_or_else(|error| tracing::warn!(error = format!("{error:#}"), "will try again"));
     }
     let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], KEEPER_PORT).into()))?;
     RUNTIME.spawn(daemon::health::serve(listener, None, health, daemon::CancellationToken::new()));
@@ -116,11 +117,9 @@ impl Keeper {
         self.restart(&known, shared)?;
         shared.remember()?;
         let api = Api::own(host)?;
-        if host.is_control_plane && heard.is_ok() {
-            approve::run(&api, host, &shared.servers)?;
-            addons::follow_servers(&api, host)?;
-        }
-        renewed.and(heard).and_then(|shared| self.acknowledge(&api, &shared))
+        let serve = || addons::follow_servers(&api, host).and(approve::run(&api, host, &shared.servers));
+        let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
+        renewed.and(heard).and_then(|shared| self.acknowledge(&api, &shared)).and(served)
     }
 
     fn hear(&self) -> anyhow::Result<Shared> {

@@ -74,6 +74,9 @@ pub fn two_hosts_get_over_the_end_of_any_daemon(h: &Hosts) -> anyhow::Result<()>
     );
     h.sh("cp-1", &ended)?;
     h.sh("node-1", &ended)?;
+    h.sh("node-1", "echo ARGS=--no-such-flag >/etc/default/kube-proxy; systemctl restart --no-block kube-proxy")?;
+    h.awaits("node-1", "systemctl is-failed kube-proxy")?;
+    h.sh("node-1", "rm /etc/default/kube-proxy; systemctl start kube-proxy")?;
     h.awaits("cp-1", &format!("{SERVES}; test $(kubectl get pods -l app=kept -o jsonpath='{{..restartCount}}') = 0"))
         .map(drop)
 }
