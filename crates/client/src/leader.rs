@@ -18,6 +18,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::api::{Api, PostParams, WatchEvent, WatchParams};
 use tokio::time::Instant;
 
+use crate::metrics;
+use crate::recorder::{Recorder, Type, reference};
+
 /// Upstream's defaults.
 pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 pub const RENEW_DEADLINE: Duration = Duration::from_secs(10);
@@ -133,7 +136,8 @@ where
     F: FnOnce(CancellationToken, Option<String>) -> Fut,
     Fut: Future<Output = Option<String>> + Send,
 {
-    let api: Api<Lease> = Api::namespaced(client, &election.namespace);
+    let api: Api<Lease> = Api::namespaced(client.clone(), &election.namespace);
+    metrics::lead(&election.name, false);
     let mut observed = Observed::default();
     loop {
         match attempt(&api, &election, &mut observed).await {
@@ -144,6 +148,7 @@ where
         tokio::select! { () = token.cancelled() => return false, () = stand_by(&api, &election, &mut observed) => {} }
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
+    announce(&client, &election, true);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone(), observed.note.take()));
     // Who is told to stop goes on renewing until its work has ended.
@@ -156,10 +161,24 @@ where
         release(&api, &election, note).await;
         return false;
     }
+    announce(&client, &election, false);
     // What is under way when the lease runs out is dropped: another may have begun.
     drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
     election.stretch();
     !token.is_cancelled()
+}
+
+fn announce(client: &kube::Client, election: &Election, leads: bool) {
+    metrics::lead(&election.name, leads);
+    let mut lease = Lease::default();
+    (lease.metadata.name, lease.metadata.namespace) = (Some(election.name.clone()), Some(election.namespace.clone()));
+    let message = format!("{} {}", election.identity, if leads { "became leader" } else { "stopped leading" });
+    Recorder::new(client.clone(), &election.name, None).event(
+        &reference(&lease),
+        Type::Normal,
+        "LeaderElection",
+        message,
+    );
 }
 
 /// Returns when the lease may be free, or after a while when that cannot be seen.

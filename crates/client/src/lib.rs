@@ -3,14 +3,17 @@
 
 pub mod accounts;
 pub mod connect;
-pub mod delegation;
+mod delegation;
 mod dial;
 pub mod informer;
 pub mod kubeconfig;
 pub mod leader;
+pub mod metrics;
 mod pool;
 pub mod queue;
+pub mod rate;
 pub mod recorder;
+pub mod secure_port;
 
 pub use accounts::Accounts;
 pub use connect::{connect, connect_accounts, connect_anywhere};

@@ -23,6 +23,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::dial::Dial;
 use crate::kubeconfig::{self, Kubeconfig};
+use crate::metrics::Call;
 
 /// As client-go: a silent connection is pinged, and dropped when the ping is not answered within as long.
 const PING: Duration = Duration::from_secs(15);
@@ -105,7 +106,11 @@ impl Pool {
 
     pub async fn send(self, request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
         let http = self.0.lock().http.clone();
+        let call = Call::begin(&request);
         let answer = http.request(request).await;
+        if let Some(call) = call {
+            call.end(answer.as_ref().ok());
+        }
         if answer.as_ref().map_or(true, |answer| answer.status().is_server_error()) {
             self.move_on();
         }

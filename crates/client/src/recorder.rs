@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, Resource};
+use serde_json::json;
 use tokio::sync::mpsc;
 
 /// Events waiting to be written. In a rush they fall behind the work that they tell of, and are written after it.
@@ -70,7 +71,7 @@ impl std::fmt::Debug for Wanted {
 }
 
 impl Recorder {
-    /// `component` is the daemon's name; `host` the node it speaks for, when it runs on one.
+    /// `component` is the daemon's name; `host` the node it speaks for, when it runs on one. Events with an [`Action`] need one.
     pub fn new(client: Client, component: &str, host: Option<&str>) -> Self {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let source = EventSource { component: Some(component.to_owned()), host: host.map(ToOwned::to_owned) };
@@ -131,7 +132,10 @@ impl Writer {
         let (same, message) = self.combined(wanted);
         if let Some((name, count)) = self.seen.get_mut(&same) {
             *count += 1;
-            let patch = serde_json::json!({ "count": *count, "lastTimestamp": Time(wanted.at), "message": message });
+            let patch = match wanted.action {
+                Some(_) => json!({"series": {"count": *count, "lastObservedTime": MicroTime(wanted.at)}}),
+                None => json!({"count": *count, "lastTimestamp": Time(wanted.at), "message": message}),
+            };
             match api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await {
                 // Expired in the meantime: start anew below.
                 Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.remove(&same)),
@@ -167,19 +171,20 @@ impl Writer {
     fn event(&self, wanted: &Wanted, namespace: &str) -> Event {
         let about = wanted.about.name.as_deref().unwrap_or("unknown");
         let mut event = Event {
-            action: wanted.action.as_ref().map(|it| it.action.to_owned()),
-            related: wanted.action.as_ref().and_then(|it| it.related.clone()),
-            count: Some(1),
-            first_timestamp: Some(Time(wanted.at)),
-            last_timestamp: Some(Time(wanted.at)),
             involved_object: wanted.about.clone(),
             reason: Some(wanted.same.reason.clone()),
             reporting_component: self.source.component.clone(),
             reporting_instance: self.source.host.clone(),
-            source: Some(self.source.clone()),
             type_: Some(wanted.same.kind.name().to_owned()),
             ..Event::default()
         };
+        if let Some(Action { action, related }) = wanted.action.clone() {
+            (event.action, event.related, event.event_time) =
+                (Some(action.into()), related, Some(MicroTime(wanted.at)));
+        } else {
+            (event.count, event.source) = (Some(1), Some(self.source.clone()));
+            (event.first_timestamp, event.last_timestamp) = (Some(Time(wanted.at)), Some(Time(wanted.at)));
+        }
         event.metadata.namespace = Some(namespace.to_owned());
         event.metadata.name = Some(format!("{about}.{:x}", wanted.at.as_nanosecond()));
         event
@@ -190,19 +195,33 @@ impl Writer {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn many_that_differ_in_their_words_become_one() {
-        let (tell, mut told) = mpsc::unbounded_channel();
+    /// Tells the method of each request, and whether its body has one of these.
+    fn recorder(marks: &'static [&str]) -> (Recorder, mpsc::UnboundedReceiver<(http::Method, bool)>) {
+        let (tell, told) = mpsc::unbounded_channel();
         let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
             let tell = tell.clone();
             async move {
                 let (method, body) = (request.method().clone(), request.into_body().collect_bytes().await?);
-                let _ =
-                    tell.send((method, String::from_utf8_lossy(&body).contains("(combined from similar events): ")));
+                let _ = tell.send((method, marks.iter().any(|mark| String::from_utf8_lossy(&body).contains(mark))));
                 Ok::<_, kube::Error>(http::Response::new(kube::client::Body::from(b"{}".to_vec())))
             }
         });
-        let recorder = Recorder::new(Client::new(service, "default"), "test", None);
+        (Recorder::new(Client::new(service, "default"), "test", None), told)
+    }
+
+    #[tokio::test]
+    async fn one_with_an_action_has_a_time_and_then_a_series() {
+        let (recorder, mut told) = recorder(&["eventTime", r#""series":{"count":2"#]);
+        for method in [http::Method::POST, http::Method::PATCH] {
+            let action = Action { action: "Binding", related: None };
+            recorder.act(&ObjectReference::default(), Type::Normal, "Made", String::new(), Some(action));
+            assert_eq!(told.recv().await, Some((method, true)));
+        }
+    }
+
+    #[tokio::test]
+    async fn many_that_differ_in_their_words_become_one() {
+        let (recorder, mut told) = recorder(&["(combined from similar events): "]);
         for n in 1..=12 {
             recorder.event(&ObjectReference::default(), Type::Normal, "Made", n.to_string());
             let method = if n > SIMILAR { http::Method::PATCH } else { http::Method::POST };

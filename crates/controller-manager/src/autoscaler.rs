@@ -10,10 +10,10 @@ use api::selector::Selector;
 use client::kube;
 use client::queue::Outcome;
 use client::{Change, Key};
-use controllers::autoscaler::replicas::Reading;
-use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, lost, plan};
+use controllers::autoscaler::replicas::{Reading, WarmUp};
+use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost, plan};
 use controllers::meta::Meta;
-use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS};
+use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS, COMPUTATION_DURATION, Sample};
 use controllers::plan::{EventType, Plan, Target, Verb};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler, MetricIdentifier};
@@ -37,6 +37,7 @@ pub struct Autoscalers {
     pub caches: Caches,
     pub period: Duration,
     pub tolerance: f64,
+    pub warm_up: WarmUp,
     pub down_window: Duration,
     pub samples: Samples,
     pub clock: Clock,
@@ -75,9 +76,14 @@ impl Autoscalers {
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
         let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
+        let is_wrong = plan.events.iter().any(|event| event.reason.contains("Selector"));
+        let error = match (is_wrong, is_troubled) {
+            (true, _) => "spec",
+            (_, true) => "internal",
+            _ => "none",
+        };
         for sample in [AUTOSCALINGS.of(1), AUTOSCALING_DURATION.of(started.elapsed().as_secs_f64())] {
-            self.samples
-                .take(&sample.with("action", action).with("error", if is_troubled { "internal" } else { "none" }));
+            self.samples.take(&sample.with("action", action).with("error", error));
         }
         Outcome::After(self.period)
     }
@@ -94,9 +100,10 @@ impl Autoscalers {
         let read = Scale { wanted: number(&scale["spec"]), current: number(&scale["status"]) };
         let selector = &scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
         let (pods, claimants, before) = self.select(key, selector);
-        let (usage, custom) = (&self.usage(&key.namespace, selector).await, &self.custom(hpa, selector).await);
-        let (pods, claimants, tolerance) = (&pods, &claimants, self.tolerance);
-        let observed = Observed { scale: &read, pods, usage, custom, tolerance, selector, claimants, refusal: None };
+        let (usage, custom, took) = &self.read(hpa, selector).await;
+        let (pods, claimants, tolerance, warm_up) = (&pods, &claimants, self.tolerance, self.warm_up);
+        let observed =
+            Observed { scale: &read, pods, usage, custom, tolerance, warm_up, selector, claimants, refusal: None };
         let (mut memory, now) = (before.clone(), (self.clock)());
         let mut decision = plan(hpa, &observed, &mut memory, now);
         if let Some(replicas) = decision.replicas {
@@ -111,8 +118,11 @@ impl Autoscalers {
             }
         }
         self.known.lock().entry(key.clone()).and_modify(|known| known.memory = memory);
-        let action = |replicas| if replicas > read.wanted { "scale_up" } else { "scale_down" };
-        Some((decision.plan, decision.replicas.map_or("none", action)))
+        for (counted, took) in decision.plan.samples.iter().zip(took) {
+            self.samples
+                .take(&Sample { labels: counted.labels.clone(), ..COMPUTATION_DURATION.of(took.as_secs_f64()) });
+        }
+        Some((decision.plan, action(read.wanted, decision.replicas.unwrap_or(read.wanted))))
     }
 
     /// Its pods, the autoscalers that select any of them, and what it remembers.
@@ -149,19 +159,23 @@ impl Autoscalers {
         scale::read(self.executor.client(), hpa.namespace(), api_version.as_deref().unwrap_or("v1"), kind, name).await
     }
 
-    /// What others serve, for each metric that is not of a resource.
-    async fn custom(&self, hpa: &HorizontalPodAutoscaler, pods: &str) -> Custom {
-        let mut read = Custom::new();
+    /// All of its metrics, and how long each took.
+    async fn read(&self, hpa: &HorizontalPodAutoscaler, pods: &str) -> (Result<Usage, String>, Custom, Vec<Duration>) {
+        let (namespace, mut usage, mut custom, mut took) = (hpa.namespace(), None, Custom::new(), Vec::new());
         for (at, metric) in hpa.spec.metrics.iter().flatten().enumerate() {
-            let values = match (&metric.pods, &metric.object, &metric.external) {
-                (Some(of), ..) => self.of_pods(hpa.namespace(), pods, &of.metric).await,
-                (_, Some(of), _) => self.of_object(hpa.namespace(), &of.described_object, &of.metric).await,
-                (.., Some(of)) => self.external(hpa.namespace(), &of.metric).await,
-                _ => continue,
-            };
-            read.insert(at, values);
+            let begun = Instant::now();
+            match (&metric.pods, &metric.object, &metric.external) {
+                (Some(of), ..) => custom.extend([(at, self.of_pods(namespace, pods, &of.metric).await)]),
+                (_, Some(of), _) => {
+                    custom.extend([(at, self.of_object(namespace, &of.described_object, &of.metric).await)])
+                }
+                (.., Some(of)) => custom.extend([(at, self.external(namespace, &of.metric).await)]),
+                _ if usage.is_none() => usage = Some(self.usage(namespace, pods).await),
+                _ => {}
+            }
+            took.push(begun.elapsed());
         }
-        read
+        (usage.unwrap_or(Ok(Usage::new())), custom, took)
     }
 
     async fn of_pods(&self, namespace: &str, pods: &str, metric: &MetricIdentifier) -> Result<Values, String> {
@@ -200,24 +214,34 @@ impl Autoscalers {
 
     /// Where metrics of a namespace's objects are, in the version that whoever serves them prefers.
     async fn custom_metrics(&self, namespace: &str) -> Result<String, String> {
-        let group = self.get(CUSTOM_METRICS).await.map_err(|error| words(&error))?;
+        let group = self.get(CUSTOM_METRICS).await.map_err(|error| match error {
+            kube::Error::Api(status) if status.code == 404 => {
+                unfetched("custom", "no custom metrics API (custom.metrics.k8s.io) registered")
+            }
+            error => unfetched("custom", &words(&error)),
+        })?;
         let version = group["preferredVersion"]["version"].as_str().unwrap_or("v1beta2");
         Ok(format!("{CUSTOM_METRICS}/{version}/namespaces/{namespace}"))
     }
 
     /// Items and their values; there is at least one.
     async fn list(&self, path: &str) -> Result<Vec<(Value, f64)>, String> {
-        let mut list = self.get(path).await.map_err(|error| words(&error))?;
+        let api = if path.starts_with(EXTERNAL_METRICS) { "external" } else { "custom" };
+        let mut list = self.get(path).await.map_err(|error| unfetched(api, &words(&error)))?;
         let items = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
         let value = |item: &Value| item["value"].as_str()?.parse::<Quantity>().ok().map(|value| value.as_f64());
         let items: Vec<_> = items.into_iter().filter_map(|item| value(&item).map(|value| (item, value))).collect();
-        if items.is_empty() { Err("no metrics returned from the metrics API".to_owned()) } else { Ok(items) }
+        if items.is_empty() { Err(format!("no metrics returned from {api} metrics API")) } else { Ok(items) }
     }
 
     async fn usage(&self, namespace: &str, selector: &str) -> Result<Usage, String> {
         let path = format!("{METRICS}/namespaces/{namespace}/pods?labelSelector={}", encoded(selector));
         self.get(&path).await.map(|list| readings(&list)).map_err(|error| words(&error))
     }
+}
+
+fn unfetched(api: &str, why: &str) -> String {
+    format!("unable to fetch metrics from {api} metrics API: {why}")
 }
 
 fn encoded(text: &str) -> String {

@@ -11,9 +11,11 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::kube::{self, Client};
+use client::rate::Rate;
 use client::{Key, Recorder, recorder};
 use controllers::metrics::Sample;
 use controllers::plan::{Event, EventType, Guard, Op, Plan, Target, Verb};
@@ -73,6 +75,15 @@ impl Error {
         }
     }
 
+    /// Of HTTP.
+    pub fn code(&self) -> u16 {
+        match self {
+            Self::Refused { code, .. } => *code,
+            Self::Conflict { .. } => 409,
+            _ => 500,
+        }
+    }
+
     fn is_unanswered(&self) -> bool {
         matches!(self, Self::Timeout { .. } | Self::Transport { .. })
     }
@@ -114,11 +125,17 @@ pub struct Executor {
     /// The manager's own, which may list everything: many a controller may not read what it creates.
     lister: Client,
     recorder: Recorder,
+    rate: Option<Arc<Rate>>,
 }
 
 impl Executor {
     pub fn new(client: Client, lister: Client, recorder: Recorder) -> Self {
-        Self { client, lister, recorder }
+        Self { client, lister, recorder, rate: None }
+    }
+
+    #[must_use]
+    pub fn with_rate(self, rate: Option<Rate>) -> Self {
+        Self { rate: rate.map(Arc::new), ..self }
     }
 
     pub fn client(&self) -> &Client {
@@ -127,7 +144,7 @@ impl Executor {
 
     pub async fn execute(&self, plan: &Plan) -> Done {
         plan.events.iter().for_each(|event| self.tell(event, "", ""));
-        let mut done = Done::default();
+        let mut done = Done { samples: plan.samples.clone(), ..Done::default() };
         let mut guards = HashMap::new();
         for group in plan.ops.chunk_by(|a, b| a.is_create() && b.is_create() || a.is_delete() && b.is_delete()) {
             for op in group {
@@ -160,7 +177,10 @@ impl Executor {
                     done.samples.extend(op.samples.iter().filter(|_| written.is_some()).cloned());
                     done.written.extend(written);
                 }
-                Err(error) => done.fail(op, error),
+                Err(error) => {
+                    done.samples.extend_from_slice(&op.failure_samples);
+                    done.fail(op, error);
+                }
             }
         }
     }
@@ -205,7 +225,7 @@ impl Executor {
                 let name = written.as_ref().map_or(op.target.name.as_str(), |written| written.key.name.as_str());
                 op.announce.success.iter().for_each(|event| self.tell(event, name, ""));
             }
-            Err(Error::Refused { message, .. }) => {
+            Err(error @ Error::Refused { message, .. }) if !error.is_pointless() => {
                 op.announce.failure.iter().for_each(|event| self.tell(event, &op.target.name, message));
             }
             Err(_) => {}
@@ -268,6 +288,9 @@ impl Executor {
             create: op.is_create(),
             delete: op.is_delete(),
         })?;
+        if let Some(rate) = &self.rate {
+            rate.turn().await;
+        }
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request::<Value>(request)).await;
         match answer {
             Err(_) => Err(Error::Timeout { what }),

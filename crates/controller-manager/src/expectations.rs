@@ -57,6 +57,11 @@ impl Expectations {
         }
     }
 
+    /// Of the first write that has not been seen.
+    pub fn awaited(&self, key: &Key) -> Option<Kind> {
+        Some(self.pending.lock().get(key)?.1.first()?.kind.clone())
+    }
+
     /// Of all keys.
     pub fn are_met(&self, visible: impl Fn(&Written) -> bool) -> bool {
         self.pending.lock().values().flat_map(|(_, writes)| writes).all(visible)

@@ -1,6 +1,5 @@
 //! Flags, with upstream's names and defaults, checked before anything starts.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,27 +11,37 @@ use controllers::node_ipam::Pool;
 use daemon::LogArgs;
 use ipnet::IpNet;
 
-use crate::controllers::ONLY_BY_NAME;
-use crate::controllers::certificate::Authority;
+use crate::authorities::{self, Authorities};
+use crate::controllers::{ABSENT, ONLY_BY_NAME};
 use crate::signer::Signer;
 
-/// No cloud is told the cluster's name, nodes are not polled, there are no FlexVolumes, and no front proxy is
-/// believed on the port of health and metrics.
+/// No cloud is told the cluster's name, there are no FlexVolumes, and nothing is polled or synced again by the clock.
 const SETTLED: &[(&str, &[&str])] = &[
+    ("attach-detach-reconcile-sync-period", &[]),
+    ("cidr-allocator-type", &["RangeAllocator"]),
     ("cloud-provider", &["", "external"]),
     ("cluster-name", &[]),
+    ("concurrent-service-syncs", &["1"]),
     ("configure-cloud-routes", &["false"]),
+    ("disable-attach-detach-reconcile-sync", &["true", "false"]),
+    ("enable-dynamic-provisioning", &["true"]),
+    ("enable-hostpath-provisioner", &["false"]),
+    ("enable-leader-migration", &["false"]),
+    ("feature-gates", &["", "RotateKubeletServerCertificate=true", "GenericWorkload=true"]),
     ("flex-volume-plugin-dir", &[]),
     ("leader-elect-resource-lock", &["leases"]),
+    ("min-resync-period", &[]),
+    ("mirroring-max-endpoints-per-subset", &["1000"]),
+    ("namespace-sync-period", &[]),
     ("node-monitor-period", &[]),
-    ("profiling", &["false"]),
-    ("requestheader-client-ca-file", &[]),
+    ("pvclaimbinder-sync-period", &[]),
+    ("route-reconciliation-period", &[]),
 ];
 
 /// Kubernetes' controllers: they watch the state of the cluster and move it towards what was asked for
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::VERSION, args_override_self = true)]
-#[command(args = daemon::flags::settled(SETTLED))]
+#[command(args = daemon::flags::settled(&[SETTLED, client::secure_port::SETTLED].concat()))]
 pub struct Args {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]
@@ -55,21 +64,9 @@ pub struct Args {
     /// Namespace of the Lease used for leader election
     #[arg(long, default_value = "kube-system")]
     pub leader_elect_resource_namespace: String,
-    /// Address on which health and metrics are served
-    #[arg(long, default_value = "0.0.0.0")]
-    pub bind_address: IpAddr,
     /// HTTPS port for health and metrics; 0 serves none
     #[arg(long, default_value_t = 10257)]
     pub secure_port: u16,
-    /// Certificate for HTTPS; self-signed when not given
-    #[arg(long, requires = "tls_private_key_file")]
-    pub tls_cert_file: Option<PathBuf>,
-    /// Private key matching --tls-cert-file
-    #[arg(long, requires = "tls_cert_file")]
-    pub tls_private_key_file: Option<PathBuf>,
-    /// Clients with a certificate signed by one of these authorities may read the metrics
-    #[arg(long)]
-    pub client_ca_file: Option<PathBuf>,
     /// Networks for pods, one per address family, comma separated
     #[arg(long, value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
@@ -98,12 +95,8 @@ pub struct Args {
     /// RSA or ECDSA key that signs the tokens of Secrets; none are made without it
     #[arg(long)]
     pub service_account_private_key_file: Option<PathBuf>,
-    /// Authority that signs the certificates which are asked for and approved; none are signed without it
-    #[arg(long, requires = "cluster_signing_key_file")]
-    pub cluster_signing_cert_file: Option<PathBuf>,
-    /// Private key matching --cluster-signing-cert-file
-    #[arg(long, requires = "cluster_signing_cert_file")]
-    pub cluster_signing_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    signing: authorities::Args,
     /// How long signed certificates live; a request may ask for less
     #[arg(long, value_parser = duration, default_value = "8760h0m0s")]
     pub cluster_signing_duration: Duration,
@@ -146,6 +139,22 @@ pub struct Args {
     /// How far use may be from its target, as a share of it, before autoscalers act
     #[arg(long, default_value_t = 0.1)]
     pub horizontal_pod_autoscaler_tolerance: f64,
+    /// For how long after a pod's start its use of processors counts only if it was ready all through the reading
+    #[arg(long, value_parser = duration, default_value = "5m0s")]
+    pub horizontal_pod_autoscaler_cpu_initialization_period: Duration,
+    /// A pod that became unready within this time of its start has never been ready
+    #[arg(long, value_parser = duration, default_value = "30s")]
+    pub horizontal_pod_autoscaler_initial_readiness_delay: Duration,
+    /// Endpoints that are put into one EndpointSlice
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub max_endpoints_per_slice: u16,
+    /// Take a volume that is still mounted only from a node with the taint node.kubernetes.io/out-of-service
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub disable_force_detach_on_timeout: bool,
+    #[arg(long, default_value_t = 2)]
+    pub concurrent_daemonset_syncs: usize,
+    #[arg(long, default_value_t = 5)]
+    pub concurrent_ephemeralvolume_syncs: usize,
     #[arg(long, default_value_t = 5)]
     pub concurrent_horizontal_pod_autoscaler_syncs: usize,
     #[arg(long, default_value_t = 5)]
@@ -181,7 +190,9 @@ pub struct Args {
     #[arg(long, value_parser = duration, default_value = "5m0s")]
     pub resource_quota_sync_period: Duration,
     #[command(flatten)]
-    pub delegation: client::delegation::Args,
+    pub serving: client::secure_port::Args,
+    #[command(flatten)]
+    pub writes: client::rate::Args,
     #[command(flatten)]
     pub log: LogArgs,
 }
@@ -193,7 +204,7 @@ pub struct Flags {
     pub pools: Vec<Pool>,
     pub root_ca: Option<String>,
     pub signer: Option<Arc<Signer>>,
-    pub authority: Option<Arc<Authority>>,
+    pub authorities: Authorities,
 }
 
 impl std::ops::Deref for Flags {
@@ -206,7 +217,9 @@ impl std::ops::Deref for Flags {
 
 impl Flags {
     pub fn check(args: Args, known: &[(&str, &str)]) -> anyhow::Result<Self> {
-        for name in args.controllers.iter().map(|name| name.trim_start_matches('-')).filter(|name| *name != "*") {
+        let named =
+            args.controllers.iter().filter(|name| name.strip_prefix('-').is_none_or(|off| !ABSENT.contains(&off)));
+        for name in named.map(|name| name.trim_start_matches('-')).filter(|name| *name != "*") {
             let named = known.iter().any(|(full, alias)| name == *full || name == *alias);
             ensure!(named, "--controllers: \"{name}\" is not in the list of known controllers");
         }
@@ -222,8 +235,8 @@ impl Flags {
         let flag = "--service-account-private-key-file";
         let key = args.service_account_private_key_file.as_ref().map(|path| read(flag, path)).transpose()?;
         let signer = key.map(|pem| Signer::load(pem.as_bytes()).context(flag)).transpose()?.map(Arc::new);
-        let authority = authority(&args)?.map(Arc::new);
-        Ok(Self { args, pools, root_ca, signer, authority })
+        let authorities = args.signing.load()?;
+        Ok(Self { args, pools, root_ca, signer, authorities })
     }
 
     /// The last mention of a controller wins over `*`.
@@ -239,19 +252,6 @@ impl Flags {
         }
         enabled
     }
-}
-
-fn authority(args: &Args) -> anyhow::Result<Option<Authority>> {
-    let (Some(cert), Some(key)) = (&args.cluster_signing_cert_file, &args.cluster_signing_key_file) else {
-        return Ok(None);
-    };
-    let read = |flag: &str, path: &Path| {
-        std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read {}", path.display()))
-    };
-    let (cert_pem, key_pem) = (read("--cluster-signing-cert-file", cert)?, read("--cluster-signing-key-file", key)?);
-    let authority = pki::Authority::load(&pki::Pair { cert_pem, key_pem }).context("--cluster-signing-key-file")?;
-    let lifetime = args.cluster_signing_duration.try_into().context("--cluster-signing-duration")?;
-    Ok(Some(Authority { authority, lifetime }))
 }
 
 fn pools(args: &Args) -> anyhow::Result<Vec<Pool>> {
@@ -311,6 +311,8 @@ mod tests {
         check("-job-controller,*", false);
         check("nodeipam", false);
         check("job", true);
+        check("*,-ttl", true);
+        assert!(flags(&["--controllers", "ttl"]).is_err());
         assert!(flags(&["--controllers", "nonsense"]).is_err());
         let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(ONLY_BY_NAME[0], "");
         assert!(!named("*") && named("*,bootstrap-signer-controller"));

@@ -3,20 +3,25 @@
 use std::sync::{Arc, Weak};
 
 use controllers::gauges::{self, Observed};
+use daemon::metrics::escaped;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::flags::Flags;
 use crate::informers::Caches;
 
-#[derive(Clone, Debug, Default)]
-pub struct Gauges(Arc<Mutex<Weak<Caches>>>);
+#[derive(Clone, Debug)]
+pub struct Gauges {
+    caches: Arc<Mutex<Weak<Caches>>>,
+    flags: Arc<Flags>,
+}
 
 impl Gauges {
-    pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
-        let this = Self::default();
+    pub fn register(metrics: &daemon::metrics::Metrics, flags: Arc<Flags>) -> Self {
+        let this = Self { caches: Arc::default(), flags };
         metrics.register(|registry| registry.register_collector(Box::new(this.clone())));
         this
     }
@@ -24,20 +29,35 @@ impl Gauges {
     /// For as long as what is returned is kept.
     pub fn show(&self, caches: &Caches) -> Arc<Caches> {
         let shown = Arc::new(caches.clone());
-        *self.0.lock() = Arc::downgrade(&shown);
+        *self.caches.lock() = Arc::downgrade(&shown);
         shown
     }
 }
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let Some(caches) = self.0.lock().upgrade() else { return Ok(()) };
-        let observed =
-            Observed { nodes: caches.nodes.list(), volumes: caches.volumes.list(), claims: caches.claims.list() };
+        let Some(caches) = self.caches.lock().upgrade() else { return Ok(()) };
+        let running = crate::manager::names().into_iter().filter(|(name, alias)| self.flags.enables(name, alias));
+        let observed = Observed {
+            nodes: caches.nodes.list(),
+            volumes: caches.volumes.list(),
+            claims: caches.claims.list(),
+            attachments: caches.attachments.list(),
+            device_claims: caches.device_claims.list(),
+            services: caches.services.list(),
+            slices: caches.endpoint_slices.list(),
+            stateful_sets: caches.stateful_sets.list(),
+            autoscalers: caches.autoscalers.list(),
+            pools: self.flags.pools.clone(),
+            max_endpoints: self.flags.max_endpoints_per_slice.into(),
+            running: running.map(|(_, alias)| alias).collect(),
+        };
         for gauge in gauges::ALL {
             let mut family = encoder.encode_descriptor(gauge.name, gauge.help, None, MetricType::Gauge)?;
-            for (label, value) in (gauge.read)(&observed) {
-                ConstGauge::new(value).encode(family.encode_family(&[(gauge.label, label)])?)?;
+            for (values, value) in (gauge.read)(&observed) {
+                let labels =
+                    Vec::from_iter(gauge.labels.iter().zip(values).map(|(name, value)| (*name, escaped(&value))));
+                ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! The decisions are in the `controllers` crate. Here is what surrounds them: one informer per kind, queues of keys,
 //! the executor that turns plans into requests, leader election, and the two controllers that need discovery.
 
+mod authorities;
 mod autoscaler;
 pub mod controllers;
 mod counted;
@@ -20,7 +21,6 @@ mod namespace;
 mod request;
 mod samples;
 mod scale;
-mod serving;
 pub mod signer;
 mod work;
 
@@ -44,8 +44,7 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let as_accounts = || client::connect_accounts(&flags.kubeconfig, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
-    flags.delegation.guard(&health, NAME)?;
-    serving::start(&flags, &health, &token).await?;
+    flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     let manager = Manager::new(client.clone(), flags.clone(), &health)
         .with_accounts(accounts.map(|all| move |name: &str| all.client(name)));
     daemon::notify::ready();
@@ -62,8 +61,7 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
 }
 
 fn election(flags: &Flags) -> Election {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let identity = format!("{}_{}", host.trim(), uuid::Uuid::new_v4());
+    let identity = format!("{}_{}", daemon::flags::host_name(), uuid::Uuid::new_v4());
     Election {
         namespace: flags.leader_elect_resource_namespace.clone(),
         lease_duration: flags.leader_elect_lease_duration,

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use client::Recorder;
 use client::kube::Client;
+use controllers::autoscaler::replicas::WarmUp;
+use controllers::metrics::DISCOVERY_ERRORS;
 use daemon::CancellationToken;
 use daemon::health::Health;
 use jiff::Timestamp;
@@ -83,7 +85,7 @@ impl Manager {
     pub fn new(client: Client, flags: Arc<Flags>, health: &Health) -> Self {
         let metrics = Metrics::register(health.metrics());
         let samples = Samples::register(health.metrics());
-        let gauges = Gauges::register(health.metrics());
+        let gauges = Gauges::register(health.metrics(), flags.clone());
         Self { client, flags, metrics, samples, gauges, clock: Timestamp::now, accounts: None }
     }
 
@@ -103,6 +105,7 @@ impl Manager {
         let accounts = self.accounts.as_ref().filter(|_| !account.is_empty());
         let client = accounts.map_or_else(|| self.client.clone(), |accounts| accounts(account));
         Executor::new(client.clone(), self.client.clone(), Recorder::new(client, component, None))
+            .with_rate(self.flags.writes.rate())
     }
 
     /// Works until the token is cancelled; what is under way is completed.
@@ -178,8 +181,7 @@ impl Manager {
                 collector.follow(discovered.clone(), &token);
                 tasks.spawn(collect(collector, self.flags.concurrent_gc_syncs, token.clone()));
             }
-            recheck(self.client.clone(), (pending, discovered), counted, collector, rediscover, watches.token.clone())
-                .await;
+            recheck(self, (pending, discovered), counted, collector, rediscover, watches.token.clone()).await;
         };
         token.run_until_cancelled(discovering).await;
         while tasks.join_next().await.is_some() {}
@@ -199,6 +201,7 @@ impl Manager {
             indexes: indexes.clone(),
             flags: &self.flags,
             metrics: &self.metrics,
+            samples: &self.samples,
             counted,
         };
         let enabled = TABLE.iter().filter(|row| self.flags.enables(row.name, row.alias));
@@ -223,6 +226,10 @@ impl Manager {
                 caches: caches.clone(),
                 period: self.flags.horizontal_pod_autoscaler_sync_period,
                 tolerance: self.flags.horizontal_pod_autoscaler_tolerance,
+                warm_up: WarmUp {
+                    period: self.flags.horizontal_pod_autoscaler_cpu_initialization_period,
+                    readiness_delay: self.flags.horizontal_pod_autoscaler_initial_readiness_delay,
+                },
                 down_window: self.flags.horizontal_pod_autoscaler_downscale_stabilization,
                 samples: self.samples.clone(),
                 clock: self.clock,
@@ -299,7 +306,7 @@ async fn collect(collector: Arc<Collector>, workers: usize, token: CancellationT
 
 /// Starts what was not served at first, and has new kinds collected.
 async fn recheck(
-    client: Client,
+    Manager { client, samples, .. }: &Manager,
     (mut pending, mut known): (Pending, Discovered),
     counted: Arc<Counted>,
     collector: Option<Arc<Collector>>,
@@ -312,7 +319,9 @@ async fn recheck(
             () = rediscover.notified() => wait = FIRST_RECHECK,
             () = tokio::time::sleep(wait) => wait = (wait * 2).min(LONGEST_RECHECK),
         }
-        let discovered = match discover(&client).await {
+        let outcome = discover(client).await;
+        samples.take(&DISCOVERY_ERRORS.of(!outcome.as_ref().is_ok_and(|found| found.errors.is_empty())));
+        let discovered = match outcome {
             Ok(discovered) => discovered.recalling(&known),
             Err(error) => {
                 tracing::debug!(%error, "cannot discover the API");
@@ -323,7 +332,7 @@ async fn recheck(
             wait = FIRST_RECHECK;
         }
         known.clone_from(&discovered);
-        pending.start_served(|kind| discovered.serves(kind), &client, &token);
+        pending.start_served(|kind| discovered.serves(kind), client, &token);
         counted.follow(&discovered);
         if let Some(collector) = &collector {
             collector.follow(discovered, &token);

@@ -103,7 +103,7 @@ impl Namespaces {
         let errors = &discovered.errors;
         let mut findings = Findings {
             discovery_error: (!errors.is_empty())
-                .then(|| format!("Discovery failed for some groups: {}", errors.join(", "))),
+                .then(|| format!("Discovery failed for some groups, {} failing: {}", errors.len(), errors.join(", "))),
             ..Findings::default()
         };
         let wanted = |served: &&Served| served.namespaced && served.can(&["list", "delete"]);
@@ -115,7 +115,9 @@ impl Namespaces {
         if failures.is_empty() && findings.remaining.is_empty() {
             failures = self.empty_kinds(namespace, &others, &mut findings).await;
         }
-        findings.delete_error = (!failures.is_empty()).then(|| failures.join(", "));
+        findings.delete_error = (!failures.is_empty()).then(|| {
+            format!("Failed to delete all resource types, {} remaining: {}", failures.len(), failures.join(", "))
+        });
         findings
     }
 

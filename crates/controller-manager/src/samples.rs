@@ -3,22 +3,30 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Instant;
 
-use controllers::metrics::{ALL, Sample};
+use client::{Change, Key};
+use controllers::metrics::{ALL, Buckets, Sample};
+use daemon::metrics::escaped;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::{Family, MetricConstructor};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
+use crate::informers::{Feed, Object};
+
 type Labels = Vec<(&'static str, String)>;
 
 #[derive(Clone)]
-struct Buckets((f64, f64, u16));
+struct Bounds(Buckets);
 
-impl MetricConstructor<Histogram> for Buckets {
+impl MetricConstructor<Histogram> for Bounds {
     fn new_metric(&self) -> Histogram {
-        let (first, factor, count) = self.0;
-        Histogram::new(exponential_buckets(first, factor, count))
+        match self.0 {
+            Buckets::Growing(first, factor, count) => Histogram::new(exponential_buckets(first, factor, count)),
+            Buckets::Listed(bounds) => Histogram::new(bounds.iter().copied()),
+        }
     }
 }
 
@@ -27,7 +35,7 @@ enum Kept {
     Counter(Family<Labels, Counter<f64, AtomicU64>>),
     /// A counter whose name upstream does not end in `_total`, as the format would have it.
     Sum(Family<Labels, Gauge<f64, AtomicU64>>),
-    Histogram(Family<Labels, Histogram, Buckets>),
+    Histogram(Family<Labels, Histogram, Bounds>),
 }
 
 #[derive(Clone)]
@@ -37,7 +45,7 @@ impl Samples {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
         let all = ALL.iter().map(|metric| {
             let kept = match metric.buckets {
-                Some(buckets) => Kept::Histogram(Family::new_with_constructor(Buckets(buckets))),
+                Some(buckets) => Kept::Histogram(Family::new_with_constructor(Bounds(buckets))),
                 None if metric.name.ends_with("_total") => Kept::Counter(Family::default()),
                 None => Kept::Sum(Family::default()),
             };
@@ -51,11 +59,48 @@ impl Samples {
         Self(Arc::new(all.collect()))
     }
 
+    /// Takes what `count` makes of each change of an object: as it was, and as it is.
+    pub fn follow<K: Object>(
+        &self,
+        feed: &mut Feed<K>,
+        count: impl Fn(Option<&K>, Option<&K>) -> Vec<Sample> + Send + Sync + 'static,
+    ) {
+        let this = self.clone();
+        feed.on_change(move |change| {
+            let (old, new) = match change {
+                Change::Added(new) => (None, Some(&**new)),
+                Change::Updated { old, new } => (Some(&**old), Some(&**new)),
+                Change::Deleted(old) => (Some(&**old), None),
+            };
+            count(old, new).iter().for_each(|sample| this.take(sample));
+        });
+    }
+
+    /// Times what others do to an object: for as long as `pending` has a sample for it. It is taken if the object `is_done` then.
+    pub fn time<K: Object>(
+        &self,
+        feed: &mut Feed<K>,
+        pending: fn(&K) -> Option<Sample>,
+        is_done: fn(Option<&K>) -> bool,
+    ) {
+        let begun = Mutex::new(HashMap::new());
+        self.follow(feed, move |old, new| {
+            let Some(key) = new.or(old).map(Key::of) else { return Vec::new() };
+            if let Some(sample) = new.and_then(pending) {
+                begun.lock().entry(key).or_insert((Instant::now(), sample));
+                return Vec::new();
+            }
+            let ended = begun.lock().remove(&key).filter(|_| is_done(new));
+            Vec::from_iter(ended.map(|(since, sample)| Sample { value: since.elapsed().as_secs_f64(), ..sample }))
+        });
+    }
+
     pub fn take(&self, sample: &Sample) {
+        let labels = Labels::from_iter(sample.labels.iter().map(|(name, value)| (*name, escaped(value))));
         match &self.0[sample.metric.name] {
-            Kept::Counter(family) => drop(family.get_or_create(&sample.labels).inc_by(sample.value)),
-            Kept::Sum(family) => drop(family.get_or_create(&sample.labels).inc_by(sample.value)),
-            Kept::Histogram(family) => family.get_or_create(&sample.labels).observe(sample.value),
+            Kept::Counter(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
+            Kept::Sum(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
+            Kept::Histogram(family) => family.get_or_create(&labels).observe(sample.value),
         }
     }
 }

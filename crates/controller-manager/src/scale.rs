@@ -40,9 +40,13 @@ pub async fn plural(client: &Client, version: &str, kind: &str) -> Result<String
         return Ok((*plural).to_owned());
     }
     let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
-    let listed = request::read(client, &path).await.map_err(|error| words(&error))?;
+    let listed = match request::read(client, &path).await {
+        Err(client::kube::Error::Api(status)) if status.code == 404 => Value::Null,
+        answer => answer.map_err(|error| words(&error))?,
+    };
     let mut all = listed["resources"].as_array().into_iter().flatten();
     let found = all.find(|one| one["kind"] == kind && one["name"].as_str().is_some_and(|name| !name.contains('/')));
     let found = found.and_then(|one| one["name"].as_str()).map(str::to_owned);
-    found.ok_or_else(|| format!("no matches for kind {kind:?} in version {version:?}"))
+    let group = version.split_once('/').map_or("", |(group, _)| group);
+    found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
 }

@@ -9,7 +9,8 @@ use client::kube::api::{Api, ListParams};
 use client::queue::Outcome;
 use client::{Change, Key, Queue};
 use controllers::meta::Meta;
-use controllers::metrics::Sample;
+use controllers::metrics::{Metric, Sample};
+use controllers::plan::Op;
 use controllers::{Failure, Plan};
 use daemon::CancellationToken;
 use futures::future::BoxFuture;
@@ -50,8 +51,13 @@ pub trait Controller: Send + Sync + 'static {
         None
     }
 
-    /// What there is to count about a plan that has been carried out.
-    fn tally(&self, _key: &Key, _plan: &Plan, _failed: bool, _took: Duration) -> Vec<Sample> {
+    /// What counts the plans that are put off because a cache lags.
+    fn skips(&self) -> Option<&'static Metric> {
+        None
+    }
+
+    /// What there is to count about a plan that has been carried out; `code` is 200, or that of its failure.
+    fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, _took: Duration) -> Vec<Sample> {
         Vec::new()
     }
 }
@@ -73,7 +79,7 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
-        let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(1e-6, 10.0, 9));
+        let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(1e-8, 10.0, 10));
         let this = Self {
             adds: Family::default(),
             retries: Family::default(),
@@ -260,6 +266,7 @@ impl Runner {
 
     pub async fn sync(&self, key: Key) -> Outcome {
         if !self.expectations.satisfied(&key, |write| self.caches.show(write)) {
+            self.count_skip(&key);
             return Outcome::After(CATCH_UP);
         }
         if let Some(reads) = self.controller.look_up(&key, self.executor.client()) {
@@ -274,10 +281,11 @@ impl Runner {
             return Outcome::Retry;
         }
         let done = self.executor.execute(&plan).await;
-        let tally = self.controller.tally(&key, &plan, done.error.is_some(), started.elapsed());
+        let tally = self.controller.tally(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
         done.samples.iter().chain(&tally).for_each(|sample| self.samples.take(sample));
-        // What is written and deleted between two lists wakes nobody.
-        if done.error.is_none() && !done.written.is_empty() {
+        let creates = plan.ops.iter().any(Op::is_create);
+        // What is written and deleted between two lists wakes nobody. A write that a webhook has undone is shown at once.
+        if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.show(write)) {
             plan.requeue(CATCH_UP);
         }
         self.expectations.expect(&key, done.written);
@@ -290,6 +298,14 @@ impl Runner {
                 (Outcome::Retry, Some(due)) => Outcome::RetryWithin(due.max(CATCH_UP)),
                 (outcome, due) => due.map_or(outcome, Outcome::After),
             },
+        }
+    }
+
+    fn count_skip(&self, key: &Key) {
+        if let Some(skips) = self.controller.skips()
+            && let Some(kind) = self.expectations.awaited(key)
+        {
+            self.samples.take(&skips.of(1).with("group", &kind.group).with("resource", &kind.plural));
         }
     }
 

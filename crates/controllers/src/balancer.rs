@@ -108,6 +108,7 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     if !is_balanced(service) {
         let ours = shown.iter().any(|address| observed.pool.iter().any(|range| range.contains(address)));
         if ours && !has_class(service) && !service.deleting() {
+            plan.events.push(normal(&reference(service), "DeletingLoadBalancer", "Deleting load balancer"));
             let gone = normal(&reference(service), "DeletedLoadBalancer", "Deleted load balancer");
             plan.push(show(service, &[]).on_success(gone));
         }
@@ -116,6 +117,7 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     match addresses(observed, reserved) {
         Ok(addresses) if addresses == shown => {}
         Ok(addresses) => {
+            plan.events.push(normal(&reference(service), "EnsuringLoadBalancer", "Ensuring load balancer"));
             let ensured = normal(&reference(service), "EnsuredLoadBalancer", "Ensured load balancer");
             plan.push(show(service, &addresses).on_success(ensured));
             reserved.insert(service.uid().to_owned(), addresses);

@@ -15,7 +15,6 @@ use crate::plan::{Guard, Op, Plan};
 const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
-const OTHER_USAGES: &str = "usages did not match the usages that the signer allows";
 /// Shorter ones are not made.
 const LEAST: SignedDuration = SignedDuration::from_mins(10);
 const KEPT_DONE: SignedDuration = SignedDuration::from_hours(1);
@@ -30,7 +29,7 @@ pub trait Signer {
 }
 
 /// The signers that the cluster itself is, each with what it demands.
-type Rule = fn(&Subject, &[String]) -> Option<&'static str>;
+type Rule = fn(&Subject, &[String]) -> Option<String>;
 const SIGNERS: [(&str, Rule); 4] = [
     ("kubernetes.io/kube-apiserver-client", client),
     (KUBELET_CLIENT, kubelet_client),
@@ -38,39 +37,51 @@ const SIGNERS: [(&str, Rule); 4] = [
     ("kubernetes.io/legacy-unknown", |_, _| None),
 ];
 
-fn only(usages: &[String], needed: &str) -> Option<&'static str> {
-    let allowed =
-        |usage: &String| matches!(usage.as_str(), "digital signature" | "key encipherment") || usage == needed;
-    let fits = usages.iter().all(allowed) && usages.iter().any(|usage| usage == needed);
-    (!fits).then_some(OTHER_USAGES)
+/// A usage that goes beyond the needed one and those of the key.
+fn stray<'a>(usages: &'a [String], needed: &str) -> Option<&'a String> {
+    usages.iter().find(|usage| !["digital signature", "key encipherment", needed].contains(&usage.as_str()))
 }
 
-fn client(_: &Subject, usages: &[String]) -> Option<&'static str> {
-    only(usages, "client auth")
+fn lacks(usages: &[String], needed: &str) -> bool {
+    usages.iter().all(|usage| usage != needed)
 }
 
-fn kubelet(subject: &Subject, usages: &[String]) -> Option<&'static str> {
-    if usages.iter().all(|usage| usage != "digital signature") {
-        return Some(OTHER_USAGES);
+fn client(_: &Subject, usages: &[String]) -> Option<String> {
+    match stray(usages, "client auth") {
+        Some(usage) => Some(format!("invalid usage for client certificate: {usage}")),
+        None => {
+            lacks(usages, "client auth").then(|| "missing required usage for client certificate: client auth".into())
+        }
     }
-    if subject.organizations != [NODES] {
-        return Some("subject organization is not system:nodes");
-    }
-    (!subject.common_name.starts_with(NODE)).then_some("subject common name does not begin with system:node:")
 }
 
-fn kubelet_client(subject: &Subject, usages: &[String]) -> Option<&'static str> {
-    let named = (subject.hosts + subject.others > 0).then_some("subject alternative names are not allowed");
-    kubelet(subject, usages).or(named).or_else(|| only(usages, "client auth"))
+/// `names` is what is wrong with its alternative names.
+fn kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &str) -> Option<String> {
+    let group = (subject.organizations != [NODES]).then_some("subject organization is not system:nodes");
+    let user =
+        (!subject.common_name.starts_with(NODE)).then_some("subject common name does not begin with system:node:");
+    let misused = stray(usages, needed).is_some() || lacks(usages, needed) || lacks(usages, "digital signature");
+    let mut wanted = ["digital signature", "key encipherment", needed];
+    wanted.sort_unstable();
+    group
+        .or(names)
+        .or(user)
+        .map(str::to_owned)
+        .or(misused.then(|| format!("usages did not match [{}]", wanted.join(" "))))
 }
 
-fn kubelet_serving(subject: &Subject, usages: &[String]) -> Option<&'static str> {
+fn kubelet_client(subject: &Subject, usages: &[String]) -> Option<String> {
+    let named = (subject.hosts + subject.others > 0).then_some("subjectAltNames are not allowed");
+    kubelet(subject, named, usages, "client auth")
+}
+
+fn kubelet_serving(subject: &Subject, usages: &[String]) -> Option<String> {
     let names = match (subject.hosts, subject.others) {
         (0, _) => Some("DNS or IP subjectAltName is required"),
         (_, 0) => None,
         _ => Some("email and URI subjectAltNames are not allowed"),
     };
-    kubelet(subject, usages).or(names).or_else(|| only(usages, "server auth"))
+    kubelet(subject, names, usages, "server auth")
 }
 
 fn condition<'c>(of: &'c CertificateSigningRequest, kind: &str) -> Option<&'c CertificateSigningRequestCondition> {
@@ -160,7 +171,7 @@ fn certificate(spec: &CertificateSigningRequestSpec, rule: Rule, signer: &dyn Si
     let text = String::from_utf8_lossy(&spec.request.0);
     let usages = spec.usages.clone().unwrap_or_default();
     if let Some(why) = rule(&signer.subject(&text)?, &usages) {
-        return Err(why.to_owned());
+        return Err(why);
     }
     let wanted = spec.expiration_seconds.map(|seconds| SignedDuration::from_secs(seconds.into()));
     let lifetime = wanted.map_or(signer.lifetime(), |wanted| wanted.clamp(LEAST, signer.lifetime().max(LEAST)));

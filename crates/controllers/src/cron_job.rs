@@ -47,6 +47,7 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
         plan: Plan::default(),
     };
     view.note_jobs();
+    view.warn();
     // Until the status says so, a Job is the only proof that its time has been served. The next plan goes on.
     let recorded = observed.cron_job.status.as_ref().and_then(|status| status.last_schedule_time.as_ref());
     if recorded == view.status.last_schedule_time.as_ref() {
@@ -110,6 +111,21 @@ impl View<'_> {
         }
     }
 
+    fn warn(&mut self) {
+        for job in self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(job)) {
+            let message = format!("Saw a job that the controller did not create or forgot: {}", job.name());
+            self.plan.events.push(warning(&self.about, "UnexpectedJob", message));
+        }
+        if self.spec.schedule.contains("TZ") {
+            let message = format!(
+                "CRON_TZ or TZ used in schedule {:?} is not officially supported, see \
+                 https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details",
+                self.spec.schedule
+            );
+            self.plan.events.push(warning(&self.about, "UnsupportedSchedule", message));
+        }
+    }
+
     /// Deletes the oldest finished jobs beyond the history limits.
     fn clean_up(&mut self) {
         let limits = [
@@ -168,7 +184,8 @@ impl View<'_> {
                 match schedule.next(self.now, &zone) {
                     Some(next) => self.plan.requeue_at(next, self.now),
                     None => {
-                        let message = format!("invalid schedule: {} : it is never due", self.spec.schedule);
+                        let why = "time difference between two schedules is less than 1 second";
+                        let message = format!("invalid schedule: {} : {why}", self.spec.schedule);
                         self.plan.events.push(warning(&self.about, "InvalidSchedule", message));
                     }
                 }
@@ -215,7 +232,7 @@ impl View<'_> {
         let too_late =
             self.spec.starting_deadline_seconds.is_some_and(|deadline| after_seconds(due, deadline) < self.now);
         if too_late {
-            let message = format!("Missed scheduled time to start a job: {due}");
+            let message = format!("Missed scheduled time to start a job: {}", due.strftime("%a, %d %b %Y %T +0000"));
             self.plan.events.push(warning(&self.about, "MissSchedule", message));
             return;
         }

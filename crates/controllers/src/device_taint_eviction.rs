@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice};
 
 use crate::meta::{Meta, after_seconds};
-use crate::metrics::DEVICE_TAINT_DELETIONS;
+use crate::metrics::{DEVICE_TAINT_DELAY, DEVICE_TAINT_DELETIONS};
 use crate::plan::{Op, Plan, normal, reference};
 use crate::pods;
 
@@ -33,7 +33,11 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan 
         let message = "Device Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(&pod, "DeletionByDeviceTaintManager", message, now));
         let event = normal(&reference(&*pod), "DeviceTaintManagerEviction", "Marking for deletion");
-        plan.push(Op::delete(&*pod).on_success(event).counted([DEVICE_TAINT_DELETIONS.of(1)]));
+        plan.push(
+            Op::delete(&*pod)
+                .on_success(event)
+                .counted([DEVICE_TAINT_DELETIONS.of(1), DEVICE_TAINT_DELAY.lapse(due, now)]),
+        );
     }
     plan.each_aside()
 }

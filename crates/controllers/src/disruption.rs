@@ -10,13 +10,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference, 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::meta::{Meta, Round, after_seconds, scaled_value, time};
-use crate::plan::{Op, Plan, normal, reference, warning};
+use crate::plan::{Event, Op, Plan, normal, reference, warning};
 use crate::{pods, selector};
 
 /// An eviction that was granted and did not lead to a deletion within this time no longer counts.
 const DELETION_TIMEOUT_SECONDS: i64 = 120;
 /// After the size of an owner could not be found out; nothing tells when it can.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
+const SYNC_FAILED: &str = "SyncFailed";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 pub struct Observed<'a> {
@@ -57,7 +58,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
             plan.requeue(ASK_AGAIN);
             // None is allowed; what was known last stays.
             PodDisruptionBudgetStatus {
-                conditions: Some(conditions(budget, ["False", "SyncFailed", &why], now)),
+                conditions: Some(conditions(budget, ["False", SYNC_FAILED, &why], now)),
                 disruptions_allowed: Some(0),
                 ..budget.status.clone().unwrap_or_default()
             }
@@ -67,6 +68,15 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         plan.push(Op::update_status(&PodDisruptionBudget { status: Some(status), ..budget.clone() }));
     }
     plan
+}
+
+/// For a pod that these budgets cover: with several it cannot be evicted.
+pub fn overlap(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event> {
+    let first = budgets.iter().map(|budget| budget.name()).min().filter(|_| budgets.len() > 1)?;
+    let (namespace, name) = (pod.namespace(), pod.name());
+    let message =
+        format!("Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.  Chose {first:?} arbitrarily.");
+    Some(warning(&reference(pod), "MultiplePodDisruptionBudgets", message))
 }
 
 /// Whether what it asks for is a share of what the pods' owners want.
@@ -96,16 +106,20 @@ fn numbers(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<N
 /// The sum of the wanted sizes of everything the pods belong to; each owner counts once.
 fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<i32, String> {
     let mut scales: HashMap<String, i32> = HashMap::new();
-    let bare = Vec::from_iter(pods.iter().filter(|pod| pod.controller().is_none()).map(|pod| pod.name()));
-    if let Some(first) = bare.first() {
-        let message = format!("{} of its pods, such as {first}, have no controller, and are not expected", bare.len());
-        plan.events.push(warning(&reference(observed.budget), "UnmanagedPods", message));
-    }
     for pod in pods {
         let Some(owner) = pod.controller() else { continue };
         let (uid, scale) =
             (observed.scale)(owner).ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))?;
         scales.insert(uid, scale);
+    }
+    if pods.iter().any(|pod| pod.controller().is_none()) {
+        let selector = selector::spelt(observed.budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()));
+        let message = format!(
+            "Pods selected by this PodDisruptionBudget (selector: {selector}) were found to be unmanaged. As a result, the status of \
+             the PDB cannot be calculated correctly, which may result in undefined behavior. To account for these pods please set \
+             \".spec.minAvailable\" field of the PDB to an integer value."
+        );
+        plan.events.push(warning(&reference(observed.budget), "UnmanagedPods", message));
     }
     Ok(scales.values().sum())
 }
@@ -119,11 +133,15 @@ fn still_disrupted(
     let recorded = budget.status.iter().flat_map(|status| status.disrupted_pods.iter().flatten());
     let mut kept = BTreeMap::new();
     for (name, since) in recorded {
-        let waiting = pods.iter().any(|pod| pod.name() == name && !pod.deleting());
+        let Some(pod) = pods.iter().find(|pod| pod.name() == name && !pod.deleting()) else { continue };
         let until = after_seconds(since.0, DELETION_TIMEOUT_SECONDS);
-        if waiting && until > now {
+        if until > now {
             plan.requeue_at(until, now);
             kept.insert(name.clone(), since.clone());
+        } else {
+            let message =
+                format!("Pod was expected by PDB {}/{} to be deleted but it wasn't", budget.namespace(), budget.name());
+            plan.events.push(warning(&reference(pod.as_ref()), "NotDeleted", message));
         }
     }
     kept
@@ -162,7 +180,10 @@ fn conditions(budget: &PodDisruptionBudget, said: [&str; 3], now: jiff::Timestam
         status: status.into(),
         reason: reason.into(),
         message: message.into(),
-        observed_generation: budget.meta().generation,
+        observed_generation: match reason {
+            SYNC_FAILED => budget.status.as_ref().and_then(|status| status.observed_generation),
+            _ => budget.meta().generation,
+        },
         last_transition_time: since,
     });
     conditions
@@ -212,7 +233,7 @@ mod tests {
             let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
             assert_eq!(status(&plan).expect("written")["conditions"][0]["reason"], reason);
             assert_eq!(status(&plan).expect("written")["expectedPods"], 1);
-            assert_eq!(plan.events[0].reason, "UnmanagedPods");
+            assert_eq!(plan.events[0].reason == "UnmanagedPods", reason != "SyncFailed");
         }
     }
 }

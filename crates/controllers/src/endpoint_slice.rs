@@ -1,9 +1,9 @@
-//! EndpointSlice: the pods behind a Service, at most a hundred per object.
+//! EndpointSlice: the pods behind a Service, a limited number per object.
 //!
 //! Writes are few: endpoints stay in the slice they are in; newcomers fill slices that change anyway, then one with
 //! room, then new ones. Pods being deleted stay listed, as terminating, until they are gone.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use k8s_openapi::api::discovery::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::meta::{Meta, controller_reference};
-use crate::metrics::SLICE_CHANGES;
+use crate::metrics::{SLICE_ADDED, SLICE_CHANGES, SLICE_REMOVED, SLICE_WRITES};
 use crate::plan::{Op, Plan, normal, reference, warning};
 use crate::pods;
 use crate::selector::Labels;
@@ -24,7 +24,6 @@ use crate::topology::{self, ZONE};
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 pub const CONTROLLER: &str = "endpointslice-controller.k8s.io";
-const MAX_ENDPOINTS: usize = 100;
 
 pub struct Observed<'a> {
     pub service: &'a Service,
@@ -35,6 +34,8 @@ pub struct Observed<'a> {
     pub node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
     /// All of them.
     pub nodes: &'a dyn Fn() -> Vec<Arc<Node>>,
+    /// Of one slice; at least 1.
+    pub max_endpoints: usize,
 }
 
 type Endpoints = BTreeMap<String, Endpoint>;
@@ -56,7 +57,24 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     // An endpoint that moves is in two slices for a moment, not in none.
     plan.ops.sort_by_key(Op::is_delete);
+    let distribution = service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()).unwrap_or_default();
+    let writes = SLICE_WRITES
+        .count(plan.ops.len())
+        .with("topology", if topology::is_auto(service) { "Auto" } else { "Disabled" });
+    plan.samples.push(writes.with("traffic_distribution", distribution));
     plan
+}
+
+/// How many endpoints are added to these slices, removed from them, and changed.
+pub(crate) fn turnover<'a>(
+    slices: impl Iterator<Item = &'a EndpointSlice>,
+    wanted: impl Iterator<Item = &'a Endpoint>,
+) -> [usize; 3] {
+    let known = |one: &'a Endpoint| ((&one.addresses, one.target_ref.as_ref().map(|pod| &pod.uid)), one);
+    let before: HashMap<_, _> = slices.flat_map(|slice| slice.endpoints.iter().flatten()).map(known).collect();
+    let after: HashMap<_, _> = wanted.map(known).collect();
+    let kept = Vec::from_iter(after.iter().filter_map(|(key, new)| Some(before.get(key)? != new)));
+    [after.len() - kept.len(), before.len() - kept.len(), kept.iter().filter(|differs| **differs).count()]
 }
 
 fn families(service: &Service) -> Vec<String> {
@@ -85,6 +103,9 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
     for slice in observed.slices.iter().filter(|slice| slice.address_type == family && !slice.deleting()) {
         existing.entry(ports_of(slice)).or_default().push(slice);
     }
+    let before = existing.values().flatten().map(|slice| &***slice);
+    let [added, removed, _] = turnover(before, wanted.values().flat_map(Endpoints::values));
+    plan.samples.extend([SLICE_ADDED.count(added), SLICE_REMOVED.count(removed)]);
     let trigger_time = trigger_time(observed, family, &wanted);
     if wanted.is_empty() {
         // A Service without endpoints has one empty slice, which says that this is known.
@@ -97,7 +118,12 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
     }
     for (ports, endpoints) in wanted {
         let slices = existing.remove(&ports).unwrap_or_default();
-        pack(&Shape { service: observed.service, family, ports: &ports, trigger_time }, endpoints, &slices, plan);
+        pack(
+            &Shape { service: observed.service, family, ports: &ports, trigger_time, most: observed.max_endpoints },
+            endpoints,
+            &slices,
+            plan,
+        );
     }
 }
 
@@ -148,6 +174,7 @@ struct Shape<'a> {
     family: &'a str,
     ports: &'a [Port],
     trigger_time: Option<Timestamp>,
+    most: usize,
 }
 
 fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
@@ -157,15 +184,15 @@ fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], pl
     for draft in &mut drafts {
         draft.changed |= draft.slice.meta().labels.as_ref() != Some(&labels(service));
         if draft.changed {
-            fill(draft, &mut fresh);
+            fill(draft, &mut fresh, shape.most);
         }
     }
     while let Some(draft) = drafts
         .iter_mut()
-        .filter(|draft| !fresh.is_empty() && draft.endpoints.len() < MAX_ENDPOINTS)
+        .filter(|draft| !fresh.is_empty() && draft.endpoints.len() < shape.most)
         .max_by_key(|draft| draft.endpoints.len())
     {
-        fill(draft, &mut fresh);
+        fill(draft, &mut fresh, shape.most);
         draft.changed = true;
     }
     let lonely = drafts.iter().all(|draft| draft.endpoints.is_empty()) && fresh.is_empty();
@@ -179,7 +206,7 @@ fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], pl
     if drafts.is_empty() && fresh.is_empty() {
         plan.push(created(shape, &[]));
     }
-    for chunk in fresh.chunks(MAX_ENDPOINTS) {
+    for chunk in fresh.chunks(shape.most) {
         plan.push(created(shape, chunk));
     }
 }
@@ -193,8 +220,8 @@ fn keep<'a>(slice: &'a Arc<EndpointSlice>, wanted: &mut Endpoints) -> Draft<'a> 
     Draft { slice, endpoints, changed }
 }
 
-fn fill(draft: &mut Draft, fresh: &mut Vec<Endpoint>) {
-    let room = MAX_ENDPOINTS.saturating_sub(draft.endpoints.len()).min(fresh.len());
+fn fill(draft: &mut Draft, fresh: &mut Vec<Endpoint>, most: usize) {
+    let room = most.saturating_sub(draft.endpoints.len()).min(fresh.len());
     draft.endpoints.extend(fresh.drain(..room));
 }
 
@@ -265,7 +292,7 @@ fn labels(service: &Service) -> Labels {
     labels
 }
 
-fn created(&Shape { service, family, ports, trigger_time }: &Shape, endpoints: &[Endpoint]) -> Op {
+fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoints: &[Endpoint]) -> Op {
     let convert = |port: &Port| EndpointPort {
         name: Some(port.name.clone()),
         protocol: Some(port.protocol.clone()),
@@ -325,7 +352,7 @@ mod tests {
     }
 
     fn run(service: &Service, slices: &[Arc<EndpointSlice>], pods: &[Arc<Pod>]) -> Plan {
-        plan(&Observed { service, slices, pods, node: &|_| Some(Arc::default()), nodes: &Vec::new })
+        plan(&Observed { max_endpoints: 100, service, slices, pods, node: &|_| Some(Arc::default()), nodes: &Vec::new })
     }
 
     /// The slices a plan leaves behind, from nothing.
@@ -398,7 +425,7 @@ mod tests {
             let service = service(json!({"trafficDistribution": distribution}));
             let (service, pods) = (&service, &[Arc::new(pod)]);
             let node = &|_: &str| Some(node.clone());
-            let observed = Observed { service, slices: &[], pods, node, nodes: &Vec::new };
+            let observed = Observed { max_endpoints: 100, service, slices: &[], pods, node, nodes: &Vec::new };
             let endpoint = &created(&plan(&observed))[0].endpoints.as_ref().expect("one")[0].clone();
             assert_eq!(serde_json::to_value(&endpoint.hints).expect("plain data"), expected, "{distribution}");
         };
@@ -421,7 +448,14 @@ mod tests {
     fn a_pod_whose_node_is_gone_is_no_endpoint() {
         for (publishes, expected) in [(false, 0), (true, 1)] {
             let (service, pods) = (&service(json!({"publishNotReadyAddresses": publishes})), &[pod(1, true)]);
-            let slices = created(&plan(&Observed { service, slices: &[], pods, node: &|_| None, nodes: &Vec::new }));
+            let slices = created(&plan(&Observed {
+                max_endpoints: 100,
+                service,
+                slices: &[],
+                pods,
+                node: &|_| None,
+                nodes: &Vec::new,
+            }));
             assert_eq!(slices[0].endpoints.iter().flatten().count(), expected);
         }
     }
@@ -451,5 +485,22 @@ mod tests {
             writes(&run(&service, &slices, &pods)),
             ["create endpointslices/web-", "delete endpointslices/web-0"]
         );
+    }
+
+    #[test]
+    fn slices_are_as_small_as_asked_and_their_turnover_is_counted() {
+        let (service, pods) = (&service(json!({})), &Vec::from_iter((0..6).map(|index| pod(index, true))));
+        let first = Observed {
+            service,
+            slices: &[],
+            pods: &pods[..5],
+            node: &|_| Some(Arc::default()),
+            nodes: &Vec::new,
+            max_endpoints: 2,
+        };
+        let slices = &created(&plan(&first));
+        assert_eq!(slices.len(), 3);
+        let next = plan(&Observed { slices, pods: &pods[2..], ..first });
+        assert_eq!(next.samples[..2], [SLICE_ADDED.of(1), SLICE_REMOVED.of(2)]);
     }
 }

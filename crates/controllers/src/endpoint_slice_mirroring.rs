@@ -9,10 +9,10 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Ser
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME};
+use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, turnover};
 use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
-use crate::metrics::MIRROR_CHANGES;
+use crate::metrics::{MIRROR_ADDED, MIRROR_CHANGES, MIRROR_REMOVED, MIRROR_SKIPPED, MIRROR_UPDATED};
 use crate::plan::{Op, Plan, reference, warning};
 use crate::service_pods::LAST_CHANGE;
 
@@ -20,7 +20,7 @@ pub const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// Of one subset; the rest is left out.
-const MAX_PER_SUBSET: usize = 1000;
+pub(crate) const MAX_PER_SUBSET: usize = 1000;
 
 pub struct Observed<'a> {
     pub endpoints: Option<&'a Endpoints>,
@@ -33,7 +33,9 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::default();
     let mut left: Vec<&Arc<EndpointSlice>> = observed.slices.iter().filter(|slice| !slice.deleting()).collect();
     if let Some(endpoints) = observed.endpoints.filter(|endpoints| is_mirrored(endpoints, observed.service)) {
-        for wanted in slices(endpoints) {
+        let all = slices(endpoints);
+        report(endpoints, observed.slices, &all, &mut plan);
+        for wanted in all {
             let alike =
                 |slice: &&Arc<EndpointSlice>| slice.address_type == wanted.address_type && slice.ports == wanted.ports;
             let op = match left.iter().position(alike) {
@@ -48,6 +50,25 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     plan.ops.extend(left.into_iter().map(|slice| counted(Op::delete(slice.as_ref()), "delete")));
     plan
+}
+
+fn report(endpoints: &Endpoints, before: &[Arc<EndpointSlice>], after: &[EndpointSlice], plan: &mut Plan) {
+    let size = |subset: &EndpointSubset| subset.addresses.iter().chain(&subset.not_ready_addresses).flatten().count();
+    let skipped = endpoints.subsets.iter().flatten().map(|subset| size(subset).saturating_sub(MAX_PER_SUBSET)).sum();
+    let [added, removed, updated] =
+        turnover(before.iter().map(Arc::as_ref), after.iter().flat_map(|slice| slice.endpoints.iter().flatten()));
+    plan.samples = vec![
+        MIRROR_ADDED.count(added),
+        MIRROR_REMOVED.count(removed),
+        MIRROR_UPDATED.count(updated),
+        MIRROR_SKIPPED.count(skipped),
+    ];
+    if skipped > 0 {
+        let message = format!(
+            "A max of {MAX_PER_SUBSET} addresses can be mirrored to EndpointSlices per Endpoints subset. {skipped} addresses were skipped"
+        );
+        plan.events.push(warning(&reference(endpoints), "TooManyAddressesToMirror", message));
+    }
 }
 
 fn counted(op: Op, operation: &str) -> Op {

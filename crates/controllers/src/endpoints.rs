@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::meta::Meta;
-use crate::plan::{Op, Plan};
+use crate::plan::{Op, Plan, reference, warning};
 use crate::pods;
 use crate::service_pods::{self, HEADLESS_LABEL, Port};
 
@@ -50,7 +50,12 @@ pub fn plan(observed: &Observed) -> Plan {
     if observed.endpoints != Some(&wanted) {
         let time = trigger_time(service, observed, &wanted);
         service_pods::set_trigger_time(&mut wanted.metadata, time);
-        plan.push(if observed.endpoints.is_some() { Op::update(&wanted) } else { Op::create(&wanted) });
+        let (op, reason, what) = match observed.endpoints {
+            Some(_) => (Op::update(&wanted), "FailedToUpdateEndpoint", "update endpoint"),
+            None => (Op::create(&wanted), "FailedToCreateEndpoint", "create endpoint for service"),
+        };
+        let message = format!("Failed to {what} {}/{}: {{error}}", service.namespace(), service.name());
+        plan.push(op.on_failure(warning(&reference(&wanted), reason, message)));
     }
     plan
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::meta::{Meta, controller_reference};
-use crate::metrics::EPHEMERAL_CLAIMS;
+use crate::metrics::{EPHEMERAL_CLAIMS, EPHEMERAL_ERRORS};
 use crate::plan::{Op, Plan, reference, warning};
 
 /// The end of a stranger's claim does not wake the pod.
@@ -22,18 +22,20 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     for volume in volumes.filter(|volume| volume.ephemeral.is_some()) {
         let Some(name) = claim_of(pod, volume) else { continue };
+        let failed =
+            |why| warning(&reference(pod), "FailedBinding", format!("ephemeral volume {}: {why}", volume.name));
         match claim(&name) {
-            None => plan.push(
-                Op::create(&made(pod, volume, name)).or_exists().counted([EPHEMERAL_CLAIMS.of(1)]).on_failure(warning(
-                    &reference(pod),
-                    "FailedBinding",
-                    "ephemeral volume: {error}",
-                )),
-            ),
+            None => {
+                let op = Op::create(&made(pod, volume, name.clone()))
+                    .or_exists()
+                    .attempted(EPHEMERAL_CLAIMS.of(1), EPHEMERAL_ERRORS.of(1));
+                plan.push(op.on_failure(failed(format!("create PVC {name}: {{error}}"))));
+            }
             Some(found) if found.controlled_by(pod.uid()) => {}
             Some(_) => {
-                let message = format!("ephemeral volume {}: PVC {name} was not created for pod", volume.name);
-                plan.events.push(warning(&reference(pod), "FailedBinding", message));
+                let (at, pod) = (pod.namespace(), pod.name());
+                plan.events
+                    .push(failed(format!("PVC {at}/{name} was not created for pod {at}/{pod} (pod is not owner)")));
                 plan.requeue(LOOK_AGAIN);
             }
         }
@@ -80,6 +82,9 @@ mod tests {
         };
         assert!(plan(&pod, |_| Some(of("u"))).is_empty());
         let strange = plan(&pod, |_| Some(of("other")));
-        assert_eq!(said(&strange), ["FailedBinding: ephemeral volume v: PVC p-v was not created for pod"]);
+        assert_eq!(
+            said(&strange),
+            ["FailedBinding: ephemeral volume v: PVC ns/p-v was not created for pod ns/p (pod is not owner)"]
+        );
     }
 }

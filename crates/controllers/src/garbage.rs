@@ -264,6 +264,7 @@ fn op(node: &Node, verb: Verb) -> Op {
         verb,
         announce: Default::default(),
         samples: Vec::new(),
+        failure_samples: Vec::new(),
         guard: None,
         exists_is_ok: false,
         stale_is_ok: false,

@@ -1,74 +1,188 @@
-//! How things stand with zones and volumes, under upstream's names (https://kubernetes.io/docs/reference/instrumentation/metrics/).
+//! How things stand, under upstream's names (https://kubernetes.io/docs/reference/instrumentation/metrics/).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::volumes::is_bound;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use api::devices::{POD_CLAIM_NAME, allocation};
+use api::volumes::{class_of, is_bound};
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::resource::v1::ResourceClaim;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 
+use crate::endpoint_slice::{CONTROLLER as SLICED, MANAGED_BY, SERVICE_NAME};
+use crate::endpoint_slice_mirroring::{CONTROLLER as MIRRORED, MAX_PER_SUBSET};
 use crate::meta::Meta;
+use crate::node_ipam::Pool;
 use crate::node_lifecycle::{is_ready, zone_of};
+use crate::resource_claim::has_admin_access;
+use crate::stateful_set::max_unavailable;
+use crate::volume::tally::{csi_plugin, is_attached, plugin};
 
 #[derive(Debug, Default)]
 pub struct Observed {
     pub nodes: Vec<Arc<Node>>,
     pub volumes: Vec<Arc<PersistentVolume>>,
     pub claims: Vec<Arc<PersistentVolumeClaim>>,
+    pub attachments: Vec<Arc<VolumeAttachment>>,
+    pub device_claims: Vec<Arc<ResourceClaim>>,
+    pub services: Vec<Arc<Service>>,
+    pub slices: Vec<Arc<EndpointSlice>>,
+    pub stateful_sets: Vec<Arc<StatefulSet>>,
+    pub autoscalers: Vec<Arc<HorizontalPodAutoscaler>>,
+    pub pools: Vec<Pool>,
+    pub max_endpoints: usize,
+    /// The controllers that run.
+    pub running: Vec<&'static str>,
 }
 
-/// By the value of the gauge's one label.
-type Counts = BTreeMap<String, i64>;
+/// By the values of the gauge's labels.
+type Rows = BTreeMap<Vec<String>, f64>;
 
 #[derive(Debug)]
 pub struct Gauge {
     pub name: &'static str,
-    pub label: &'static str,
+    pub labels: &'static [&'static str],
     pub help: &'static str,
-    pub read: fn(&Observed) -> Counts,
+    pub read: fn(&Observed) -> Rows,
 }
 
-const fn gauge(name: &'static str, label: &'static str, help: &'static str, read: fn(&Observed) -> Counts) -> Gauge {
-    Gauge { name, label, help, read }
+macro_rules! gauges {
+    ($($name:literal $labels:expr, $help:literal, $read:expr;)*) => {
+        pub const ALL: &[Gauge] = &[$(Gauge { name: $name, labels: &$labels, help: $help, read: $read }),*];
+    };
 }
 
-pub const ALL: &[Gauge] = &[
-    gauge("node_collector_zone_size", "zone", "Nodes", |of| nodes(of, |_| true)),
-    gauge("node_collector_unhealthy_nodes_in_zone", "zone", "Nodes that are not ready", |of| {
-        nodes(of, |node| !is_ready(node))
-    }),
-    gauge("node_collector_zone_health", "zone", "Percent of the nodes that are ready", health),
-    gauge("pv_collector_bound_pv_count", "storage_class", "Volumes that are bound", |of| volumes(of, true)),
-    gauge("pv_collector_unbound_pv_count", "storage_class", "Volumes that are not", |of| volumes(of, false)),
-    gauge("pv_collector_bound_pvc_count", "namespace", "Claims that are bound", |of| claims(of, true)),
-    gauge("pv_collector_unbound_pvc_count", "namespace", "Claims that are not", |of| claims(of, false)),
-];
+const OF_CLAIM: [&str; 3] = ["namespace", "storage_class", "volume_attributes_class"];
+const OF_SET: [&str; 3] = ["pod_management_policy", "statefulset_name", "statefulset_namespace"];
 
-/// A label of which nothing counts has a zero.
-fn count(all: impl Iterator<Item = (String, bool)>) -> Counts {
-    let mut counts = Counts::new();
-    all.for_each(|(label, counts_too)| *counts.entry(label).or_default() += i64::from(counts_too));
-    counts
+gauges! {
+    "node_collector_zone_size" ["zone"], "Nodes", |of| nodes(of, |_| true);
+    "node_collector_unhealthy_nodes_in_zone" ["zone"], "Nodes that are not ready", |of| nodes(of, |node| !is_ready(node));
+    "node_collector_zone_health" ["zone"], "Percent of the nodes that are ready", health;
+    "node_ipam_controller_cirdset_max_cidrs" ["clusterCIDR"], "Networks for nodes", |of| pools(of, |_, all| all);
+    "node_ipam_controller_cidrset_usage_cidrs" ["clusterCIDR"], "The share that is taken", |of| pools(of, |taken, all| taken / all);
+    "pv_collector_bound_pv_count" ["storage_class"], "Volumes that are bound", |of| volumes(of, true);
+    "pv_collector_unbound_pv_count" ["storage_class"], "Volumes that are not", |of| volumes(of, false);
+    "pv_collector_total_pv_count" ["plugin_name", "volume_mode"], "All volumes", plugins;
+    "pv_collector_bound_pvc_count" OF_CLAIM, "Claims that are bound", |of| claims(of, true);
+    "pv_collector_unbound_pvc_count" OF_CLAIM, "Claims that are not", |of| claims(of, false);
+    "attachdetach_controller_total_volumes" ["plugin_name", "state"], "Attachments that are asked for, and made", attachments;
+    "storage_count_attachable_volumes_in_use" ["node", "volume_plugin"], "Those that are asked for",
+        |of| sum(of.attachments.iter().map(|one| row([&one.spec.node_name, &csi_plugin(&one.spec.attacher)], !one.deleting())));
+    "resourceclaim_controller_resource_claims" ["admin_access", "allocated", "source"], "ResourceClaims", device_claims;
+    "endpoint_slice_controller_num_endpoint_slices" [], "Slices", |of| total(slices(of, SLICED).count());
+    "endpoint_slice_controller_endpoints_desired" [], "Endpoints in them", |of| total(slices(of, SLICED).map(size).sum());
+    "endpoint_slice_controller_desired_endpoint_slices" [], "Slices that would do", |of| packed(of, SLICED, of.max_endpoints);
+    "endpoint_slice_controller_services_count_by_traffic_distribution" ["traffic_distribution"], "Services that name one",
+        |of| sum(of.services.iter().filter_map(|one| Some(row([one.spec.as_ref()?.traffic_distribution.as_ref()?], 1))));
+    "endpoint_slice_mirroring_controller_num_endpoint_slices" [], "Slices", |of| total(slices(of, MIRRORED).count());
+    "endpoint_slice_mirroring_controller_endpoints_desired" [], "Endpoints in them", |of| total(slices(of, MIRRORED).map(size).sum());
+    "endpoint_slice_mirroring_controller_desired_endpoint_slices" [], "Slices that would do", |of| packed(of, MIRRORED, MAX_PER_SUBSET);
+    "statefulset_controller_statefulset_max_unavailable" OF_SET, "Pods that a rollout may take away at once",
+        |of| stateful_sets(of, |spec, _| max_unavailable(spec) as f64);
+    "statefulset_controller_statefulset_unavailable_replicas" OF_SET, "Pods that are wanted and not available",
+        |of| stateful_sets(of, |spec, available| (spec.replicas.unwrap_or(1) - available).max(0).into());
+    "horizontal_pod_autoscaler_controller_num_horizontal_pod_autoscalers" [], "Autoscalers", |of| total(of.autoscalers.len());
+    "horizontal_pod_autoscaler_controller_desired_replicas" ["hpa_name", "namespace"], "What each has last asked for",
+        |of| sum(of.autoscalers.iter().filter_map(|one| Some(row([one.name(), one.namespace()], one.status.as_ref()?.desired_replicas))));
+    "running_managed_controllers" ["manager", "name"], "1 for each controller that runs",
+        |of| sum(of.running.iter().map(|name| row(["kube-controller-manager", name], 1)));
 }
 
-fn nodes(of: &Observed, counts: fn(&Node) -> bool) -> Counts {
-    count(of.nodes.iter().map(|node| (zone_of(node), counts(node))))
+fn row<const N: usize>(labels: [&str; N], value: impl Into<f64>) -> (Vec<String>, f64) {
+    (labels.map(str::to_owned).into(), value.into())
 }
 
-fn health(of: &Observed) -> Counts {
+/// Labels of which nothing counts have a zero.
+fn sum(all: impl Iterator<Item = (Vec<String>, f64)>) -> Rows {
+    let mut rows = Rows::new();
+    all.for_each(|(labels, value)| *rows.entry(labels).or_default() += value);
+    rows
+}
+
+fn total(count: usize) -> Rows {
+    [row([], count as f64)].into()
+}
+
+fn nodes(of: &Observed, counts: fn(&Node) -> bool) -> Rows {
+    sum(of.nodes.iter().map(|node| row([&zone_of(node)], counts(node))))
+}
+
+fn health(of: &Observed) -> Rows {
     let zones = nodes(of, is_ready).into_iter().zip(nodes(of, |_| true).into_values());
-    zones.map(|((zone, ready), all)| (zone, 100 * ready / all)).collect()
+    zones.map(|((zone, ready), all)| (zone, 100.0 * ready / all)).collect()
 }
 
-fn volumes(of: &Observed, bound: bool) -> Counts {
-    count(of.volumes.iter().map(|volume| {
-        let class = volume.spec.as_ref().and_then(|spec| spec.storage_class_name.clone());
+fn pools(of: &Observed, read: fn(f64, f64) -> f64) -> Rows {
+    let taken = |pool: &Pool| of.nodes.iter().filter(|node| pool.serves(node)).count() as f64;
+    sum(of.pools.iter().map(|pool| row([&pool.cluster.to_string()], read(taken(pool), pool.size().into()))))
+}
+
+fn volumes(of: &Observed, bound: bool) -> Rows {
+    sum(of.volumes.iter().map(|volume| {
+        let class = volume.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-        (class.unwrap_or_default(), (phase == Some("Bound")) == bound)
+        row([class.unwrap_or_default()], (phase == Some("Bound")) == bound)
     }))
 }
 
-fn claims(of: &Observed, bound: bool) -> Counts {
-    count(of.claims.iter().map(|claim| (claim.namespace().to_owned(), is_bound(claim) == bound)))
+fn plugins(of: &Observed) -> Rows {
+    sum(of.volumes.iter().filter_map(|one| Some(row([&plugin(one), one.spec.as_ref()?.volume_mode.as_ref()?], 1))))
+}
+
+fn claims(of: &Observed, bound: bool) -> Rows {
+    sum(of.claims.iter().map(|claim| {
+        let attributes = claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref());
+        row([claim.namespace(), class_of(claim), attributes.unwrap_or_default()], is_bound(claim) == bound)
+    }))
+}
+
+fn attachments(of: &Observed) -> Rows {
+    sum(of.attachments.iter().flat_map(|one| {
+        let states = [("desired_state_of_world", !one.deleting()), ("actual_state_of_world", is_attached(one))];
+        states.map(|(state, holds)| row([&csi_plugin(&one.spec.attacher), state], holds))
+    }))
+}
+
+fn device_claims(of: &Observed) -> Rows {
+    let sources = [(api::extended::ANNOTATION, "extended_resource"), (POD_CLAIM_NAME, "resource_claim_template")];
+    sum(of.device_claims.iter().map(|claim| {
+        let source = sources.iter().find_map(|(mark, source)| claim.annotation(mark).and(Some(*source)));
+        let [admin, allocated] = [has_admin_access(&claim.spec), allocation(claim).is_some()].map(|is| is.to_string());
+        row([&admin, &allocated, source.unwrap_or_default()], 1)
+    }))
+}
+
+fn slices<'a>(of: &'a Observed, manager: &'a str) -> impl Iterator<Item = &'a EndpointSlice> {
+    of.slices.iter().map(Arc::as_ref).filter(move |slice| slice.label(MANAGED_BY) == Some(manager))
+}
+
+fn size(slice: &EndpointSlice) -> usize {
+    slice.endpoints.as_ref().map_or(0, Vec::len)
+}
+
+fn packed(of: &Observed, manager: &str, most: usize) -> Rows {
+    let mut alike = BTreeMap::<_, usize>::new();
+    for slice in slices(of, manager) {
+        let ports = Vec::from_iter(slice.ports.iter().flatten().map(|port| (&port.name, port.port)));
+        *alike.entry((slice.namespace(), slice.label(SERVICE_NAME), &slice.address_type, ports)).or_default() +=
+            size(slice);
+    }
+    total(alike.values().map(|endpoints| endpoints.div_ceil(most).max(1)).sum())
+}
+
+/// `read` is told how many pods are available.
+fn stateful_sets(of: &Observed, read: fn(&StatefulSetSpec, i32) -> f64) -> Rows {
+    sum(of.stateful_sets.iter().filter_map(|set| {
+        let (spec, available) = (set.spec.as_ref()?, set.status.as_ref().and_then(|status| status.available_replicas));
+        Some(row(
+            [spec.pod_management_policy.as_ref()?, set.name(), set.namespace()],
+            read(spec, available.unwrap_or(0)),
+        ))
+    }))
 }
 
 #[cfg(test)]
@@ -76,19 +190,40 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::testing::object;
 
     #[test]
-    fn zones_and_volumes_are_counted() {
-        let node =
-            |ready: &str| json!({"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
-        let volume = json!({"metadata": {}, "spec": {"storageClassName": "fast"}, "status": {"phase": "Bound"}});
+    fn what_there_is_is_counted() {
+        let node = |ready: &str| json!({"spec": {"podCIDR": "10.0.1.0/24"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+        let slice = json!({"metadata": {"labels": {MANAGED_BY: SLICED}}, "addressType": "IPv4", "endpoints": [{"addresses": []}]});
         let observed = Observed {
-            nodes: serde_json::from_value(json!(["True", "True", "True", "Unknown"].map(node))).expect("nodes"),
-            volumes: serde_json::from_value(json!([volume])).expect("volumes"),
-            claims: serde_json::from_value(json!([{"metadata": {"namespace": "a"}}])).expect("claims"),
+            nodes: object(json!(["True", "True", "True", "Unknown"].map(node))),
+            volumes: object(json!([{"spec": {"storageClassName": "fast"}, "status": {"phase": "Bound"}}])),
+            claims: object(json!([{"metadata": {"namespace": "a"}}])),
+            slices: object(json!([slice, slice, slice])),
+            stateful_sets: object(
+                json!([{"spec": {"replicas": 3, "podManagementPolicy": "Parallel"}, "status": {"availableReplicas": 1}}]),
+            ),
+            pools: vec![Pool::new("10.0.0.0/20".parse().expect("a network"), 24).expect("a pool")],
+            max_endpoints: 2,
+            ..Observed::default()
         };
-        let read: Vec<Counts> = ALL.iter().map(|gauge| (gauge.read)(&observed)).collect();
-        let expected = json!([{"": 4}, {"": 1}, {"": 75}, {"fast": 1}, {"fast": 0}, {"a": 0}, {"a": 1}]);
-        assert_eq!(json!(read), expected);
+        for (name, expected) in [
+            ("zone_size", row([""], 4)),
+            ("nodes_in_zone", row([""], 1)),
+            ("zone_health", row([""], 75)),
+            ("usage_cidrs", row(["10.0.0.0/20"], 0.25)),
+            ("_bound_pv_count", row(["fast"], 1)),
+            ("unbound_pv_count", row(["fast"], 0)),
+            ("_bound_pvc_count", row(["a", "", ""], 0)),
+            ("unbound_pvc_count", row(["a", "", ""], 1)),
+            ("slice_controller_desired_endpoint_slices", row([], 2)),
+            ("mirroring_controller_num_endpoint_slices", row([], 0)),
+            ("unavailable_replicas", row(["Parallel", "", ""], 2)),
+        ] {
+            let gauge = ALL.iter().find(|gauge| gauge.name.ends_with(name)).expect("a gauge");
+            assert_eq!(gauge.labels.len(), expected.0.len(), "{name}");
+            assert_eq!((gauge.read)(&observed), [expected].into(), "{name}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::meta::Meta;
 use crate::metrics::NODE_NETWORKS;
-use crate::plan::{EventType, Op, PatchType, Plan, Target, reference};
+use crate::plan::{EventType, Op, PatchType, Plan, Target, normal, reference};
 
 /// One cluster network and the size of a node's share of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +40,14 @@ impl Pool {
             return Err(PoolError::TooMany { node: node_prefix, cluster: prefix });
         }
         Ok(Self { cluster: cluster.trunc(), node_prefix })
+    }
+
+    pub fn size(&self) -> u32 {
+        1 << (self.node_prefix - self.cluster.prefix_len())
+    }
+
+    pub fn serves(&self, node: &Node) -> bool {
+        cidrs(node).iter().any(|share| self.cluster.contains(share))
     }
 
     /// `taken` is sorted.
@@ -92,7 +100,12 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         "spec": {"podCIDR": shares.first(), "podCIDRs": shares},
     });
     let given = observed.pools.iter().map(|pool| NODE_NETWORKS.of(1).with("clusterCIDR", &pool.cluster.to_string()));
-    plan.push(Op::patch(Target::of(observed.node), PatchType::Strategic, patch).counted(given));
+    let failed = normal(
+        &reference(observed.node),
+        "CIDRAssignmentFailed",
+        format!("Node {name} status is now: CIDRAssignmentFailed"),
+    );
+    plan.push(Op::patch(Target::of(observed.node), PatchType::Strategic, patch).counted(given).on_failure(failed));
     plan
 }
 

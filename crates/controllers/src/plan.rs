@@ -161,6 +161,8 @@ pub struct Op {
     pub verb: Verb,
     pub announce: Announce,
     pub samples: Vec<Sample>,
+    /// Taken instead, if it does not go through.
+    pub failure_samples: Vec<Sample>,
     pub guard: Option<Guard>,
     /// A create that finds the object already there counts as done.
     pub exists_is_ok: bool,
@@ -173,7 +175,17 @@ pub struct Op {
 impl Op {
     fn new(target: Target, verb: Verb) -> Self {
         let (announce, samples) = (Announce::default(), Vec::new());
-        Self { target, verb, announce, samples, guard: None, exists_is_ok: false, stale_is_ok: false, is_aside: false }
+        Self {
+            target,
+            verb,
+            announce,
+            samples,
+            failure_samples: Vec::new(),
+            guard: None,
+            exists_is_ok: false,
+            stale_is_ok: false,
+            is_aside: false,
+        }
     }
 
     pub fn create<K: Resource + Metadata<Ty = ObjectMeta> + Serialize>(object: &K) -> Self {
@@ -246,6 +258,16 @@ impl Op {
         self
     }
 
+    pub fn else_counted(mut self, samples: impl IntoIterator<Item = Sample>) -> Self {
+        self.failure_samples.extend(samples);
+        self
+    }
+
+    /// `attempt` is counted however it goes.
+    pub fn attempted(self, attempt: Sample, failure: Sample) -> Self {
+        self.counted([attempt.clone()]).else_counted([attempt, failure])
+    }
+
     pub fn guarded(mut self, guard: Guard) -> Self {
         self.guard = Some(guard);
         self
@@ -299,6 +321,7 @@ pub struct Failure {
 pub struct Plan {
     pub ops: Vec<Op>,
     pub events: Vec<Event>,
+    pub samples: Vec<Sample>,
     /// When the passage of time alone would change the answer.
     pub requeue_after: Option<Duration>,
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
 
 use crate::meta::{Meta, time};
-use crate::metrics::FORCED_DELETIONS;
+use crate::metrics::{FORCED_DELETION_ERRORS, FORCED_DELETIONS};
 use crate::plan::{Guard, Op, PatchType, Plan, Target};
 use crate::pods;
 
@@ -78,7 +78,9 @@ fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp) -
 }
 
 fn force(pod: &Pod, reason: &str) -> Op {
-    Op::delete(pod).grace(0).counted([FORCED_DELETIONS.of(1).with("namespace", pod.namespace()).with("reason", reason)])
+    let [attempt, failure] = [&FORCED_DELETIONS, &FORCED_DELETION_ERRORS]
+        .map(|metric| metric.of(1).with("namespace", pod.namespace()).with("reason", reason));
+    Op::delete(pod).grace(0).attempted(attempt, failure)
 }
 
 /// A pod that did not end by itself is marked failed first, so that whoever counts it counts a failure.
@@ -89,7 +91,7 @@ fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp) -> Op {
     if let Some(message) = message {
         patch["status"]["conditions"] = json!([{
             "type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC", "message": message,
-            "lastTransitionTime": time(now),
+            "lastTransitionTime": time(now), "observedGeneration": pod.metadata.generation,
         }]);
     }
     Op::patch_status(Target::of(pod), PatchType::Strategic, patch)

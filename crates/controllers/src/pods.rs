@@ -72,7 +72,7 @@ pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> 
 pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) -> Op {
     let condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
-        "lastTransitionTime": crate::meta::time(now),
+        "lastTransitionTime": crate::meta::time(now), "observedGeneration": pod.metadata.generation,
     });
     let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": {"conditions": [condition]}});
     Op::patch_status(Target::of(pod), PatchType::Strategic, patch)

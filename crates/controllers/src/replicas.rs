@@ -9,6 +9,7 @@ use k8s_openapi::{Metadata, Resource};
 use serde::Serialize;
 
 use crate::meta::Meta;
+use crate::metrics::DELETION_AGE;
 use crate::plan::{Op, Plan, normal, reference, warning};
 use crate::pods;
 use crate::selector::{self, Labels};
@@ -63,7 +64,11 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
         } else if active.len() > wanted {
             let surplus = (active.len() - wanted).min(BURST_REPLICAS);
             let victims = rank(active, related, now);
-            plan.ops.extend(victims.into_iter().take(surplus).map(|pod| self.deletion(pod)));
+            let age =
+                |pod: &Pod| pods::is_ready(pod).then(|| now.duration_since(pod.created()).as_secs_f64().max(0.001));
+            let youngest = victims.iter().filter_map(|pod| age(pod)).fold(f64::MAX, f64::min);
+            let ratio = |pod: &Pod| age(pod).map(|age| DELETION_AGE.of(age / youngest));
+            plan.ops.extend(victims.into_iter().take(surplus).map(|pod| self.deletion(pod).counted(ratio(pod))));
         }
     }
 

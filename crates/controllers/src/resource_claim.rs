@@ -6,7 +6,9 @@ use std::sync::Arc;
 use api::devices::{self, FINALIZER, Named, POD_CLAIM_NAME, allocation, consumers, is_pod, is_reserved_for};
 use api::extended;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
+use k8s_openapi::api::resource::v1::{
+    ResourceClaim, ResourceClaimConsumerReference, ResourceClaimSpec, ResourceClaimTemplate,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
@@ -57,8 +59,8 @@ pub fn pod(pod: &Pod, observed: &ForPod) -> Plan {
             (_, None) => match (observed.template)(wanted) {
                 Some(template) => plan.push(creation(pod, &entry.name, &template, named)),
                 None => {
-                    let message =
-                        format!("PodResourceClaim {}: resource claim template {wanted:?}: not found", entry.name);
+                    let why = format!("resourceclaimtemplate.resource.k8s.io {wanted:?} not found");
+                    let message = format!("PodResourceClaim {}: resource claim template {wanted:?}: {why}", entry.name);
                     plan.events.push(warning(&reference(pod), FAILED, message));
                 }
             },
@@ -81,6 +83,11 @@ fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
     })
 }
 
+pub fn has_admin_access(spec: &ResourceClaimSpec) -> bool {
+    let mut requests = spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+    requests.any(|request| request.exactly.as_ref().is_some_and(|exactly| exactly.admin_access == Some(true)))
+}
+
 fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Named<'_>) -> Op {
     let given = template.spec.metadata.clone().unwrap_or_default();
     let mut annotations = given.annotations.unwrap_or_default();
@@ -94,8 +101,13 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
         ..ObjectMeta::default()
     };
     let op = Op::create(&ResourceClaim { metadata, spec: template.spec.spec.clone(), status: None });
-    let op = op.counted([DEVICE_CLAIMS.of(1).with("status", "success")]);
-    let op = op.on_failure(warning(&reference(pod), FAILED, format!("PodResourceClaim {entry}: {{error}}")));
+    let made = DEVICE_CLAIMS.of(1).with("admin_access", &has_admin_access(&template.spec.spec).to_string());
+    let op = op.counted([made.clone().with("status", "success")]).else_counted([made.with("status", "failure")]);
+    let op = op.on_failure(warning(
+        &reference(pod),
+        FAILED,
+        format!("PodResourceClaim {entry}: create ResourceClaim : {{error}}"),
+    ));
     match named {
         // Somebody has removed the one that it had, or the cache has not seen it yet.
         Named::Own(name) => {

@@ -4,7 +4,6 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::meta::Meta;
-use crate::metrics::ROOT_CA_SYNCS;
 use crate::plan::{Op, Plan};
 use crate::selector::Labels;
 
@@ -46,8 +45,7 @@ pub fn plan_root_ca(namespace: &Namespace, current: Option<&ConfigMap>, pem: &st
         .entry(DESCRIPTION.to_owned())
         .or_insert_with(|| text.to_owned());
     if current != Some(&wanted) {
-        let op = if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).or_exists() };
-        plan.push(op.counted([ROOT_CA_SYNCS.of(1).with("code", "200")]));
+        plan.push(if current.is_some() { Op::update(&wanted) } else { Op::create(&wanted).or_exists() });
     }
     plan
 }

@@ -26,7 +26,7 @@ pub fn plan(pod: &Pod, now: Timestamp) -> Plan {
         Some(_) => {
             let condition = json!({
                 "type": "DisruptionTarget", "status": "False", "reason": null, "message": null,
-                "lastTransitionTime": time(now),
+                "lastTransitionTime": time(now), "observedGeneration": pod.metadata.generation,
             });
             let read = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
             let patch = json!({"metadata": read, "status": {"conditions": [condition]}});

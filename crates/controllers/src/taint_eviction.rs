@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
 use crate::meta::{Meta, after_seconds};
-use crate::metrics::TAINT_DELETIONS;
+use crate::metrics::{TAINT_DELAY, TAINT_DELETIONS};
 use crate::node_match::tolerates;
 use crate::plan::{EventType, Op, Plan, reference};
 use crate::pods;
@@ -30,6 +30,7 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
         .flat_map(|spec| spec.taints.iter().flatten())
         .filter(|taint| taint.effect == "NoExecute")
         .collect();
+    let tainted = taints.iter().map(|taint| taint.time_added.as_ref().map_or(now, |time| time.0)).max();
     for pod in pods.iter().filter(|pod| !pod.deleting()) {
         match judge(pod, &taints) {
             Verdict::Stay => {
@@ -38,11 +39,11 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
                     plan.event(reference(pod.as_ref()), EventType::Normal, "TaintManagerEviction", message);
                 }
             }
-            Verdict::Leave => evict(pod, now, &mut plan),
+            Verdict::Leave => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
             Verdict::LeaveAfter(seconds) => {
                 let started = *waiting.entry(pod.uid().to_owned()).or_insert(now);
                 let at = after_seconds(started, seconds);
-                if at <= now { evict(pod, now, &mut plan) } else { plan.requeue_at(at, now) }
+                if at <= now { evict(pod, at, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
         }
     }
@@ -65,14 +66,14 @@ fn judge(pod: &Pod, taints: &[&Taint]) -> Verdict {
     }
 }
 
-fn evict(pod: &Pod, now: Timestamp, plan: &mut Plan) {
+fn evict(pod: &Pod, due: Timestamp, now: Timestamp, plan: &mut Plan) {
     let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
     plan.event(reference(pod), EventType::Normal, "TaintManagerEviction", message);
     if !pods::is_terminal(pod) {
         let message = "Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));
     }
-    plan.push(Op::delete(pod).counted([TAINT_DELETIONS.of(1)]));
+    plan.push(Op::delete(pod).counted([TAINT_DELETIONS.of(1), TAINT_DELAY.lapse(due, now)]));
 }
 
 #[cfg(test)]

@@ -69,9 +69,7 @@ pub fn hint(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), 
 #[allow(clippy::cast_precision_loss)]
 fn desired(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<String, f64>, String> {
     if ratios.len() > endpoints {
-        return Err(format!(
-            "Insufficient number of Endpoints ({endpoints}), impossible to safely allocate proportionally"
-        ));
+        return Err(format!("Insufficient number of endpoints ({endpoints} endpoints, {} zones)", ratios.len()));
     }
     let least = |ratio: f64| (ratio * endpoints as f64 / (1.0 + OVERLOAD)).ceil();
     if ratios.values().map(|ratio| least(*ratio)).sum::<f64>() > endpoints as f64 {
@@ -143,7 +141,7 @@ mod tests {
     #[test]
     fn where_it_cannot_be_safe_there_are_no_hints() {
         let even = nodes(&[("a", "4"), ("b", "4")]);
-        check(&even, &["a"], Err("Insufficient number of Endpoints (1)"));
+        check(&even, &["a"], Err("Insufficient number of endpoints (1 endpoints, 2 zones)"));
         check(&even, &["a", "a", "b"], Err("overload threshold (3 endpoints, 2 zones)"));
         check(&nodes(&[("a", "4")]), &["a", "a", "a"], Err("only ready in one zone"));
         check(&nodes(&[("a", "4"), ("b", "x")]), &["a", "b"], Err("Insufficient Node information"));

@@ -34,3 +34,8 @@ pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAdd
     ensure!(connected && !is_local, "this host has no default route of {}", if is_ipv6 { "IPv6" } else { "IPv4" });
     Ok(own)
 }
+
+/// As the kernel has it; empty if that cannot be read.
+pub fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}

@@ -58,6 +58,7 @@ struct Inner {
     preparation: RwLock<Option<Preparation>>,
     resource: RwLock<Option<Resource>>,
     reviewer: RwLock<Option<Reviewer>>,
+    open: RwLock<Vec<String>>,
     metrics: Metrics,
     indicators: Indicators,
 }
@@ -71,6 +72,19 @@ impl std::fmt::Debug for Health {
 impl Health {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Lets anybody read these paths; one that ends in `*` stands for all that begin so.
+    pub fn open(&self, paths: Vec<String>) {
+        *self.inner.open.write() = paths;
+    }
+
+    fn is_open(&self, path: &str) -> bool {
+        self.inner
+            .open
+            .read()
+            .iter()
+            .any(|open| open.strip_suffix('*').map_or(open == path, |start| path.starts_with(start)))
     }
 
     pub fn metrics(&self) -> &Metrics {
@@ -180,6 +194,7 @@ impl Health {
 
     /// The answer to any request, once what it tells is known.
     pub async fn answer<B>(&self, request: &Request<B>, mut trusted: bool) -> Response<Full<Bytes>> {
+        trusted |= self.is_open(request.uri().path());
         if !trusted && let Some(review) = self.review(request) {
             match review.await {
                 StatusCode::OK => trusted = true,
@@ -335,5 +350,15 @@ mod tests {
         check(&health, "/metrics/slis", "", 200, r#"kubernetes_healthcheck{name="synced",type="readyz"} 0"#);
         check(&health, "/metrics/slis", "", 200, r#"healthchecks_total{name="ping",status="success",type="livez"} 2"#);
         assert!(health.respond("/other", "").is_none());
+    }
+
+    #[tokio::test]
+    async fn strangers_read_what_is_opened_to_them() {
+        for (open, code) in [("/metrics", 200), ("/met*", 200), ("/met", 401), ("", 401)] {
+            let health = Health::new();
+            health.open(vec![open.to_owned()]);
+            let request = Request::get("/metrics").body(()).expect("a request");
+            assert_eq!(health.answer(&request, false).await.status(), code, "{open}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
@@ -82,6 +83,27 @@ impl Policy {
         }
         policy.provider = Arc::new(CryptoProvider { cipher_suites: chosen, ..(*policy.provider).clone() });
         Ok(policy)
+    }
+}
+
+/// The flags of Kubernetes' daemons.
+#[derive(Clone, Debug, clap::Args)]
+#[group(id = "tls-policy")]
+pub struct Args {
+    #[arg(long, default_value = "VersionTLS12", value_parser = ["VersionTLS12", "VersionTLS13"])]
+    tls_min_version: String,
+    /// Of TLS 1.2, by Go's names; those that are weak are never spoken
+    #[arg(long, value_delimiter = ',')]
+    tls_cipher_suites: Vec<String>,
+}
+
+impl Args {
+    pub fn policy(&self) -> anyhow::Result<Policy> {
+        let policy = match self.tls_min_version.as_str() {
+            "VersionTLS13" => Policy::new("TLS1.3", "", []),
+            _ => Policy::new("", "", self.tls_cipher_suites.iter().map(String::as_str)),
+        };
+        policy.context("--tls-cipher-suites")
     }
 }
 

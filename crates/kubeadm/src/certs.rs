@@ -73,7 +73,8 @@ impl Wanted {
         let kept = |pair: Option<Pair>, leaf, bundle: &str| {
             pair.filter(|pair| renew == Renew::Due && good(pair, leaf, bundle, now, self.is_signer))
         };
-        for Kubeconfig { file, leaf } in &self.kubeconfigs {
+        // One that cannot be renewed does not let the others expire.
+        let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
             let (path, bundle) = (self.dirs.kubeconfigs.join(file), bundle(Ca::Cluster)?);
             let pair = match kept(files::read(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
                 Some(pair) => pair,
@@ -88,9 +89,9 @@ impl Wanted {
                 &pair,
             );
             written.extend(files::ensure(&path, &text, PRIVATE)?.then_some(path));
-        }
-        // One that cannot be renewed does not let the others expire.
-        let outcomes = Vec::from_iter(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
+            Ok(())
+        }));
+        outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
             let old = read_pair(&base)?;
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {

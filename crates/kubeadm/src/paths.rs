@@ -18,6 +18,8 @@ pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";
+/// The release that an unfinished rollback has come from.
+pub const LEFT: &str = "/opt/coxswain/left";
 
 pub fn etc(file: &str) -> PathBuf {
     Path::new(ETC).join(file)

@@ -156,6 +156,8 @@ impl Plan {
 
     /// To a release that is installed: one daemon after the other, the next when the one before serves.
     pub fn switch(host: &Host, from: Option<String>, to: &str) -> Self {
+        // The keeper starts also when it cannot issue what a new configuration asks for.
+        let issued = (host.is_control_plane && from.is_some()).then_some(Step::Certificates(None));
         let mut plan = Self::default()
             .then("switch", from.map(|from| Step::Link(PREVIOUS, from)))
             .then("switch", [Step::Link(CURRENT, to.to_owned())]);
@@ -166,7 +168,7 @@ impl Plan {
             let serves = (daemon.name == "kube-apiserver").then_some(Step::AwaitApi);
             plan = plan.then("restart", [Step::Restart(daemon.name)].into_iter().chain(serves));
         }
-        plan.then("restart", [Step::Start(wanted), Step::AwaitNode])
+        plan.then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
     pub fn upgraded(host: &Host, uploads: bool) -> Self {

@@ -48,6 +48,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     }
     let machine = capacity::machine(&settings)?;
     let health = Health::new();
+    client::metrics::register(health.metrics());
     let metrics = health.metrics().register(crate::metrics::Metrics::new);
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
     let milli = |name: &str| machine.enforced.get(name).map_or(0, podsync::quantity::milli);

@@ -33,6 +33,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let client = client::connect(&config.kubeconfig, "kube-proxy")?;
     config.conntrack.apply().await;
     let side = daemon::health::Health::new();
+    client::metrics::register(side.metrics());
     let metrics = side.metrics().register(Metrics::register);
     let proxy_health = Arc::new(ProxyHealth::new(config.sync_period * 2));
     serve(&config, side, &proxy_health, &token).await?;

@@ -200,12 +200,9 @@ impl Core {
         let own = |profile: &&Profile| profile.scheduler_name == pod.scheduler_name;
         let profile = self.profiles.iter().find(own).expect("only pods with a profile are queued");
         let (seed, started) = (self.seed, Instant::now());
-        let (mut laps, mut last) = (Vec::new(), started);
-        let mut passed = |point| laps.push((point, Instant::now() - std::mem::replace(&mut last, Instant::now())));
+        let mut passed = self.metrics.laps(&pod.scheduler_name, seed.is_multiple_of(10));
         let Decision { outcome, evaluated, feasible } =
             decide(profile, &self.snapshot, pod, seed, Some(&mut self.memory), shared, &mut passed);
-        let status = if feasible > 0 { "Success" } else { "Unschedulable" };
-        laps.into_iter().for_each(|(point, took)| self.metrics.point(point, status, &pod.scheduler_name, took));
         self.metrics.algorithm(started.elapsed());
         tracing::debug!(pod = pod.key(), seed, evaluated, feasible, ?outcome, "decided");
         if let Some(records) = self.records.as_mut().filter(|_| pod.is_recorded) {
@@ -243,6 +240,7 @@ impl Core {
         match self.volume_claims(&pod) {
             Claims::Tell(claims) => Effect::Tell(self.await_claims(pod, node, claims, now)),
             Claims::Bound => {
+                self.end_wait(&pod, "Success", now);
                 self.assume(&node, &pod);
                 let on = self.snapshot.node(&node).filter(|_| self.claims_for(&pod));
                 let extended = on.and_then(|on| Some(extended_status(&self.snapshot.devices, &pod, on)?.map(Box::new)));

@@ -1,6 +1,5 @@
 //! Command-line flags, named as upstream's. What is given here wins over the configuration file.
 
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,7 +16,8 @@ const GANG_SCHEDULING: &str = "GangScheduling";
 /// The Kubernetes scheduler: finds a node for every pod that has none
 #[derive(Debug, Parser)]
 #[command(name = "kube-scheduler", version = daemon::VERSION, args_override_self = true)]
-#[command(args = daemon::flags::settled(&[("leader-elect-resource-lock", &["leases"]), ("profiling", &["false"])]))]
+#[command(args = daemon::flags::settled(&[("leader-elect-resource-lock", &["leases"])]))]
+#[command(args = daemon::flags::settled(client::secure_port::SETTLED))]
 pub struct Flags {
     /// The path to the configuration file (KubeSchedulerConfiguration v1)
     #[arg(long)]
@@ -43,35 +43,19 @@ pub struct Flags {
     /// Namespace of the Lease used for leader election
     #[arg(long)]
     pub leader_elect_resource_namespace: Option<String>,
-    /// Writes a second; unlimited without it
-    #[arg(long)]
-    pub kube_api_qps: Option<f64>,
-    /// How many of them may come at once
-    #[arg(long, requires = "kube_api_qps")]
-    pub kube_api_burst: Option<usize>,
+    #[command(flatten)]
+    pub writes: client::rate::Args,
     /// GenericWorkload=true: pods wait for their PodGroup. With GangScheduling=true its minCount is heeded, too
     #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
     pub feature_gates: Gates,
     /// Keep the last decisions about pods with the annotation coxswain.io/record-decisions here, for `kubeadm explain decision`
     #[arg(long)]
     pub record_decisions_dir: Option<PathBuf>,
-    /// The IP address on which to listen for the --secure-port port
-    #[arg(long, default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
-    pub bind_address: IpAddr,
     /// The port on which to serve HTTPS with health checks and metrics; 0 serves nothing
     #[arg(long, default_value_t = 10259)]
     pub secure_port: u16,
-    /// File containing the default x509 Certificate for HTTPS; without one, a self-signed certificate is made
-    #[arg(long, requires = "tls_private_key_file")]
-    pub tls_cert_file: Option<PathBuf>,
-    /// File containing the default x509 private key matching --tls-cert-file
-    #[arg(long, requires = "tls_cert_file")]
-    pub tls_private_key_file: Option<PathBuf>,
-    /// Clients with a certificate signed by one of the authorities in this file may read /metrics
-    #[arg(long)]
-    pub client_ca_file: Option<PathBuf>,
     #[command(flatten)]
-    pub delegation: client::delegation::Args,
+    pub serving: client::secure_port::Args,
     #[command(flatten)]
     pub log: LogArgs,
 }
@@ -88,12 +72,6 @@ impl Flags {
         let [groups, gangs] = [GENERIC_WORKLOAD, GANG_SCHEDULING].map(|gate| self.feature_gates.is_on(gate));
         anyhow::ensure!(groups || !gangs, "--feature-gates: {GANG_SCHEDULING} needs {GENERIC_WORKLOAD}=true");
         Ok(groups.then(|| Groups::new(gangs)))
-    }
-
-    /// Writes a second, and how many at once.
-    pub fn rate(&self) -> Option<(f64, usize)> {
-        let qps = self.kube_api_qps.filter(|qps| *qps > 0.0)?;
-        Some((qps, self.kube_api_burst.unwrap_or(qps.ceil() as usize).max(1)))
     }
 
     /// What is given here instead of what the file says.

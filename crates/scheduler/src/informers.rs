@@ -18,7 +18,7 @@ use crate::objects::{
 use crate::scheduler::{Shared, now};
 
 /// Pods that have ended hold nothing; the API server leaves them out.
-const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
+pub(crate) const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
 /// Resolves when the first list has arrived. The informer runs whether anybody waits for that or not.
 type Synced = futures::future::BoxFuture<'static, ()>;
@@ -48,8 +48,16 @@ impl Starter<'_> {
     ) -> Synced {
         let api = Api::all_with(self.client.clone(), &());
         let shared = self.shared.clone();
+        let [added, updated, deleted] = shared.core.lock().metrics.changes(&<Watched<T> as kube::Resource>::kind(&()));
         let builder = Informer::builder(api, config).on_change(move |change| {
+            let begun = std::time::Instant::now();
             apply(&shared, change);
+            let handling = match change {
+                Change::Added(_) => &added,
+                Change::Updated { .. } => &updated,
+                Change::Deleted(_) => &deleted,
+            };
+            handling.observe(begun.elapsed().as_secs_f64());
             shared.wake.notify_one();
         });
         let informer = builder.start(self.token.clone());

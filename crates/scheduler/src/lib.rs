@@ -11,11 +11,10 @@ pub mod flags;
 pub mod informers;
 pub mod metrics;
 pub mod objects;
+mod pod_resources;
 pub mod queue;
-pub mod rate;
 pub mod records;
 pub mod scheduler;
-pub mod serving;
 pub mod writer;
 
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
 use client::leader::{self, Election};
+use client::rate::Rate;
 use daemon::CancellationToken;
 use daemon::health::Health;
 
@@ -31,7 +31,6 @@ use crate::core::Core;
 use crate::extender::Extenders;
 use crate::flags::Flags;
 use crate::metrics::Metrics;
-use crate::rate::Rate;
 use crate::scheduler::Shared;
 use crate::writer::Writer;
 
@@ -45,7 +44,7 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let client = client::connect(kubeconfig, NAME)?;
     let health = Health::new();
     let names = config.profiles.iter().map(|p| &*p.scheduler_name);
-    let rate = flags.rate().or(config.rate).map(|(qps, burst)| Rate::new(qps, burst));
+    let rate = flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
     let extenders = Extenders::connect(&config.extenders, client.clone()).context("extenders")?;
     let writer = Arc::new(Writer::new(client.clone(), names, rate).with_extenders(extenders));
     let metrics = Metrics::new(health.metrics());
@@ -53,10 +52,10 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics.collect_from(health.metrics(), &shared);
+    pod_resources::serve(&health, kube::Api::all(client.clone()));
     let seen = shared.clone();
     health.ready("informer-sync", move || if seen.is_synced() { Ok(()) } else { Err("not synced".into()) });
-    flags.delegation.guard(&health, NAME)?;
-    serving::start(&flags, health, token.clone()).await?;
+    flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     daemon::notify::ready();
 
     let elect = config.leader_election.leader_elect;
@@ -75,11 +74,10 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
 
 /// Works whenever it holds the lease. Losing it stops the work, not the process: what the informers know stays.
 async fn contend(worker: &Arc<Worker>, config: &LeaderElection, token: &CancellationToken) {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let election = Election {
         namespace: config.resource_namespace.clone(),
         name: config.resource_name.clone(),
-        identity: format!("{}_{:032x}", host.trim(), rand::random::<u128>()),
+        identity: format!("{}_{:032x}", daemon::flags::host_name(), rand::random::<u128>()),
         lease_duration: config.lease_duration,
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,

@@ -5,17 +5,25 @@ use std::time::{Duration, Instant};
 
 use daemon::metrics::Metrics as Registry;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use scheduling::schedule::Lap;
 
 use crate::core::Core;
 use crate::queue::{Place, Queue, Taken};
 use crate::scheduler::Shared;
 
 type Labels<const N: usize> = [(&'static str, String); N];
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PluginRun {
+    extension_point: &'static str,
+    plugin: &'static str,
+    profile: String,
+}
 
 /// Cheap to clone: every clone counts into the same metrics.
 #[derive(Clone)]
@@ -29,6 +37,13 @@ pub struct Metrics {
     attempts_per_pod: Histogram,
     preemption_attempts: Counter,
     preemption_victims: Histogram,
+    plugin_runs: Family<PluginRun, Counter>,
+    plugin_duration: Family<[(&'static str, &'static str); 3], Histogram>,
+    event_duration: Family<Labels<1>, Histogram>,
+    evictions: Family<Labels<1>, Counter>,
+    eviction_duration: Family<Labels<1>, Histogram>,
+    volume_errors: Family<Labels<1>, Counter>,
+    tasks: Family<Labels<1>, Gauge>,
     pending: Family<Labels<1>, Gauge>,
     incoming: Family<Labels<2>, Counter>,
     cache_size: Family<Labels<1>, Gauge>,
@@ -37,6 +52,10 @@ pub struct Metrics {
 
 fn attempt_buckets() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
+}
+
+fn point_buckets() -> Histogram {
+    Histogram::new(exponential_buckets(0.0001, 2.0, 12))
 }
 
 fn sli_buckets() -> Histogram {
@@ -51,11 +70,18 @@ impl Metrics {
             group_attempts: Family::default(),
             attempt_duration: Family::new_with_constructor(attempt_buckets),
             algorithm_duration: attempt_buckets(),
-            point_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.0001, 2.0, 12))),
+            point_duration: Family::new_with_constructor(point_buckets),
             sli_duration: Family::new_with_constructor(sli_buckets),
             attempts_per_pod: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
             preemption_attempts: Counter::default(),
             preemption_victims: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
+            plugin_runs: Family::default(),
+            plugin_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(1e-5, 1.5, 20))),
+            event_duration: Family::new_with_constructor(point_buckets),
+            evictions: Family::default(),
+            eviction_duration: Family::new_with_constructor(sli_buckets),
+            volume_errors: Family::default(),
+            tasks: Family::default(),
             pending: Family::default(),
             incoming: Family::default(),
             cache_size: Family::default(),
@@ -78,6 +104,13 @@ impl Metrics {
             r.register("pod_scheduling_attempts", "Number of attempts to successfully schedule a pod", self.attempts_per_pod.clone());
             r.register("preemption_attempts", "Total preemption attempts in the cluster till now", self.preemption_attempts.clone());
             r.register("preemption_victims", "Number of selected preemption victims", self.preemption_victims.clone());
+            r.register("plugin_evaluation", "Times that a plugin had a say on a pod", self.plugin_runs.clone());
+            r.register("plugin_execution_duration_seconds", "How long that took for all nodes, in every tenth decision", self.plugin_duration.clone());
+            r.register("event_handling_duration_seconds", "How long it took to take in a change", self.event_duration.clone());
+            r.register("preemption_goroutines_execution", "Times that the victims of a pod were evicted", self.evictions.clone());
+            r.register("preemption_goroutines_duration_seconds", "How long that took", self.eviction_duration.clone());
+            r.register("volume_scheduling_stage_error", "Pods whose volumes did not come", self.volume_errors.clone());
+            r.register("goroutines", "Decisions that are being written", self.tasks.clone());
             r.register("pending_pods", "Number of pending pods, by the queue type", self.pending.clone());
             r.register("queue_incoming_pods", "Number of pods added to scheduling queues by event and queue type", self.incoming.clone());
         });
@@ -104,9 +137,54 @@ impl Metrics {
             .observe(elapsed.as_secs_f64());
     }
 
+    /// To be told the laps of a decision that begins now.
+    pub fn laps(&self, profile: &str, times_plugins: bool) -> impl FnMut(Lap) + use<'_> {
+        let mut run = PluginRun { extension_point: "", plugin: "", profile: profile.to_owned() };
+        let [mut point_begun, mut plugin_begun] = [Instant::now(); 2];
+        move |Lap { point, plugin, status }| {
+            let Some(plugin) = plugin else {
+                self.point(point, status, &run.profile, point_begun.elapsed());
+                [point_begun, plugin_begun] = [Instant::now(); 2];
+                return;
+            };
+            let took = times_plugins.then(|| plugin_begun.elapsed());
+            // Filters take turns on each node, and are not timed.
+            let filters = (point == "PreFilter" && status == "Success").then_some("Filter");
+            for point in (status != "Skip").then_some(point).into_iter().chain(filters) {
+                (run.extension_point, run.plugin) = (point, plugin);
+                self.plugin_runs.get_or_create(&run).inc();
+            }
+            if let Some(took) = took {
+                let labels = [("extension_point", point), ("plugin", plugin), ("status", status)];
+                self.plugin_duration.get_or_create(&labels).observe(took.as_secs_f64());
+                plugin_begun = Instant::now();
+            }
+        }
+    }
+
+    /// For objects of a kind that are added, updated and deleted.
+    pub fn changes(&self, kind: &str) -> [Histogram; 3] {
+        ["Add", "Update", "Delete"]
+            .map(|how| self.event_duration.get_or_create_owned(&[("event", format!("{kind}{how}"))]))
+    }
+
+    pub fn tasks(&self) -> Gauge {
+        self.tasks.get_or_create_owned(&[("operation", "binding".to_owned())])
+    }
+
+    pub fn volumes_failed(&self) {
+        self.volume_errors.get_or_create(&[("operation", "bind".to_owned())]).inc();
+    }
+
+    pub fn evicted(&self, all: bool, elapsed: Duration) {
+        let labels = [("result", if all { "success" } else { "error" }.to_owned())];
+        self.evictions.get_or_create(&labels).inc();
+        self.eviction_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
+    }
+
     pub fn scheduled(&self, taken: &Taken, now: Instant) {
         self.attempts_per_pod.observe(f64::from(taken.attempts));
-        let attempts = [("attempts", taken.attempts.to_string())];
+        let attempts = [("attempts", if taken.attempts < 15 { taken.attempts.to_string() } else { "15+".to_owned() })];
         self.sli_duration.get_or_create(&attempts).observe((now - taken.since).as_secs_f64());
     }
 

@@ -1,9 +1,11 @@
 //! The loop: take a pod, decide, hand the result to a writer, and sleep when there is nothing to do.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daemon::CancellationToken;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -52,6 +54,7 @@ impl Shared {
 /// Schedules until the token is cancelled; writes under way are completed.
 pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationToken) {
     let (tasks, mut yielded) = (TaskTracker::new(), tokio::time::Instant::now());
+    let writing = shared.core.lock().metrics.tasks();
     while !token.is_cancelled() {
         let slot = tokio::select! {
             () = token.cancelled() => break,
@@ -64,9 +67,14 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
         };
         match effect {
             Some(effect) => {
-                let (shared, writer) = (shared.clone(), writer.clone());
+                let (shared, writer, writing) = (shared.clone(), writer.clone(), writing.clone());
                 tasks.spawn(async move {
-                    carry_out(&shared, &writer, effect).await;
+                    writing.inc();
+                    if AssertUnwindSafe(carry_out(&shared, &writer, effect)).catch_unwind().await.is_err() {
+                        tracing::error!("a write has panicked; its pod would stay in flight for ever");
+                        std::process::exit(1);
+                    }
+                    writing.dec();
                     drop(slot);
                 });
                 // The Lease is renewed by this task, too.
@@ -99,12 +107,17 @@ fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -
 async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
     match effect {
         Effect::Report(report) => {
-            if !writer.report(&report).await {
+            let begun = Instant::now();
+            let evicted = writer.report(&report).await;
+            if !report.victims.is_empty() {
+                shared.core.lock().metrics.evicted(evicted, begun.elapsed());
+            }
+            if !evicted {
                 shared.core.lock().not_evicted(&report.pod, now());
                 shared.wake.notify_one();
             }
             if let Some(release) = report.release {
-                let claiming = Claiming { pod: report.pod, steps: vec![release] };
+                let claiming = Claiming { pod: report.pod, steps: vec![release], waits_on: None };
                 carry_out_boxed(shared, writer, Effect::Claim(claiming)).await;
             }
         }

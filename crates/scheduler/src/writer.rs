@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use api::volumes::{BY_CONTROLLER, SELECTED_NODE, volume_name};
 use client::Recorder;
+use client::rate::Rate;
 use client::recorder::{Action, Type};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
@@ -25,7 +26,6 @@ use tokio::sync::Semaphore;
 
 use crate::core::{Binding, Report, Selection};
 use crate::extender::Extenders;
-use crate::rate::Rate;
 
 /// How many pods are bound or reported on at once. Many share the syncs of the store; the queues of its default priority level
 /// hold 300 of one namespace.
@@ -54,7 +54,9 @@ pub enum Bound {
 
 impl Writer {
     pub fn new<'a>(client: kube::Client, schedulers: impl Iterator<Item = &'a str>, rate: Option<Rate>) -> Self {
-        let recorders = schedulers.map(|name| (name.into(), Recorder::new(client.clone(), name, None))).collect();
+        let recorder =
+            |name| Recorder::new(client.clone(), name, Some(&format!("{name}-{}", daemon::flags::host_name())));
+        let recorders = schedulers.map(|name| (name.into(), recorder(name))).collect();
         let extenders = Extenders::none(client.clone());
         Writer { client, recorders, rate, extenders, slots: Arc::new(Semaphore::new(MAX_WRITES)) }
     }
@@ -155,8 +157,16 @@ impl Writer {
         })
     }
 
+    /// Where a pod waits to be bound, so that no autoscaler removes that node or adds another (KEP-5278).
+    async fn tell_node(&self, pod: &PodInfo, node: &str) {
+        if *pod.nominated_node != *node {
+            self.patch_status(pod, json!({"nominatedNodeName": node})).await;
+        }
+    }
+
     /// Tells volumes whose they are, and claims on which node new ones are wanted.
     pub async fn tell(&self, selection: &Selection) -> Result<(), String> {
+        self.tell_node(&selection.pod, &selection.node).await;
         for (_, volume) in &selection.volumes {
             let core::PersistentVolume { metadata, spec, .. } = &**volume;
             let (name, claim) =
@@ -228,7 +238,7 @@ impl Writer {
         let message = format!("{}: preempting to accommodate a higher priority pod", preemptor.scheduler_name);
         let condition = json!({
             "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler", "message": message,
-            "lastTransitionTime": Time(Timestamp::now()),
+            "lastTransitionTime": Time(Timestamp::now()), "observedGeneration": victim.generation,
         });
         self.patch_status(victim, json!({"conditions": [condition]})).await;
         self.turn().await;

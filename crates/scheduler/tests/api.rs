@@ -221,7 +221,7 @@ async fn a_pod_is_bound_and_told_so() {
     assert_eq!(binding["metadata"]["uid"], "uid-x");
     let event = api.written(EVENTS, |e| e["reason"] == "Scheduled").await;
     assert_eq!(event["message"], "Successfully assigned default/x to node-1");
-    assert_eq!(event["source"]["component"], "default-scheduler");
+    assert_eq!(event["reportingComponent"], "default-scheduler");
     running.stop().await;
 }
 

@@ -57,6 +57,11 @@ impl Resources {
         }
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = (&str, i64)> {
+        let names = [CPU, MEMORY, EPHEMERAL_STORAGE].into_iter().chain(self.scalars.keys().map(|name| &**name));
+        names.map(|name| (name, self.get(name)))
+    }
+
     pub fn is_zero(&self) -> bool {
         self.milli_cpu == 0
             && self.memory == 0
@@ -120,6 +125,18 @@ impl Requests {
     pub fn new(pod: &core::Pod) -> Self {
         Requests { exact: pod_requests(pod, false), assumed: pod_requests(pod, true) }
     }
+}
+
+/// They add up as requests do, but that the overhead alone is no limit.
+pub fn limits(mut spec: core::PodSpec) -> Resources {
+    let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+    for of in containers.flat_map(|container| &mut container.resources).chain(&mut spec.resources) {
+        of.requests = of.limits.take();
+    }
+    let overhead = Resources::new(spec.overhead.take().as_ref());
+    let mut total = pod_requests(&core::Pod { spec: Some(spec), ..core::Pod::default() }, false);
+    total.combine(&overhead, |limit, more| if limit == 0 { 0 } else { limit.saturating_add(more) });
+    total
 }
 
 /// The larger of what runs together at the end (containers and sidecars) and the peak of any init container

@@ -73,6 +73,24 @@ impl Outcome {
     }
 }
 
+/// What has just ended in a cycle: the work of one plugin at an extension point, or the whole point. Names are upstream's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lap {
+    pub point: &'static str,
+    pub plugin: Option<&'static str>,
+    pub status: &'static str,
+}
+
+impl Lap {
+    fn of(point: &'static str, plugin: &'static str, status: &'static str) -> Self {
+        Self { point, plugin: Some(plugin), status }
+    }
+
+    fn whole(point: &'static str, is_success: bool) -> Self {
+        Self { point, plugin: None, status: if is_success { "Success" } else { "Unschedulable" } }
+    }
+}
+
 /// A cycle in progress: the filters know the pod, and `diagnosis` grows with every node turned down.
 pub struct Attempt<'a> {
     pub cycle: Cycle<'a>,
@@ -212,7 +230,7 @@ pub fn candidates(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u
     decide(profile, snapshot, pod, seed, Some(memory), true, &mut |_| {})
 }
 
-/// [`candidates`] if `all`, else [`schedule`]. `passed` is told each extension point when it is over, by upstream's name.
+/// [`candidates`] if `all`, else [`schedule`]. `passed` is told each lap.
 pub fn decide(
     profile: &Profile,
     snapshot: &Snapshot,
@@ -220,7 +238,7 @@ pub fn decide(
     seed: u64,
     memory: Option<&mut Memory>,
     all: bool,
-    passed: &mut dyn FnMut(&'static str),
+    passed: &mut dyn FnMut(Lap),
 ) -> Decision {
     if snapshot.nodes().is_empty() {
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
@@ -235,7 +253,10 @@ pub fn decide(
     let mut post_filter = None;
     if feasible.is_empty() {
         post_filter = profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt));
-        passed("PostFilter");
+        passed(Lap::whole(
+            "PostFilter",
+            post_filter.as_ref().is_some_and(|post| matches!(post.nomination, Nomination::Set(_))),
+        ));
     }
     let Attempt { diagnosis, filters, class, .. } = attempt;
     for (plugin, filter) in filters {
@@ -247,14 +268,16 @@ pub fn decide(
     let outcome = match feasible.as_slice() {
         [] => Outcome::Unfit(diagnosis.into(), post_filter.unwrap_or_default()),
         several if all => {
-            let totals = total_scores(profile, cycle, several, class, group);
+            let totals = total_scores(profile, cycle, several, class, group, passed);
             Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect(), diagnosis.into())
         }
         [only] => Outcome::Bind(name(*only)),
-        several => Outcome::Bind(name(*select(several, &total_scores(profile, cycle, several, class, group), seed))),
+        several => {
+            Outcome::Bind(name(*select(several, &total_scores(profile, cycle, several, class, group, passed), seed)))
+        }
     };
     if feasible.len() > 1 {
-        passed("Score");
+        passed(Lap::whole("Score", true));
     }
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
@@ -279,17 +302,17 @@ fn filter<'a>(
     attempt: &mut Attempt<'a>,
     class: Option<&'a mut Class>,
     group: Option<&mut Group>,
-    passed: &mut dyn FnMut(&'static str),
+    passed: &mut dyn FnMut(Lap),
 ) -> Vec<usize> {
-    let candidates = pre_filter(profile, attempt, group);
-    passed("PreFilter");
+    let candidates = pre_filter(profile, attempt, group, passed);
+    passed(Lap::whole("PreFilter", candidates.is_ok()));
     match candidates {
         Ok(candidates) => {
             attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
             attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_local());
             attempt.class = class;
             let feasible = find_feasible(profile, attempt, &candidates);
-            passed("Filter");
+            passed(Lap::whole("Filter", true));
             feasible
         }
         Err((plugin, rejection)) => {
@@ -306,6 +329,7 @@ fn pre_filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
     mut group: Option<&mut Group>,
+    passed: &mut dyn FnMut(Lap),
 ) -> Result<Cow<'a, [u32]>, (&'static str, Rejection)> {
     let Cycle { snapshot, .. } = attempt.cycle;
     let mut only: Option<(BTreeSet<&str>, Vec<&'static str>)> = None;
@@ -315,6 +339,12 @@ fn pre_filter<'a>(
             Some(kept) => plugin.pre_filter_again(attempt.cycle, kept),
             None => plugin.pre_filter(attempt.cycle),
         };
+        let status = match first {
+            PreFilter::Skip => "Skip",
+            PreFilter::Reject(_) => "UnschedulableAndUnresolvable",
+            _ => "Success",
+        };
+        passed(Lap::of("PreFilter", plugin.name(), status));
         match first {
             PreFilter::Skip => {}
             PreFilter::Check(filter) => attempt.filters.push((plugin.name(), filter)),
@@ -380,6 +410,7 @@ fn total_scores(
     places: &[usize],
     mut class: Option<&mut Class>,
     mut group: Option<&mut Group>,
+    passed: &mut dyn FnMut(Lap),
 ) -> Vec<i64> {
     let nodes: &[&NodeInfo] = &Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
     let mut totals = vec![0; nodes.len()];
@@ -389,6 +420,7 @@ fn total_scores(
             Some(kept) => plugin.pre_score_again(cycle, nodes, kept),
             None => plugin.pre_score(cycle, nodes),
         };
+        passed(Lap::of("PreScore", plugin.name(), if scorer.is_some() { "Success" } else { "Skip" }));
         let Some(scorer) = scorer else { continue };
         let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
             Some(class) => {
@@ -402,6 +434,7 @@ fn total_scores(
         };
         scorer.normalize(nodes, &mut scores);
         totals.iter_mut().zip(scores).for_each(|(total, score)| *total += score * weight);
+        passed(Lap::of("Score", plugin.name(), "Success"));
         if let (Some(group), Some(sums)) = (&mut group, scorer.into_sums()) {
             group.scores.put(plugin.name(), cycle.snapshot, sums);
         }

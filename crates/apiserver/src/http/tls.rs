@@ -10,7 +10,6 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::Args;
 use daemon::tls::{self, ClientAuth, ReloadingCert};
-use daemon::tls_policy::Policy;
 use daemon::trust::ClientTrust;
 use jiff::Timestamp;
 use pki::{Authority, Leaf};
@@ -35,21 +34,14 @@ pub struct Flags {
     /// Shown to who asks for one of the names, or of those that it has at the start; may be repeated
     #[arg(long, value_name = "CERT,KEY[:NAME,...]")]
     tls_sni_cert_key: Vec<String>,
-    #[arg(long, default_value = "VersionTLS12", value_parser = ["VersionTLS12", "VersionTLS13"])]
-    tls_min_version: String,
-    /// Of TLS 1.2, by Go's names; those that are weak are never spoken
-    #[arg(long, value_delimiter = ',')]
-    tls_cipher_suites: Vec<String>,
+    #[command(flatten)]
+    spoken: daemon::tls_policy::Args,
 }
 
 impl Flags {
     /// Needs a runtime. The addresses are for a certificate that has to be made.
     pub fn build(&self, clients: &Arc<ClientTrust>, addresses: &[IpAddr]) -> anyhow::Result<ServerConfig> {
-        let policy = match self.tls_min_version.as_str() {
-            "VersionTLS13" => Policy::new("TLS1.3", "", []),
-            _ => Policy::new("", "", self.tls_cipher_suites.iter().map(String::as_str)),
-        };
-        let policy = policy.context("--tls-cipher-suites")?;
+        let policy = self.spoken.policy()?;
         let (cert, key) = match self.tls_cert_file.clone().zip(self.tls_private_key_file.clone()) {
             Some(given) => given,
             None => {

@@ -1,6 +1,4 @@
-//! Three controllers of CertificateSigningRequests. Without an authority to sign with, nothing is approved or signed.
-
-use std::sync::Arc;
+//! Three controllers of CertificateSigningRequests. Who has no authority for a signer still approves.
 
 use client::Key;
 use controllers::{Failure, Plan, certificate};
@@ -9,17 +7,15 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use pki::request::{self, Subject};
 
 use super::{Built, Setup, built};
+use crate::authorities::Authorities;
 use crate::informers::Cache;
 use crate::work::Controller;
 
-/// The cluster's authority, and how long what it signs lives.
-#[derive(Debug)]
-pub struct Authority {
-    pub authority: pki::Authority,
-    pub lifetime: SignedDuration,
+struct Signing<'a> {
+    authority: Option<&'a pki::Authority>,
+    lifetime: SignedDuration,
+    now: Timestamp,
 }
-
-struct Signing<'a>(&'a Authority, Timestamp);
 
 impl certificate::Signer for Signing<'_> {
     fn subject(&self, request: &str) -> Result<Subject, String> {
@@ -27,43 +23,48 @@ impl certificate::Signer for Signing<'_> {
     }
 
     fn sign(&self, request: &str, usages: &[String], lifetime: SignedDuration) -> Result<String, String> {
-        self.0.authority.sign(request, usages, lifetime, self.1).map_err(|error| error.to_string())
+        self.authority
+            .ok_or("there is no authority")?
+            .sign(request, usages, lifetime, self.now)
+            .map_err(|error| error.to_string())
     }
 
     fn lifetime(&self) -> SignedDuration {
-        self.0.lifetime
+        self.lifetime
     }
 }
 
-type Decide = fn(&CertificateSigningRequest, &dyn certificate::Signer, Timestamp) -> Plan;
-
 struct Signer {
     requests: Cache<CertificateSigningRequest>,
-    authority: Option<Arc<Authority>>,
-    decide: Decide,
+    /// `None`: it approves.
+    authorities: Option<Authorities>,
+    lifetime: SignedDuration,
 }
 
 pub fn approver(setup: &mut Setup) -> Built {
-    build(setup, "certificate_approve", certificate::approve)
+    build(setup, "certificate_approve", None)
 }
 
 pub fn signer(setup: &mut Setup) -> Built {
-    build(setup, "certificate", certificate::sign)
+    build(setup, "certificate", Some(setup.flags.authorities.clone()))
 }
 
-fn build(setup: &mut Setup, name: &'static str, decide: Decide) -> Built {
+fn build(setup: &mut Setup, name: &'static str, authorities: Option<Authorities>) -> Built {
     let work = setup.work(name);
     work.on_self(&mut setup.informers.signing_requests);
-    let (requests, authority) = (setup.caches.signing_requests.clone(), setup.flags.authority.clone());
-    built(work, 1, Signer { requests, authority, decide })
+    let lifetime = setup.flags.cluster_signing_duration.try_into().unwrap_or(SignedDuration::MAX);
+    built(work, 1, Signer { requests: setup.caches.signing_requests.clone(), authorities, lifetime })
 }
 
 impl Controller for Signer {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let (Some(request), Some(authority)) = (self.requests.get(key), &self.authority) else {
-            return Plan::default();
-        };
-        (self.decide)(&request, &Signing(authority, now), now)
+        let Some(request) = self.requests.get(key) else { return Plan::default() };
+        let signing = |authority| Signing { authority, lifetime: self.lifetime, now };
+        match self.authorities.as_ref().map(|all| all.get(&*request.spec.signer_name)) {
+            None => certificate::approve(&request, &signing(None), now),
+            Some(Some(authority)) => certificate::sign(&request, &signing(Some(authority)), now),
+            Some(None) => Plan::default(),
+        }
     }
 }
 

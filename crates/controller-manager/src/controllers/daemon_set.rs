@@ -6,6 +6,7 @@ use client::{Change, Key};
 use controllers::backoff::Backoff;
 use controllers::daemon_set::{self, Observed};
 use controllers::meta::Meta;
+use controllers::metrics::{DAEMON_SET_SKIPS, Metric};
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
@@ -42,7 +43,11 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let backoff = Mutex::new(daemon_set::new_backoff());
-    built(work, 2, Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoff })
+    built(
+        work,
+        setup.flags.concurrent_daemonset_syncs,
+        Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoff },
+    )
 }
 
 /// Heartbeats change nodes all the time; only labels and taints decide where daemons run.
@@ -53,6 +58,10 @@ fn matters(change: &Change<Node>) -> bool {
 }
 
 impl Controller for Shell {
+    fn skips(&self) -> Option<&'static Metric> {
+        Some(&DAEMON_SET_SKIPS)
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.caches.daemon_sets.get(key) else { return Plan::default() };
         let name_taken = |name: &str| self.caches.controller_revisions.get(&Key::new(&key.namespace, name)).is_some();

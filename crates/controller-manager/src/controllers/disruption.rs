@@ -50,14 +50,12 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.pods.on_change(move |change| {
         let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
         let new = change.object();
-        if stale_disruption::stale_at(new).is_some() {
+        let mut covering = budgets.list_in(new.namespace());
+        covering.retain(|budget| covers(budget, new) || old.is_some_and(|old| covers(budget, old)));
+        waker.add_each(&covering);
+        if stale_disruption::stale_at(new).is_some() || covering.len() > 1 {
             waker.add(Key::new(new.namespace(), &format!("{POD}{}", new.name())));
         }
-        let covering = budgets
-            .list_in(new.namespace())
-            .into_iter()
-            .filter(|budget| covers(budget, new) || old.is_some_and(|old| covers(budget, old)));
-        covering.for_each(|budget| waker.add(Key::of(budget.as_ref())));
     });
     built(work, 1, Shell { caches: setup.caches.clone(), looked_up: Mutex::default() })
 }
@@ -86,8 +84,13 @@ impl Controller for Shell {
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if let Some(name) = key.name.strip_prefix(POD) {
-            let pod = self.caches.pods.get(&Key::new(&key.namespace, name));
-            return pod.map(|pod| stale_disruption::plan(&pod, now)).unwrap_or_default();
+            let Some(pod) = self.caches.pods.get(&Key::new(&key.namespace, name)) else { return Plan::default() };
+            let mut covering = self.caches.budgets.list_in(&key.namespace);
+            covering.retain(|budget| covers(budget, &pod));
+            return Plan {
+                events: Vec::from_iter(disruption::overlap(&pod, &covering)),
+                ..stale_disruption::plan(&pod, now)
+            };
         }
         let looked_up = self.looked_up.lock().remove(key).unwrap_or_default();
         let Some(budget) = self.caches.budgets.get(key) else { return Plan::default() };

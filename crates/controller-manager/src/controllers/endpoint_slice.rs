@@ -18,6 +18,7 @@ use crate::work::Controller;
 
 struct Shell {
     caches: Caches,
+    max_endpoints: usize,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -48,7 +49,11 @@ pub fn build(setup: &mut Setup) -> Built {
             services.iter().filter(|s| topology::is_auto(s)).for_each(|s| waker.add(Key::of(s.as_ref())));
         }
     });
-    built(work, setup.flags.concurrent_service_endpoint_syncs, Shell { caches: setup.caches.clone() })
+    built(
+        work,
+        setup.flags.concurrent_service_endpoint_syncs,
+        Shell { caches: setup.caches.clone(), max_endpoints: setup.flags.max_endpoints_per_slice.into() },
+    )
 }
 
 fn is_ours(slice: &EndpointSlice) -> bool {
@@ -68,11 +73,17 @@ impl Controller for Shell {
             pods: &selected(&self.caches.pods, &service),
             node: &|name| self.caches.nodes.get(&Key::new("", name)),
             nodes: &|| self.caches.nodes.list(),
+            max_endpoints: self.max_endpoints,
         };
         endpoint_slice::plan(&observed)
     }
 
-    fn tally(&self, _key: &Key, _plan: &Plan, failed: bool, _took: std::time::Duration) -> Vec<Sample> {
-        vec![SLICE_SYNCS.of(1).with("result", if failed { "error" } else { "success" })]
+    fn tally(&self, _key: &Key, _plan: &Plan, code: u16, _took: std::time::Duration) -> Vec<Sample> {
+        let result = match code {
+            200 => "success",
+            409 => "stale",
+            _ => "error",
+        };
+        vec![SLICE_SYNCS.of(1).with("result", result)]
     }
 }

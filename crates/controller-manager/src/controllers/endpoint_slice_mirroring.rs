@@ -6,6 +6,7 @@ use client::Key;
 use controllers::endpoint_slice::{MANAGED_BY, SERVICE_NAME};
 use controllers::endpoint_slice_mirroring::{self, CONTROLLER, Observed};
 use controllers::meta::Meta;
+use controllers::metrics::{MIRROR_DURATION, Sample};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -39,6 +40,10 @@ fn is_ours(slice: &EndpointSlice) -> bool {
 }
 
 impl Controller for Shell {
+    fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
+        vec![MIRROR_DURATION.of(took.as_secs_f64())]
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let of_name = |slice: &Arc<EndpointSlice>| is_ours(slice) && slice.label(SERVICE_NAME) == Some(&key.name);
         let mut slices = self.caches.endpoint_slices.list_in(&key.namespace);

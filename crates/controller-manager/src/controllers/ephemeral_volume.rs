@@ -31,7 +31,7 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let (pods, claims) = (setup.caches.pods.clone(), setup.caches.claims.clone());
-    built(work, 1, Shell { pods, claims })
+    built(work, setup.flags.concurrent_ephemeralvolume_syncs, Shell { pods, claims })
 }
 
 impl Controller for Shell {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::{Change, Key};
 use controllers::job::{self, Observed, Streak, TRACKING_FINALIZER};
 use controllers::meta::Meta;
-use controllers::metrics::Sample;
+use controllers::metrics::{JOB_SKIPS, Metric, Sample};
 use controllers::plan::Op;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
@@ -43,6 +43,8 @@ pub fn build(setup: &mut Setup) -> Built {
         jobs.list_in(pod.namespace()).iter().filter(selects).map(|job| Key::of(job.as_ref())).collect()
     });
     on_strays(setup, &work);
+    setup.samples.follow(&mut setup.informers.jobs, job::tally::of_others);
+    setup.samples.follow(&mut setup.informers.pods, job::tally::finalizers);
     let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), streaks: Mutex::default() };
     built(work, setup.flags.concurrent_job_syncs, shell)
 }
@@ -73,6 +75,10 @@ fn release(caches: &Caches, pod: &Pod) -> Option<Op> {
 }
 
 impl Controller for Shell {
+    fn skips(&self) -> Option<&'static Metric> {
+        Some(&JOB_SKIPS)
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if let Some(name) = key.name.strip_prefix(STRAY) {
             let pod = self.caches.pods.get(&Key::new(&key.namespace, name));
@@ -89,7 +95,7 @@ impl Controller for Shell {
         plan
     }
 
-    fn tally(&self, key: &Key, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample> {
-        self.caches.jobs.get(key).map(|job| job::tally::sync(&job, plan, failed, took)).unwrap_or_default()
+    fn tally(&self, key: &Key, plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
+        self.caches.jobs.get(key).map(|job| job::tally::sync(&job, plan, code != 200, took)).unwrap_or_default()
     }
 }

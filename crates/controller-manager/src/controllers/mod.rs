@@ -7,11 +7,12 @@ use crate::counted::Counted;
 use crate::flags::Flags;
 use crate::index::Indexes;
 use crate::informers::{Caches, Informers};
+use crate::samples::Samples;
 use crate::work::{Controller, Metrics, Work};
 
 mod balancer;
 mod bootstrap_token;
-pub mod certificate;
+mod certificate;
 mod cluster_role;
 mod cron_job;
 mod daemon_set;
@@ -49,6 +50,7 @@ pub struct Setup<'a> {
     pub indexes: Indexes,
     pub flags: &'a Flags,
     pub metrics: &'a Metrics,
+    pub samples: &'a Samples,
     pub counted: &'a Arc<Counted>,
 }
 
@@ -83,6 +85,24 @@ pub const GARBAGE_COLLECTOR: (&str, &str) = ("garbage-collector-controller", "ga
 
 /// These run where they are named, not for `*`: without tokens they have nothing to do.
 pub const ONLY_BY_NAME: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
+
+/// Upstream's that are not here, by names and aliases: they may be switched off.
+pub const ABSENT: &[&str] = &[
+    "cloud-node-lifecycle",
+    "cloud-node-lifecycle-controller",
+    "kube-apiserver-serving-clustertrustbundle-publisher-controller",
+    "legacy-service-account-token-cleaner",
+    "legacy-serviceaccount-token-cleaner-controller",
+    "node-route-controller",
+    "podcertificaterequest-cleaner-controller",
+    "route",
+    "selinux-warning-controller",
+    "storage-version-gc",
+    "storage-version-migrator-controller",
+    "storageversion-garbage-collector-controller",
+    "ttl",
+    "ttl-controller",
+];
 
 pub const TABLE: &[Row] = &[
     row(["deployment-controller", "deployment"], "deployment-controller", "deployment-controller", deployment::build),

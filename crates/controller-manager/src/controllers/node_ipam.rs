@@ -1,6 +1,7 @@
 //! Woken by nodes that lack a share; for all of them when a node goes. One worker: shares are handed out one after the other.
 
 use client::{Change, Key};
+use controllers::metrics::NODE_RELEASES;
 use controllers::node_ipam::{self, Observed, Pool, Reserved};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -31,6 +32,11 @@ pub fn build(setup: &mut Setup) -> Built {
             nodes.iter().filter(|node| lacks(node)).for_each(|node| waker.add(Key::of(node.as_ref())));
         });
     }
+    let all = pools.clone();
+    setup.samples.follow(&mut setup.informers.nodes, move |old, new| {
+        let left = all.iter().filter(|pool| new.is_none() && old.is_some_and(|node| pool.serves(node)));
+        left.map(|pool| NODE_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
+    });
     let services = setup.flags.service_cluster_ip_range.clone();
     built(work, 1, Shell { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() })
 }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use client::{Change, Key};
 use controllers::eviction_rate::{Rates, Turn, Turns};
 use controllers::meta::Meta;
+use controllers::metrics::{NODE_CHECK, Sample};
 use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_driven_out, is_ready, zone_of};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -56,6 +57,10 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
+    fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
+        vec![NODE_CHECK.of(took.as_secs_f64())]
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(node) = self.caches.nodes.get(key) else {
             let known = self.heartbeats.lock().remove(&key.name);

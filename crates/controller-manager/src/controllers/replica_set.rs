@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use client::Key;
 use controllers::meta::Meta;
+use controllers::metrics::{Metric, REPLICA_SET_SKIPS};
 use controllers::replica_set::{self, Observed};
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
@@ -36,6 +37,10 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
+    fn skips(&self) -> Option<&'static Metric> {
+        Some(&REPLICA_SET_SKIPS)
+    }
+
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.sets.get(key) else { return Plan::default() };
         let pods = self.indexes.pods.candidates(set.uid(), &key.namespace);

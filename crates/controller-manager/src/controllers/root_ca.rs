@@ -2,6 +2,7 @@
 
 use client::Key;
 use controllers::meta::Meta;
+use controllers::metrics::{ROOT_CA_DURATION, ROOT_CA_SYNCS, Sample};
 use controllers::service_account::{self, ROOT_CA};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -24,6 +25,12 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
+    fn tally(&self, _key: &Key, _plan: &Plan, code: u16, took: std::time::Duration) -> Vec<Sample> {
+        [ROOT_CA_SYNCS.of(1), ROOT_CA_DURATION.of(took.as_secs_f64())]
+            .map(|sample| sample.with("code", &code.to_string()))
+            .into()
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let (Some(namespace), Some(pem)) = (self.caches.namespaces.get(key), &self.pem) else {
             return Plan::default();

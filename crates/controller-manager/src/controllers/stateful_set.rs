@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use client::Key;
 use controllers::meta::Meta;
+use controllers::metrics::{Metric, STATEFUL_SET_SKIPS};
 use controllers::stateful_set::{self, Observed};
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
@@ -44,6 +45,10 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
+    fn skips(&self) -> Option<&'static Metric> {
+        Some(&STATEFUL_SET_SKIPS)
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.caches.stateful_sets.get(key) else { return Plan::default() };
         let in_namespace = |name: &str| Key::new(&key.namespace, name);

@@ -8,6 +8,7 @@ use api::volumes::volume_name;
 use client::Key;
 use controllers::meta::Meta;
 use controllers::volume::attach::{self, Cluster, Observed, Unneeded, unique_name, volumes_of};
+use controllers::volume::tally;
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -37,7 +38,8 @@ struct Known {
 
 struct Shell {
     known: Known,
-    unneeded: Mutex<HashMap<String, Unneeded>>,
+    may_force: bool,
+    unneeded: Mutex<HashMap<Key, Unneeded>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -68,7 +70,9 @@ pub fn build(setup: &mut Setup) -> Built {
         let attached = attached.iter().filter_map(|of| of.spec.source.persistent_volume_name.clone());
         attached.chain(known.pods_on(node.name()).iter().flat_map(|pod| volumes_of(pod, known))).collect()
     });
-    built(work, 4, Shell { known, unneeded: Mutex::default() })
+    setup.samples.time(&mut feeds.attachments, tally::attaching, |now| now.is_some());
+    setup.samples.time(&mut feeds.attachments, tally::detaching, |now| now.is_none());
+    built(work, 4, Shell { known, may_force: !setup.flags.disable_force_detach_on_timeout, unneeded: Mutex::default() })
 }
 
 impl Known {
@@ -113,16 +117,28 @@ impl Cluster for Known {
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let (known, name) = (&self.known, &key.name);
-        if key.namespace == NODES {
-            return known
-                .node(name)
-                .map(|node| attach::node(&node, &known.by_node.get(name), known))
-                .unwrap_or_default();
+        let (known, mut unneeded) = (&self.known, self.unneeded.lock().remove(key).unwrap_or_default());
+        let plan = match (&*key.namespace, known.node(&key.name)) {
+            (NODES, Some(node)) => return attach::node(&node, &known.by_node.get(&key.name), known),
+            (NODES, None) if !self.may_force => return Plan::default(),
+            (NODES, None) => attach::abandoned(&known.by_node.get(&key.name), known, &mut unneeded, now),
+            _ => self.volume(&key.name, &mut unneeded, now),
+        };
+        if !unneeded.is_empty() {
+            self.unneeded.lock().insert(key.clone(), unneeded);
         }
-        let mut unneeded = self.unneeded.lock().remove(name).unwrap_or_default();
+        plan
+    }
+}
+
+impl Shell {
+    fn volume(&self, name: &str, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
+        let known = &self.known;
         let twins = known.twins.get(name);
-        let Some(volume) = twins.iter().min_by_key(|volume| volume.name()) else { return Plan::default() };
+        let Some(volume) = twins.iter().min_by_key(|volume| volume.name()) else {
+            unneeded.clear();
+            return Plan::default();
+        };
         let (mut users, mut attachments) = (Vec::new(), Vec::new());
         for twin in &twins {
             let claim = claim_key(twin).unwrap_or_default().to_string();
@@ -133,11 +149,7 @@ impl Controller for Shell {
             attachments.extend(known.by_volume.get(twin.name()));
         }
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
-        let observed = Observed { volume, attachments: &attachments, users: &users };
-        let plan = attach::volume(&observed, known, &mut unneeded, now);
-        if !unneeded.is_empty() {
-            self.unneeded.lock().insert(name.clone(), unneeded);
-        }
-        plan
+        let observed = Observed { volume, attachments: &attachments, users: &users, may_force: self.may_force };
+        attach::volume(&observed, known, unneeded, now)
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::volumes;
 use client::{Change, Key};
 use controllers::meta::Meta as _;
+use controllers::volume::tally;
 use controllers::volume::{claim, release};
 use controllers::{Failure, Plan, in_use};
 use jiff::Timestamp;
@@ -55,6 +56,8 @@ pub fn build(setup: &mut Setup) -> Built {
             in_use::claims(pod).for_each(|name| waker.add_after(Key::new(pod.namespace(), &name), TO_SCHEDULE));
         }
     });
+    setup.samples.time(&mut setup.informers.claims, tally::provisioning, |now| now.is_some_and(api::volumes::is_bound));
+    setup.samples.time(&mut setup.informers.volumes, tally::deleting, |now| now.is_none());
     built(work, 1, Shell { caches: setup.caches.clone(), volumes, pods_by_claim: setup.indexes.pods_by_claim.clone() })
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use api::quantity::Quantity;
 use k8s_openapi::api::autoscaling::v2::{
-    ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus,
-    ObjectMetricStatus, PodsMetricStatus,
+    ExternalMetricStatus, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ObjectMetricStatus,
+    PodsMetricStatus,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
 use super::replicas::{Aim, Share, Tolerance, ceil, counts, is_ready, milli, propose};
-use super::{Failed, Proposal, View, parsed};
+use super::{Failed, Proposal, View, parsed, words};
 use crate::meta::Meta;
 
 /// What was read of a metric.
@@ -46,10 +46,9 @@ impl View<'_> {
             "Object" => "FailedGetObjectMetric",
             _ => "FailedGetExternalMetric",
         };
-        let kind = metric.type_.to_lowercase();
-        let failed = |why: String| (reason, format!("failed to get {kind} metric value: {why}"));
-        let values = self.observed.custom.get(&at).cloned();
-        let values = values.unwrap_or_else(|| Err("it was not read".to_owned())).map_err(failed)?;
+        let failed = |why: String| (reason, why);
+        let values = self.observed.custom.get(&at).cloned().unwrap_or_else(|| Err("it was not read".to_owned()));
+        let values = values.map_err(|why| failed(words::unread(metric, self.hpa.namespace(), &why)))?;
         match (&metric.pods, &metric.object, &metric.external, values) {
             (Some(of), _, _, Values::Pods(values)) => {
                 let (replicas, ratio, value) = self.of_pods(&values, &of.target, current).map_err(failed)?;
@@ -58,18 +57,21 @@ impl View<'_> {
                 Ok(proposal(replicas, ratio, format!("pods metric {}", of.metric.name), status))
             }
             (_, Some(of), _, Values::One(value)) => {
-                let (replicas, ratio, current) = self.of_one(value, &of.target, current);
+                let (replicas, ratio, current) = self.of_one(value, &of.target, current).map_err(failed)?;
                 let (described_object, metric_of) = (of.described_object.clone(), of.metric.clone());
                 let object = Some(ObjectMetricStatus { current, described_object, metric: metric_of });
                 let status = MetricStatus { type_: metric.type_.clone(), object, ..Default::default() };
-                let name = format!("{} metric {}", of.described_object.kind, of.metric.name);
+                let name = match of.target.average_value {
+                    Some(_) => words::external(&of.metric),
+                    None => format!("{} metric {}", of.described_object.kind, of.metric.name),
+                };
                 Ok(proposal(replicas, ratio, name, status))
             }
             (_, _, Some(of), Values::One(value)) => {
-                let (replicas, ratio, current) = self.of_one(value, &of.target, current);
+                let (replicas, ratio, current) = self.of_one(value, &of.target, current).map_err(failed)?;
                 let external = Some(ExternalMetricStatus { current, metric: of.metric.clone() });
                 let status = MetricStatus { type_: metric.type_.clone(), external, ..Default::default() };
-                Ok(proposal(replicas, ratio, format!("external metric {}", called(&of.metric)), status))
+                Ok(proposal(replicas, ratio, words::external(&of.metric), status))
             }
             _ => Err(failed(format!("unknown metric source type {:?}", metric.type_))),
         }
@@ -82,10 +84,11 @@ impl View<'_> {
         target: &MetricTarget,
         current: i32,
     ) -> Result<(i32, f64, f64), String> {
+        self.any_pods()?;
         let aim = Aim::Average(milli(parsed(target.average_value.as_ref())));
         let share = |pod: &std::sync::Arc<k8s_openapi::api::core::v1::Pod>| {
             let value = values.get(pod.name()).copied().map(milli);
-            Share { value, request: 0, ready: is_ready(pod, None, false, self.now) }
+            Share { value, request: 0, ready: is_ready(pod, None, None, self.now) }
         };
         let shares: Vec<Share> = self.observed.pods.iter().filter(|pod| counts(pod)).map(share).collect();
         let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
@@ -93,16 +96,19 @@ impl View<'_> {
     }
 
     /// For the whole, or for each replica.
-    fn of_one(&self, value: f64, target: &MetricTarget, current: i32) -> (i32, f64, MetricValueStatus) {
+    fn of_one(&self, value: f64, target: &MetricTarget, current: i32) -> Result<(i32, f64, MetricValueStatus), String> {
         let tolerance = self.tolerance();
         if target.average_value.is_some() {
             let (wanted, running) = (parsed(target.average_value.as_ref()), self.observed.scale.current.max(1));
             let ratio = value / (wanted * f64::from(running));
             let replicas = if tolerance.holds(ratio) { running } else { ceil(value / wanted, 1) };
-            return (replicas, ratio, average(value / f64::from(running)));
+            return Ok((replicas, ratio, average(value / f64::from(running))));
         }
         let ratio = value / parsed(target.value.as_ref());
-        (self.by_ratio(ratio, current, tolerance), ratio, total(value))
+        if current != 0 && !tolerance.holds(ratio) {
+            self.any_pods().map_err(|why| format!("unable to calculate ready pods: {why}"))?;
+        }
+        Ok((self.by_ratio(ratio, current, tolerance), ratio, total(value)))
     }
 
     fn by_ratio(&self, ratio: f64, current: i32, tolerance: Tolerance) -> i32 {
@@ -117,10 +123,4 @@ impl View<'_> {
 
 fn proposal(replicas: i32, ratio: f64, name: String, status: MetricStatus) -> Proposal {
     Proposal { replicas, above: ratio > 1.0, name, status }
-}
-
-fn called(metric: &MetricIdentifier) -> String {
-    let selector = api::selector::Selector::from_label_selector(metric.selector.as_ref()).ok();
-    let selector = selector.filter(|_| metric.selector.is_some()).map(|selector| format!("({selector})"));
-    format!("{}{}", metric.name, selector.unwrap_or_default())
 }

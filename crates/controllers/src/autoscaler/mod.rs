@@ -3,6 +3,7 @@
 //! Whoever reads metrics hands them to [`plan`]. Every metric proposes a number, and the
 //! largest counts; how fast it is followed is the matter of [`pace`].
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,16 +16,18 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
 use crate::meta::time;
+use crate::metrics::COMPUTATIONS;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
 pub mod custom;
 pub mod pace;
 pub mod replicas;
 mod resource;
+mod words;
 
 pub use custom::{Custom, Values};
 pub use pace::Memory;
-use replicas::{Reading, Tolerance};
+use replicas::{Reading, Tolerance, WarmUp};
 
 const CANNOT_COMPUTE: &str = "FailedComputeMetricsReplicas";
 
@@ -48,6 +51,7 @@ pub struct Observed<'a> {
     pub usage: &'a Result<Usage, String>,
     pub custom: &'a Custom,
     pub tolerance: f64,
+    pub warm_up: WarmUp,
     /// As the scaled object says it.
     pub selector: &'a str,
     /// The autoscalers that have a say over any of these pods, as `namespace/name`.
@@ -96,15 +100,22 @@ pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
     let spec = &hpa.spec;
     let (usage, custom) = (Ok(Usage::new()), Custom::new());
     let (scale, usage, custom) = (&Scale::default(), &usage, &custom);
-    let observed =
-        Observed { scale, pods: &[], usage, custom, tolerance: 0.0, selector: "", claimants: &[], refusal: None };
+    let observed = Observed {
+        scale,
+        pods: &[],
+        usage,
+        custom,
+        tolerance: 0.0,
+        warm_up: WarmUp::default(),
+        selector: "",
+        claimants: &[],
+        refusal: None,
+    };
     let mut view = View { hpa, spec, observed: &observed, shown: hpa.clone(), plan: Plan::default(), now };
     let message = format!("the HPA controller was unable to get the target's current scale: {why}");
     view.say("AbleToScale", false, "FailedGetScale", &message);
     view.plan.events.push(warning(&reference(hpa), "FailedGetScale", why.to_owned()));
-    if view.shown.status != hpa.status {
-        view.plan.push(Op::update_status(&view.shown));
-    }
+    view.write_status();
     view.plan
 }
 
@@ -208,6 +219,10 @@ impl View<'_> {
         if selector.is_empty() {
             return Some(("InvalidSelector", "the HPA target's scale is missing a selector".to_owned()));
         }
+        if let Err(error) = api::selector::Selector::parse(selector) {
+            let why = format!("couldn't convert selector into a corresponding internal selector object: {error}");
+            return Some(("InvalidSelector", why));
+        }
         let all = claimants.join(" ");
         (claimants.len() > 1).then(|| {
             ("AmbiguousSelector", format!("pods by selector {selector} are controlled by multiple HPAs: [{all}]"))
@@ -218,8 +233,13 @@ impl View<'_> {
     fn proposal(&mut self, current: i32) -> Option<Proposal> {
         if let Some((reason, why)) = self.confusion() {
             self.say("ScalingActive", false, reason, &why);
-            self.warn(reason, &why);
-            self.warn(CANNOT_COMPUTE, &why);
+            let (reason, why) = if self.observed.selector.is_empty() {
+                ("SelectorRequired", "selector is required")
+            } else {
+                (reason, &*why)
+            };
+            self.warn(reason, why);
+            self.warn(CANNOT_COMPUTE, why);
             return None;
         }
         let metrics = self.spec.metrics.iter().flatten().enumerate();
@@ -227,12 +247,20 @@ impl View<'_> {
             Vec::from_iter(metrics.map(|(at, metric)| {
                 self.resource(metric, current).unwrap_or_else(|| self.custom(at, metric, current))
             }));
+        self.count(&all, current);
         // Clients find a metric's status by its place.
         let statuses = all.iter().map(|one| one.as_ref().map(|proposal| proposal.status.clone()).unwrap_or_default());
         self.shown.status.get_or_insert_default().current_metrics =
             Some(statuses.collect()).filter(|_| !all.is_empty());
         let (count, failed) = (all.len(), Vec::from_iter(all.iter().filter_map(|one| one.as_ref().err().cloned())));
         failed.iter().for_each(|(reason, why)| self.warn(reason, why));
+        let first = self
+            .spec
+            .metrics
+            .iter()
+            .flatten()
+            .zip(&all)
+            .find_map(|(of, one)| Some(words::invalid(of, &one.as_ref().err()?.1)));
         let best = all.into_iter().flatten().max_by_key(|proposal| (proposal.replicas, proposal.above));
         if let Some(best) = best.filter(|best| failed.is_empty() || best.replicas >= current) {
             let message = format!("the HPA was able to successfully calculate a replica count from {}", best.name);
@@ -243,9 +271,31 @@ impl View<'_> {
         self.say("ScalingActive", false, reason, &format!("the HPA was unable to compute the replica count: {why}"));
         self.warn(
             CANNOT_COMPUTE,
-            &format!("invalid metrics ({} invalid out of {count}), first error is: {why}", failed.len()),
+            &format!("invalid metrics ({} invalid out of {count}), first error is: {}", failed.len(), first?),
         );
         None
+    }
+
+    /// One sample for each metric, in their order.
+    fn count(&mut self, all: &[Result<Proposal, Failed>], current: i32) {
+        for (metric, outcome) in self.spec.metrics.iter().flatten().zip(all) {
+            let (action, error) =
+                outcome.as_ref().map_or(("none", "internal"), |of| (action(current, of.replicas), "none"));
+            self.plan.samples.push(
+                COMPUTATIONS.of(1).with("action", action).with("error", error).with("metric_type", &metric.type_),
+            );
+        }
+    }
+
+    fn any_pods(&self) -> Result<(), String> {
+        if self.observed.pods.is_empty() { Err(words::NO_PODS.to_owned()) } else { Ok(()) }
+    }
+
+    fn write_status(&mut self) {
+        if self.shown.status != self.hpa.status {
+            let failed = warning(&reference(self.hpa), "FailedUpdateStatus", "{error}");
+            self.plan.push(Op::update_status(&self.shown).on_failure(failed));
+        }
     }
 
     fn warn(&mut self, reason: &'static str, message: &str) {
@@ -276,10 +326,17 @@ impl View<'_> {
         }
         status.desired_replicas = replicas.unwrap_or(status.desired_replicas);
         status.observed_generation = self.hpa.metadata.generation;
-        if self.shown.status != self.hpa.status {
-            self.plan.push(Op::update_status(&self.shown));
-        }
+        self.write_status();
         Decision { plan: self.plan, replicas }
+    }
+}
+
+/// As metrics call it.
+pub fn action(from: i32, to: i32) -> &'static str {
+    match to.cmp(&from) {
+        Ordering::Greater => "scale_up",
+        Ordering::Less => "scale_down",
+        Ordering::Equal => "none",
     }
 }
 

@@ -1,6 +1,8 @@
 //! How many pods one metric asks for. Pods that say nothing, or have only just begun, are counted so that they never make
 //! the answer more extreme.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -8,8 +10,18 @@ use crate::meta::Meta;
 use crate::pods;
 
 /// A pod's first minutes say little of the processor time that it needs.
-const CPU_START: SignedDuration = SignedDuration::from_mins(5);
-const READY_DELAY: SignedDuration = SignedDuration::from_secs(30);
+#[derive(Clone, Copy, Debug)]
+pub struct WarmUp {
+    pub period: Duration,
+    /// A change of its readiness within this time of its start is the first word of it.
+    pub readiness_delay: Duration,
+}
+
+impl Default for WarmUp {
+    fn default() -> Self {
+        Self { period: Duration::from_secs(300), readiness_delay: Duration::from_secs(30) }
+    }
+}
 
 /// What a pod uses, over which window.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -80,21 +92,20 @@ impl Tolerance {
 }
 
 /// Whether a pod counts as ready for this reading.
-pub(super) fn is_ready(pod: &Pod, reading: Option<Reading>, cpu: bool, now: Timestamp) -> bool {
+pub(super) fn is_ready(pod: &Pod, reading: Option<Reading>, cpu: Option<WarmUp>, now: Timestamp) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     let condition = pods::condition(pod, "Ready");
     let since = condition.and_then(|condition| condition.last_transition_time.as_ref()).map(|time| time.0);
-    if !cpu || pods::phase(pod) == "Pending" {
-        return pods::phase(pod) != "Pending";
-    }
+    let Some(warm_up) = cpu.filter(|_| pods::phase(pod) != "Pending") else { return pods::phase(pod) != "Pending" };
     let Some((started, condition)) = started.zip(condition) else { return false };
     let ready = condition.status == "True";
-    if started + CPU_START > now {
+    let age = |at: Timestamp| Duration::try_from(at.duration_since(started)).unwrap_or_default();
+    if age(now) < warm_up.period {
         let covered = reading.zip(since).is_some_and(|(reading, since)| reading.at >= since + reading.window);
         return ready && covered;
     }
     // One that was never ready since its start is still starting.
-    ready || since.is_some_and(|since| since > started + READY_DELAY)
+    ready || since.is_some_and(|since| age(since) > warm_up.readiness_delay)
 }
 
 pub(super) fn counts(pod: &Pod) -> bool {

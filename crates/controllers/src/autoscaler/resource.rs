@@ -22,8 +22,8 @@ impl View<'_> {
             _ => return None,
         };
         let (what, lacking) = match target.average_utilization {
-            Some(_) => (" utilization (percentage of request)", "utilization"),
-            None => ("", "usage"),
+            Some(_) => (format!("{called} utilization (percentage of request)"), "utilization"),
+            None => ("resource".to_owned(), "usage"),
         };
         let proposal = |(replicas, above, current)| {
             let (mut status, own) = (MetricStatus { type_: metric.type_.clone(), ..Default::default() }, name.clone());
@@ -33,7 +33,7 @@ impl View<'_> {
                     status.container_resource = Some(ContainerResourceMetricStatus { name: own, container, current });
                 }
             }
-            Proposal { replicas, above, name: format!("{name} {called}{what}"), status }
+            Proposal { replicas, above, name: format!("{name} {what}"), status }
         };
         let failed = |why| (reason, format!("failed to get {name} {lacking}: {why}"));
         Some(self.weigh(name, container, target, current).map(proposal).map_err(failed))
@@ -57,6 +57,7 @@ impl View<'_> {
                 "unable to get metrics for resource {name}: no metrics returned from resource metrics API"
             ));
         }
+        self.any_pods()?;
         let percent = target.average_utilization;
         let aim = percent
             .map_or(Aim::Average(milli(parsed(target.average_value.as_ref()))), |it| Aim::Utilization(it.into()));
@@ -66,7 +67,7 @@ impl View<'_> {
             shares.push(Share {
                 value: value.or((pods::phase(pod) == "Pending").then_some(0)),
                 request: if percent.is_some() { milli(request(pod, name, container)?) } else { 0 },
-                ready: is_ready(pod, reading, name == "cpu", self.now),
+                ready: is_ready(pod, reading, (name == "cpu").then_some(self.observed.warm_up), self.now),
             });
         }
         let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;

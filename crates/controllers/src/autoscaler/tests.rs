@@ -48,8 +48,17 @@ fn run_changed(
 ) -> Decision {
     let pods: Vec<Arc<Pod>> = (0..replicas).map(|at| pod(&format!("p{at}"))).collect();
     let (scale, pods, usage) = (&Scale { wanted: replicas, current: replicas }, &pods, &usage);
-    let mut observed =
-        Observed { scale, pods, usage, custom, tolerance: 0.1, selector: "app=web", claimants: &[], refusal: None };
+    let mut observed = Observed {
+        warm_up: WarmUp::default(),
+        scale,
+        pods,
+        usage,
+        custom,
+        tolerance: 0.1,
+        selector: "app=web",
+        claimants: &[],
+        refusal: None,
+    };
     change(&mut observed);
     let mut memory = Memory::default();
     memory.pace(None, replicas, replicas, at(0));
@@ -117,12 +126,16 @@ fn metrics_that_others_serve() {
     check_custom(
         each,
         Values::One(350.0),
-        (Some(4), json!({"averageValue": "175"}), "Ingress metric hits above target"),
+        (Some(4), json!({"averageValue": "175"}), "external metric hits(nil) above target"),
     );
     let queue = json!({"type": "External", "external": {"target": {"type": "AverageValue", "averageValue": "5"},
         "metric": {"name": "depth", "selector": {"matchLabels": {"queue": "a"}}}}});
     let current = json!({"averageValue": "7500m"});
-    check_custom(queue, Values::One(15.0), (Some(3), current, "external metric depth(queue=a) above target"));
+    check_custom(
+        queue,
+        Values::One(15.0),
+        (Some(3), current, "external metric depth(&LabelSelector{MatchLabels:map[string]string{queue: a,},"),
+    );
 }
 
 #[test]
@@ -166,4 +179,17 @@ fn a_metric_that_fails_keeps_its_place_and_is_told() {
     assert_eq!(decision.replicas, Some(4));
     assert_eq!(status(&decision.plan).expect("a status")["currentMetrics"][1]["type"], "Resource");
     assert!(said(&decision.plan)[0].starts_with("FailedGetContainerResourceMetric"));
+}
+
+#[test]
+fn a_target_whose_pods_are_not_found_is_not_scaled_to_the_least() {
+    let external = json!({"metric": {"name": "q"}, "target": {"type": "Value", "value": "1"}});
+    let (spec, custom) =
+        (json!({"metrics": [{"type": "External", "external": external}]}), Custom::from([(0, Ok(Values::One(5.0)))]));
+    let decision = run_changed(spec, 4, Ok(Usage::new()), &custom, |observed| observed.pods = &[]);
+    assert_eq!(decision.replicas, None);
+    assert!(
+        said(&decision.plan)[1]
+            .contains("q external metric value: failed to get external metric q: unable to calculate ready")
+    );
 }

@@ -15,6 +15,7 @@ use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::{Event, Failure, Op, Plan, normal, reference, warning};
 use crate::{pods, selector};
 
+mod rollback;
 mod rolling;
 mod sets;
 mod status;
@@ -68,7 +69,9 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     rollout.note_pause();
     let paused = spec.paused == Some(true);
     let recreate = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
-    if paused || rollout.is_scaling() {
+    if !paused && let Some(back) = rollback::asked(deployment, &claimed.mine) {
+        rollout.plan.push(back);
+    } else if paused || rollout.is_scaling() {
         rollout.number_sets();
         rollout.scale_all();
         if paused {

@@ -16,16 +16,17 @@ pub const REVISION: &str = "deployment.kubernetes.io/revision";
 pub const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
 pub const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
+pub const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// Annotations that belong to one object and are never copied to another.
-const NOT_COPIED: [&str; 6] = [
+pub const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISION_HISTORY,
     DESIRED_REPLICAS,
     MAX_REPLICAS,
-    "deprecated.deployment.rollback.to",
+    ROLLBACK_TO,
 ];
 
 /// Past revision numbers kept on a set that was rolled back to; older ones are cut off at the front.
@@ -42,7 +43,7 @@ pub fn available(set: &ReplicaSet) -> i32 {
     reported.min(replicas(set))
 }
 
-fn revision(set: &impl Meta) -> i64 {
+pub fn revision(set: &impl Meta) -> i64 {
     set.annotation(REVISION).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
@@ -56,11 +57,11 @@ pub fn split(deployment: &Deployment, mine: &[Arc<ReplicaSet>]) -> (Option<Repli
     (new.map(|index| (**sets[index]).clone()), old.collect())
 }
 
-fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
+pub fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
     a.zip(b).is_some_and(|(a, b)| template::same(&without_hash(a), &without_hash(b)))
 }
 
-fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
+pub fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
     let mut template = template.clone();
     if let Some(labels) = template.metadata.as_mut().and_then(|meta| meta.labels.as_mut()) {
         labels.remove(POD_TEMPLATE_HASH);

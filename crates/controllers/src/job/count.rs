@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::policy::Verdict;
+use super::policy::{Verdict, handled};
 use super::{TRACKING_FINALIZER, View, indexes, is_let_go, size, untrack};
 use crate::meta::Meta;
 use crate::pods;
@@ -106,7 +106,9 @@ impl View<'_> {
             let counted = noted.contains(pod.uid()) || by_index || ignored || needless;
             pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };
-        let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| untrack(pod).aside()).collect();
+        let policy = self.spec.pod_failure_policy.as_ref();
+        let ops: Vec<_> =
+            self.pods.iter().filter(release).map(|pod| untrack(pod).aside().counted(handled(policy, pod))).collect();
         self.plan.ops.extend(ops);
     }
 }

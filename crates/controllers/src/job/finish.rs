@@ -128,6 +128,10 @@ impl View<'_> {
             let met = self.condition("SuccessCriteriaMet").cloned();
             let (reason, message) = met.map(|met| (met.reason, met.message)).unwrap_or_default();
             self.set_condition("Complete", "True", &reason.unwrap_or_default(), &message.unwrap_or_default());
+            if self.completions().is_some_and(|wanted| self.succeeded() > wanted) {
+                let message = "Too many succeeded pods running after completion count reached";
+                self.plan.events.push(warning(&about, "TooManySucceededPods", message));
+            }
             self.plan.events.push(normal(&about, "Completed", "Job completed"));
         }
     }

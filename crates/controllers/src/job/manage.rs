@@ -154,9 +154,10 @@ impl View<'_> {
             (_, Some("Failed")) => "recreate_failed",
             _ => "recreate_terminating_or_failed",
         };
-        let made = JOB_PODS_CREATED.of(1).with("reason", reason).with("status", "succeeded");
+        let made = JOB_PODS_CREATED.of(1).with("reason", reason);
         Op::create(&pod)
-            .counted([made])
+            .counted([made.clone().with("status", "succeeded")])
+            .else_counted([made.with("status", "failed")])
             .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))
             .on_failure(warning(&about, "FailedCreate", "Error creating: {error}"))
     }

@@ -60,7 +60,7 @@ struct View<'a> {
 
 pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> Plan {
     let (job, Some(spec)) = (observed.job, &observed.job.spec) else { return Plan::default() };
-    if spec.managed_by.as_deref().is_some_and(|manager| manager != "kubernetes.io/job-controller") {
+    if other_manager(job).is_some() {
         return Plan::default();
     }
     if finished_condition(job).is_some() {
@@ -80,6 +80,10 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     view.decide();
     view.write();
     view.plan
+}
+
+fn other_manager(job: &Job) -> Option<&str> {
+    job.spec.as_ref()?.managed_by.as_deref().filter(|name| *name != "kubernetes.io/job-controller")
 }
 
 /// Takes the finalizer from a pod that no Job will count. `job` finds the one of a name, which may be a successor.

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use super::{indexes, size};
 use crate::meta::Meta;
+use crate::metrics::{JOB_POLICY, Sample};
 use crate::pods;
 
 /// What a pod's failure means.
@@ -36,6 +37,12 @@ pub(super) fn verdict(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
         "FailJob" => Verdict::FailJob(format!("{why} matching FailJob rule at index {at}")),
         _ => Verdict::Count,
     }
+}
+
+/// If a rule is about it.
+pub(super) fn handled(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Option<Sample> {
+    let rule = policy.filter(|_| pods::is_failed(pod))?.rules.iter().find(|rule| matched(rule, pod).is_some())?;
+    Some(JOB_POLICY.of(1).with("action", &rule.action))
 }
 
 fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {

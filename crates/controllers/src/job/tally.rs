@@ -3,10 +3,15 @@
 use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::Pod;
 
-use super::finished_condition;
-use crate::metrics::{JOB_INDEXES, JOB_PODS_FINISHED, JOB_SYNC_DURATION, JOB_SYNCS, JOBS_FINISHED, Sample};
+use super::{TRACKING_FINALIZER, finished_condition, other_manager};
+use crate::meta::Meta;
+use crate::metrics::{
+    JOB_FINALIZERS, JOB_INDEXES, JOB_PODS_FINISHED, JOB_SYNC_DURATION, JOB_SYNCS, JOBS_FINISHED, JOBS_OF_OTHERS, Sample,
+};
 use crate::plan::{Op, Plan};
+use crate::pods;
 
 fn of_mode(sample: Sample, job: &Job) -> Sample {
     let mode = job.spec.as_ref().and_then(|spec| spec.completion_mode.as_deref());
@@ -58,6 +63,19 @@ pub fn sync(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample>
     let result = if failed { "error" } else { "success" };
     let both = [JOB_SYNCS.of(1), JOB_SYNC_DURATION.of(took.as_secs_f64())];
     both.map(|sample| of_mode(sample.with("action", action), job).with("result", result)).into()
+}
+
+pub fn of_others(old: Option<&Job>, new: Option<&Job>) -> Vec<Sample> {
+    let manager = new.filter(|_| old.is_none()).and_then(other_manager);
+    Vec::from_iter(manager.map(|name| JOBS_OF_OTHERS.of(1).with("controller_name", name)))
+}
+
+pub fn finalizers(old: Option<&Pod>, new: Option<&Pod>) -> Vec<Sample> {
+    match [old, new].map(|pod| pod.is_some_and(|pod| pod.has_finalizer(TRACKING_FINALIZER) && pods::is_terminal(pod))) {
+        [false, true] => vec![JOB_FINALIZERS.of(1).with("event", "add")],
+        [true, false] => vec![JOB_FINALIZERS.of(1).with("event", "delete")],
+        _ => Vec::new(),
+    }
 }
 
 #[cfg(test)]

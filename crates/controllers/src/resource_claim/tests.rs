@@ -60,7 +60,7 @@ fn a_claim_is_made_once_and_then_named() {
     assert!(for_pod(&named, &[made(&[], json!({}))], true).is_empty());
     assert!(matches!(for_pod(&named, &[], true).ops[0].guard, Some(Guard::Absent { .. })));
     assert!(for_pod(&from_template(json!({"phase": "Failed"})), &[], true).is_empty());
-    let missing = "FailedResourceClaimCreation: PodResourceClaim gpu: resource claim template \"t\": not found";
+    let missing = "FailedResourceClaimCreation: PodResourceClaim gpu: resource claim template \"t\": resourceclaimtemplate.resource.k8s.io \"t\" not found";
     assert_eq!(said(&for_pod(&new, &[], false)), [missing]);
     assert!(prefix(&"p".repeat(253), &"e".repeat(63)).len() <= MAX_PREFIX + 2);
 }

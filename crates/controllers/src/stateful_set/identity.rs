@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::json;
 
 use crate::meta::{Meta, controller_reference};
-use crate::plan::{Op, PatchType, Target, normal, reference};
+use crate::plan::{Op, PatchType, Target, normal, reference, warning};
 use crate::pods;
 use crate::revision::HASH_LABEL;
 
@@ -55,12 +55,10 @@ pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
     let labels = json!({POD_NAME_LABEL: pod.name(), POD_INDEX_LABEL: ordinal.to_string()});
     (pod.label(POD_NAME_LABEL) != Some(pod.name())).then(|| {
         let patch = json!({"metadata": {"uid": pod.uid(), "labels": labels}});
-        let message = format!("update Pod {} in StatefulSet {} successful", pod.name(), set.name());
-        Op::patch(Target::of(pod), PatchType::Merge, patch).on_success(normal(
-            &reference(set),
-            "SuccessfulUpdate",
-            message,
-        ))
+        let subject = format!("update Pod {} in StatefulSet {}", pod.name(), set.name());
+        Op::patch(Target::of(pod), PatchType::Merge, patch)
+            .on_success(normal(&reference(set), "SuccessfulUpdate", format!("{subject} successful")))
+            .on_failure(warning(&reference(set), "FailedUpdate", format!("{subject} failed error: {{error}}")))
     })
 }
 

@@ -22,6 +22,8 @@ mod retention;
 mod tests;
 mod update;
 
+pub use update::max_unavailable;
+
 /// Of one plan; the next goes on.
 const MAX_WRITES: usize = 500;
 
@@ -163,14 +165,14 @@ impl<'a> View<'a> {
     fn fill(&self, plan: &mut Plan) -> bool {
         for ordinal in identity::ordinals(self.spec) {
             let settled = match self.replicas.get(&ordinal) {
-                None if self.awaits_old_claims(ordinal) => false,
+                None if self.awaits_old_claims(ordinal, plan) => false,
                 None => {
                     self.create(ordinal, plan);
                     false
                 }
                 Some(pod) => match self.health(pod) {
                     Health::Finished => {
-                        self.recreate(pod, plan);
+                        plan.push(self.deletion(pod));
                         false
                     }
                     Health::Terminating | Health::NotReady => {
@@ -222,18 +224,6 @@ impl<'a> View<'a> {
         }
     }
 
-    fn recreate(&self, pod: &Pod, plan: &mut Plan) {
-        let (reason, word) = if pods::is_failed(pod) {
-            ("RecreatingFailedPod", "failed")
-        } else {
-            ("RecreatingTerminatedPod", "terminated")
-        };
-        let message =
-            format!("StatefulSet {}/{} is recreating {word} Pod {}", self.set.namespace(), self.set.name(), pod.name());
-        plan.events.push(warning(&reference(self.set), reason, message));
-        plan.push(self.deletion(pod));
-    }
-
     fn deletion(&self, pod: &Pod) -> Op {
         let about = reference(self.set);
         let subject = format!("delete Pod {} in StatefulSet {}", pod.name(), self.set.name());
@@ -267,12 +257,13 @@ impl<'a> View<'a> {
                 continue;
             }
             let pod = identity::pod_name(self.set.name(), ordinal);
-            let subject = format!("create Claim {} Pod {pod} in StatefulSet {}", claim.name(), self.set.name());
+            let (what, whose) =
+                (format!("create Claim {}", claim.name()), format!("Pod {pod} in StatefulSet {}", self.set.name()));
             plan.push(
                 Op::create(&claim)
                     .or_exists()
-                    .on_success(normal(&about, "SuccessfulCreate", format!("{subject} success")))
-                    .on_failure(warning(&about, "FailedCreate", format!("{subject} failed error: {{error}}"))),
+                    .on_success(normal(&about, "SuccessfulCreate", format!("{what} {whose} success")))
+                    .on_failure(warning(&about, "FailedCreate", format!("{what} for {whose} failed error: {{error}}"))),
             );
         }
     }

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::{View, identity};
 use crate::meta::{Meta, controller_reference};
-use crate::plan::{Guard, Op, Plan, Target};
+use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 
 impl View<'_> {
     /// Comes before any pod is deleted.
@@ -14,7 +14,9 @@ impl View<'_> {
         for template in self.spec.volume_claim_templates.iter().flatten() {
             let prefix = format!("{}-{}", template.name(), self.set.name());
             for claim in self.claims.values().filter(|claim| !claim.deleting()) {
-                plan.ops.extend(identity::ordinal_of(&prefix, claim.name()).and_then(|at| self.own(claim, at)));
+                let Some(ordinal) = identity::ordinal_of(&prefix, claim.name()) else { continue };
+                plan.ops.extend(self.own(claim, ordinal));
+                plan.events.extend(self.conflict(claim, ordinal));
             }
         }
     }
@@ -38,6 +40,19 @@ impl View<'_> {
         Some(Op::update(&claim).guarded(Guard::Alive { target: Target::of(self.set), uid: self.set.uid().to_owned() }))
     }
 
+    /// The spelling is upstream's.
+    fn conflict(&self, claim: &PersistentVolumeClaim, ordinal: i32) -> Option<Event> {
+        let pod = self.replicas.get(&ordinal).or(self.condemned.get(&ordinal))?;
+        claim.controller().filter(|owner| owner.name != self.set.name() && owner.name != pod.name())?;
+        self.owner(Some(pod))?;
+        let message = format!(
+            "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, the retention policy is \
+             ignored for this claim",
+            claim.name()
+        );
+        Some(warning(&reference(self.set), "ConflictingController", message))
+    }
+
     fn owner(&self, condemned: Option<&Pod>) -> Option<OwnerReference> {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref()?;
         let deletes = |when: &Option<String>| when.as_deref() == Some("Delete");
@@ -48,12 +63,18 @@ impl View<'_> {
     }
 
     /// A new pod must not get the claim that goes with its predecessor.
-    pub(super) fn awaits_old_claims(&self, ordinal: i32) -> bool {
+    pub(super) fn awaits_old_claims(&self, ordinal: i32, plan: &mut Plan) -> bool {
         let pod = identity::pod_name(self.set.name(), ordinal);
         let is_going = |claim: &PersistentVolumeClaim| {
             claim.deleting() || claim.controller().is_some_and(|owner| owner.kind == "Pod" && owner.name == pod)
         };
-        let mut names = self.spec.volume_claim_templates.iter().flatten().map(|of| format!("{}-{pod}", of.name()));
-        names.any(|name| self.claims.get(&*name).is_some_and(|claim| is_going(claim)))
+        let names = self.spec.volume_claim_templates.iter().flatten().map(|of| format!("{}-{pod}", of.name()));
+        let going = names.filter_map(|name| self.claims.get(&*name)).find(|claim| is_going(claim));
+        if let Some(claim) = going.filter(|claim| claim.deleting()) {
+            let (set, claim) = (self.set.name(), claim.name());
+            let message = format!("create Pod {pod} in StatefulSet {set} failed error: pvc {claim} is being deleted");
+            plan.events.push(warning(&reference(self.set), "FailedCreate", message));
+        }
+        going.is_some()
     }
 }

@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::RollingUpdateStatefulSetStrategy;
+use k8s_openapi::api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSetSpec};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Health, View, identity};
 use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::Plan;
 use crate::revision::{self, HASH_LABEL};
+
+pub fn max_unavailable(spec: &StatefulSetSpec) -> usize {
+    let given =
+        spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref()?.max_unavailable.as_ref());
+    let count = given.map_or(1, |value| scaled_value(value, spec.replicas.unwrap_or(1), Round::Down));
+    usize::try_from(count).unwrap_or_default().max(1)
+}
 
 impl View<'_> {
     pub(super) fn rolls(&self) -> bool {
@@ -23,12 +30,6 @@ impl View<'_> {
     /// The lowest ordinal that gets the new template.
     fn first_updated(&self) -> i32 {
         identity::ordinals(self.spec).start.saturating_add(self.rolling().partition.unwrap_or_default())
-    }
-
-    fn max_unavailable(&self) -> usize {
-        let replicas = self.spec.replicas.unwrap_or(1);
-        let count = self.rolling().max_unavailable.map_or(1, |value| scaled_value(&value, replicas, Round::Down));
-        usize::try_from(count).unwrap_or_default().max(1)
     }
 
     /// Below the partition a lost pod comes back as it was.
@@ -48,7 +49,7 @@ impl View<'_> {
         let broken = |pod: &Pod| self.health(pod) != Health::Available;
         let unavailable = self.replicas.values().filter(|pod| broken(pod)).count();
         let missing = identity::ordinals(self.spec).len() - self.replicas.len();
-        let mut room = self.max_unavailable().saturating_sub(unavailable + missing);
+        let mut room = max_unavailable(self.spec).saturating_sub(unavailable + missing);
         let is_under_way = |pod: &&&Arc<Pod>| pod.deleting() || (self.is_updated(pod) && broken(pod));
         let under_way = missing + self.replicas.values().filter(is_under_way).count();
         let serves = |pod: &Pod| matches!(self.health(pod), Health::Ready | Health::Available);
@@ -56,7 +57,7 @@ impl View<'_> {
         let mut old = Vec::from_iter(rolled.filter(|pod| !self.is_updated(pod) && !pod.deleting()));
         // An old pod that does not serve goes first: that takes no more away. One that has just become ready serves.
         old.sort_by_key(|pod| serves(pod));
-        for pod in old.into_iter().take(self.max_unavailable().saturating_sub(under_way)) {
+        for pod in old.into_iter().take(max_unavailable(self.spec).saturating_sub(under_way)) {
             if serves(pod) {
                 if room == 0 {
                     return;

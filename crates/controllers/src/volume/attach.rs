@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::meta::{Meta, after_seconds};
+use crate::metrics::FORCED_DETACHES;
 use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
@@ -102,9 +103,7 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
     plan.ops.extend(idle.map(|stray| Op::delete(&***stray).guarded(Guard::unchanged(node))));
     let mut wanted: BTreeMap<String, &str> =
         wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
-    for attachment in
-        attachments.iter().filter(|of| !of.deleting() && of.status.as_ref().is_some_and(|status| status.attached))
-    {
+    for attachment in attachments.iter().filter(|of| !of.deleting() && super::tally::is_attached(of)) {
         let volume = volume_of(attachment);
         let Some((name, volume)) = volume.and_then(|volume| Some((unique_name(&volume)?, volume))) else { continue };
         let is_listed = listed(node).any(|listed| listed == name);
@@ -119,6 +118,28 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
         let list = Vec::from_iter(wanted.iter().map(|(name, path)| json!({"name": name, "devicePath": path})));
         let patch = json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "status": {"volumesAttached": list}});
         plan.push(Op::patch_status(Target::of(node), PatchType::Merge, patch));
+    }
+    plan
+}
+
+/// Attachments to a node that has gone, of PersistentVolumes that have gone: no other plan comes across them.
+pub fn abandoned(
+    attachments: &[Arc<VolumeAttachment>],
+    cluster: &impl Cluster,
+    unneeded: &mut Unneeded,
+    now: Timestamp,
+) -> Plan {
+    let (mut plan, known) = (Plan::default(), std::mem::take(unneeded));
+    let has_no_volume = |of: &VolumeAttachment| {
+        of.spec.source.persistent_volume_name.as_ref().is_some_and(|name| cluster.volume(name).is_none())
+    };
+    for stray in attachments.iter().filter(|of| !of.deleting() && of.name().starts_with("csi-") && has_no_volume(of)) {
+        let since = known.get(stray.name()).copied().unwrap_or(now);
+        unneeded.insert(stray.name().to_owned(), since);
+        match after_seconds(since, UNMOUNT_SECONDS) {
+            due if due > now => plan.requeue_at(due, now),
+            _ => plan.push(Op::delete(&**stray).guarded(Guard::no::<Node>(&stray.spec.node_name))),
+        }
     }
     plan
 }
@@ -153,10 +174,12 @@ pub struct Observed<'a> {
     pub volume: &'a PersistentVolume,
     pub attachments: &'a [Arc<VolumeAttachment>],
     pub users: &'a [Arc<Pod>],
+    /// Whether it is taken in the end from a node that does not say that it has unmounted.
+    pub may_force: bool,
 }
 
 pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
-    let (mut plan, Observed { volume, attachments, users }) = (Plan::default(), observed);
+    let (mut plan, Observed { volume, attachments, users, may_force }) = (Plan::default(), observed);
     let Some((csi, name)) = csi(volume).zip(unique_name(volume)) else { return plan };
     let is_needed_on = |node: &str| needed(node, cluster).contains_key(&name);
     let mut waiting = Unneeded::new();
@@ -166,8 +189,14 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
         // A Node may be deleted while its kubelet runs on.
         let node = cluster.node(&attachment.spec.node_name);
         let as_seen = node.as_deref().map_or_else(|| Guard::no::<Node>(&attachment.spec.node_name), Guard::unchanged);
-        match node.map_or(Some(after_seconds(since, UNMOUNT_SECONDS)), |node| detached_at(&node, &name, since, now)) {
-            Some(at) if at <= now => plan.push(Op::delete(&**attachment).guarded(as_seen)),
+        let reason = if node.as_deref().is_some_and(is_off) { "out-of-service" } else { "timeout" };
+        let by_force = node
+            .as_ref()
+            .is_none_or(|node| is_in_use(node, &name))
+            .then(|| FORCED_DETACHES.of(1).with("reason", reason));
+        let forced = may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
+        match node.map_or(forced, |node| detached_at(&node, &name, forced, now)) {
+            Some(at) if at <= now => plan.push(Op::delete(&**attachment).guarded(as_seen).counted(by_force)),
             Some(at) => plan.requeue_at(at, now),
             None => {}
         }
@@ -203,17 +232,19 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
 /// Pods of other namespaces are not named.
 fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
     let holds = |other: &&Arc<Pod>| !pods::is_terminal(other) && attached_to.contains(&pods::node_name(other));
-    let near = users.iter().filter(holds).filter(|other| other.namespace() == pod.namespace());
-    match Vec::from_iter(near.map(|other| other.name())) {
-        names if names.is_empty() => {
-            "Volume is already exclusively attached to one node and can't be attached to another".to_owned()
-        }
-        names => format!("Volume is already used by pod(s) {}", names.join(", ")),
+    let (near, far): (Vec<_>, Vec<_>) =
+        users.iter().filter(holds).partition(|other| other.namespace() == pod.namespace());
+    let near = Vec::from_iter(near.iter().map(|other| other.name())).join(", ");
+    match (&*near, far.len()) {
+        ("", 0) => "Volume is already exclusively attached to one node and can't be attached to another".to_owned(),
+        ("", far) => format!("Volume is already used by {far} pod(s) in different namespaces"),
+        (_, 0) => format!("Volume is already used by pod(s) {near}"),
+        (_, far) => format!("Volume is already used by pod(s) {near} and {far} pod(s) in different namespaces"),
     }
 }
 
-/// When a volume that nobody needs `since` may be taken from a node; `None`: when the node has changed.
-fn detached_at(node: &Node, name: &str, since: Timestamp, now: Timestamp) -> Option<Timestamp> {
+/// When a volume that nobody needs may be taken from a node; `None`: when the node has changed.
+fn detached_at(node: &Node, name: &str, forced: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     if node.annotation(MANAGED).is_none() {
         None
@@ -223,7 +254,7 @@ fn detached_at(node: &Node, name: &str, since: Timestamp, now: Timestamp) -> Opt
         listed(node).all(|listed| listed != name).then_some(now)
     } else {
         let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        (!is_ready).then(|| after_seconds(since, UNMOUNT_SECONDS))
+        forced.filter(|_| !is_ready)
     }
 }
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 
 use super::{BY_CONTROLLER, provision};
 use crate::meta::Meta;
-use crate::metrics::LATE_CLASSES;
+use crate::metrics::{LATE_CLASS_ERRORS, LATE_CLASSES};
 use crate::node_match::reaches;
 use crate::plan::{Event, Guard, Op, Plan, normal, reference, warning};
 use crate::pods;
@@ -69,7 +69,8 @@ fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
         return bind(claim, volume, plan);
     }
     set_phase(claim, "Pending", plan);
-    match (claim_ref(volume), misfit(volume, claim)) {
+    let going = volume.deleting().then(|| format!("the volume is marked for deletion {:?}", volume.name()));
+    match (claim_ref(volume), going.as_deref().or_else(|| misfit(volume, claim))) {
         (None, None) => bind(claim, volume, plan),
         (None, Some(why)) => {
             let message = format!("Cannot bind to requested volume {:?}: {why}", volume.name());
@@ -99,7 +100,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
         return bind(claim, volume, plan);
     }
     if let Some(classed) = with_default_class(claim, observed.classes) {
-        return plan.push(Op::update(&classed).counted([LATE_CLASSES.of(1)]));
+        return plan.push(Op::update(&classed).attempted(LATE_CLASSES.of(1), LATE_CLASS_ERRORS.of(1)));
     }
     set_phase(claim, "Pending", plan);
     match (observed.class, selected) {
@@ -117,10 +118,6 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
             let mut free = claim.clone();
             free.metadata.annotations.get_or_insert_default().remove(SELECTED_NODE);
             plan.push(Op::update(&free));
-        }
-        (Some(_), None) if made_by_hand => {
-            let message = "no persistent volumes available for this claim and its storage class makes none";
-            plan.events.push(normal(&about, "FailedBinding", message));
         }
         (Some(class), selected) => provision::plan(claim, class, selected, plan),
     }
@@ -296,5 +293,12 @@ mod tests {
                 writes
             );
         }
+    }
+
+    #[test]
+    fn a_volume_that_is_being_deleted_is_not_taken_even_by_name() {
+        let mut going = volume("v", "3Gi", Value::Null);
+        Arc::make_mut(&mut going).metadata.deletion_timestamp = object(json!("2026-01-01T00:00:00Z"));
+        check(&claim(json!({}), json!("v"), "Pending"), &[going], &[], &["VolumeMismatch"]);
     }
 }

@@ -8,6 +8,7 @@ pub mod claim;
 pub mod expand;
 pub mod provision;
 pub mod release;
+pub mod tally;
 
 use api::volumes::BY_CONTROLLER;
 

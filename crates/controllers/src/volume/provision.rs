@@ -10,15 +10,17 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::PROVISIONED_BY;
+use super::{PROVISIONED_BY, tally};
 use crate::meta::Meta;
+use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
 /// The provisioner that is built in.
 pub const LOCAL: &str = "coxswain.io/local";
 /// Where its volumes are, unless the class has a parameter `path`.
 const DIRECTORY: &str = "/var/lib/coxswain/volumes";
-const ASKED: [&str; 2] = ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
+pub(super) const ASKED: [&str; 2] =
+    ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
 pub fn waits_for_pod(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
@@ -27,7 +29,7 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
 pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&str>, plan: &mut Plan) {
     let about = reference(claim);
     if class.provisioner.starts_with("kubernetes.io/") {
-        let message = format!("no volume plugin matched name: {}; name its CSI driver in the class", class.provisioner);
+        let message = format!("no volume plugin matched name: {}", class.provisioner);
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
     if class.provisioner != LOCAL {
@@ -42,7 +44,12 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     };
     let message = format!("Successfully provisioned volume {{name}} using {LOCAL}");
-    let made = Op::create(&local(claim, class, node)).or_exists();
+    let failed =
+        format!("Error creating provisioned PV object for claim {}/{}: {{error}}", claim.namespace(), claim.name());
+    let made = Op::create(&local(claim, class, node))
+        .or_exists()
+        .else_counted([tally::operation(&VOLUME_ERRORS, "provision", LOCAL)])
+        .on_failure(warning(&about, "ProvisioningFailed", failed));
     plan.push(made.on_success(normal(&about, "ProvisioningSucceeded", message)));
 }
 
@@ -64,7 +71,11 @@ fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     let mut asking = claim.clone();
     let annotations = asking.metadata.annotations.get_or_insert_default();
     annotations.extend(ASKED.map(|annotation| (annotation.to_owned(), provisioner.to_owned())));
-    plan.push(Op::update(&asking));
+    plan.push(
+        Op::update(&asking)
+            .else_counted([tally::operation(&VOLUME_ERRORS, "provision", provisioner)])
+            .on_failure(warning(&reference(claim), "ProvisioningFailed", "Error saving claim: {error}")),
+    );
     let message = format!(
         "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
          administrator. If volume creation is delayed, please verify that the provisioner is running and correctly \

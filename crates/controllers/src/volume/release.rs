@@ -4,9 +4,10 @@ use api::volumes::{claim_ref, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::provision::LOCAL;
-use super::{BY_CONTROLLER, PROVISIONED_BY};
+use super::{BY_CONTROLLER, PROVISIONED_BY, tally};
 use crate::meta::Meta;
-use crate::plan::{Guard, Kind, Op, Plan, Target, reference, warning};
+use crate::metrics::VOLUME_ERRORS;
+use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};
 
 /// `claim` is the one of the name that the volume has.
 pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) -> Plan {
@@ -19,10 +20,26 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) ->
         None => release(volume, &mut plan),
         Some(claim) if volume_name(claim) == volume.name() => set_phase(volume, "Bound", None, &mut plan),
         // It is about to be bound.
-        Some(claim) if volume_name(claim).is_empty() => {}
+        Some(claim) if volume_name(claim).is_empty() => {
+            plan.events.extend(other_mode(volume, claim).into_iter().flatten())
+        }
         Some(_) => give_up(volume, &mut plan),
     }
     plan
+}
+
+fn other_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<[Event; 2]> {
+    let is_block = |mode: &Option<String>| mode.as_deref() == Some("Block");
+    let tell = |about, volume: String, claim: String| {
+        let what = format!("PersistentVolume{volume} to requested PersistentVolumeClaim{claim}");
+        warning(&about, "VolumeMismatch", format!("Cannot bind {what} due to incompatible volumeMode."))
+    };
+    (is_block(&volume.spec.as_ref()?.volume_mode) != is_block(&claim.spec.as_ref()?.volume_mode)).then(|| {
+        [
+            tell(reference(volume), String::new(), format!(" {:?}", claim.name())),
+            tell(reference(claim), format!(" {:?}", volume.name()), String::new()),
+        ]
+    })
 }
 
 /// The claim has another volume by now, and for good.
@@ -75,15 +92,16 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
 fn fail(volume: &PersistentVolume, reason: &'static str, why: String, plan: &mut Plan) {
     if phase(volume) != "Failed" {
         let event = warning(&reference(volume), reason, &why);
-        plan.push(Op::update_status(&shown(volume, "Failed", Some(why))).on_success(event));
+        let error = tally::operation(&VOLUME_ERRORS, &policy(volume).to_lowercase(), &tally::plugin(volume));
+        plan.push(Op::update_status(&shown(volume, "Failed", Some(why))).on_success(event).counted([error]));
     }
 }
 
-fn policy(volume: &PersistentVolume) -> &str {
+pub(super) fn policy(volume: &PersistentVolume) -> &str {
     volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()).unwrap_or_default()
 }
 
-fn phase(volume: &PersistentVolume) -> &str {
+pub(super) fn phase(volume: &PersistentVolume) -> &str {
     volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 

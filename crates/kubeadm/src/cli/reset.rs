@@ -85,7 +85,7 @@ fn has_left(host: &Host) -> bool {
 }
 
 fn confirm(loss: &str) -> anyhow::Result<()> {
-    print!("{loss} will be gone. Are you sure you want to proceed? [y/N]: ");
+    print!("{loss} will be gone, but for backups, which have all keys. Are you sure you want to proceed? [y/N]: ");
     std::io::stdout().flush()?;
     let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
     ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "aborted reset operation");

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 
 use crate::config::{self, Host, Purpose};
-use crate::paths::{CURRENT, PREVIOUS, RELEASES};
+use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::{self, Release};
 use crate::rest::Api;
@@ -138,17 +138,24 @@ impl Upgrade {
                 switch((&now, running), (&new, &name), dry_run)?;
                 last.run(&new, dry_run)
             }
-            Self::Rollback => {
-                let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
-                let old = serde_json::from_str(&files::text(Path::new(RELEASES).join(&name).join("host.json"))?)?;
-                // Not checked first: that it does not serve may be why it is rolled back. Nor is it taken back: the other
-                // hosts may have to follow before there is a quorum.
-                Plan::switch(&old, None, &name).run(&old, false)?;
-                release::point(PREVIOUS, &running)?;
-                Plan::upgraded(&old, false).run(&old, false)
-            }
+            Self::Rollback => roll_back(running),
         }
     }
+}
+
+/// Not checked first: that the host does not serve may be why it is rolled back. Nor is it taken back: the other hosts may have to
+/// follow before there is a quorum.
+fn roll_back(running: String) -> anyhow::Result<()> {
+    let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
+    let old = serde_json::from_str(&files::text(Path::new(RELEASES).join(&name).join("host.json"))?)?;
+    let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
+    release::point(LEFT, &left)?;
+    Plan::switch(&old, None, &name).run(&old, false).with_context(|| {
+        format!("some daemons still run {left}: roll back the other control planes, then run this again")
+    })?;
+    release::point(PREVIOUS, &left)?;
+    files::remove(LEFT)?;
+    Plan::upgraded(&old, false).run(&old, false)
 }
 
 fn switch((old, from): (&Host, String), (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result<()> {

@@ -176,8 +176,9 @@ impl Images {
         // A preloaded image stays everybody's: its pods may have no registry to ask.
         let was_free =
             |found: &Image| before.iter().any(|one| one.id == found.id) && self.pulls.demanded(image, found).is_none();
-        if let (Some(found), Ok(proofs)) = (found.as_ref().filter(|found| !was_free(found)), &proofs) {
-            self.pulls.grant(image, &found.id, proofs)?;
+        // A call may fail after the image has come.
+        if let Some(found) = found.as_ref().filter(|found| !was_free(found) && (proofs.is_ok() || pull.is_some())) {
+            self.pulls.grant(image, &found.id, proofs.as_deref().unwrap_or_default())?;
         }
         pull.map_or(Ok(()), |pull| self.pulls.end(&pull)).and(proofs)?;
         found.ok_or_else(|| "the runtime does not know the image it just pulled".into())

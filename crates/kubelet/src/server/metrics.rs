@@ -196,7 +196,7 @@ fn cadvisor(server: &Server, running: &[Running]) -> Page {
 
 /// For a name that a pod may have chosen.
 fn quoted(value: &str) -> String {
-    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+    format!("\"{}\"", daemon::metrics::escaped(value))
 }
 
 /// `/metrics`: what every daemon tells, and the pods and their claims.

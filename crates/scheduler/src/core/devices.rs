@@ -17,6 +17,8 @@ use crate::queue::Failure;
 pub struct Claiming {
     pub pod: Arc<PodInfo>,
     pub steps: Vec<Step>,
+    /// Its node, if there is nothing to write.
+    pub waits_on: Option<Box<str>>,
 }
 
 /// What came of a step: the claim as it is afterwards, if that is known, and what went wrong.
@@ -24,12 +26,6 @@ pub struct Claiming {
 pub struct Claimed {
     pub claim: Option<Arc<ResourceClaim>>,
     pub error: Option<String>,
-}
-
-impl Claiming {
-    fn only_waits(&self) -> bool {
-        self.steps.iter().all(|step| matches!(step, Step::Await(_)))
-    }
 }
 
 impl Core {
@@ -44,8 +40,9 @@ impl Core {
             };
             self.snapshot.devices.assume(&key(step.claim()), step.claim(), assumed);
         }
-        let claiming = Claiming { pod, steps };
-        if claiming.only_waits() {
+        let waits_on = steps.iter().all(|step| matches!(step, Step::Await(_))).then(|| node.into());
+        let claiming = Claiming { pod, steps, waits_on };
+        if claiming.waits_on.is_some() {
             self.queue.fail(&claiming.pod.uid, Failure::Unschedulable(vec![NAME]), now);
         }
         claiming
@@ -55,7 +52,7 @@ impl Core {
     pub fn claimed(&mut self, claiming: &Claiming, outcomes: Vec<Claimed>, now: Instant) {
         let uid = &claiming.pod.uid;
         match outcomes.iter().any(|outcome| outcome.error.is_some()) {
-            _ if claiming.only_waits() => {}
+            _ if claiming.waits_on.is_some() => {}
             true => {
                 self.let_go(&claiming.pod, now);
                 self.queue.fail(uid, Failure::Error, now);

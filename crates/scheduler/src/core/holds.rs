@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use scheduling::schedule::keeps;
+use scheduling::schedule::{Nomination, keeps};
 use scheduling::storage::Claims;
 use scheduling::{Event, PodInfo};
 
@@ -27,6 +27,13 @@ impl Core {
         self.snapshot.remove_nomination(&pod.uid);
         self.snapshot.add_pod(node, pod.clone());
         self.holds.insert(pod.uid.clone(), Hold { node: node.into(), since, refused: None });
+    }
+
+    /// Waiting for volumes and devices is what upstream's plugins do at PreBind.
+    pub(super) fn end_wait(&self, pod: &PodInfo, status: &str, now: Instant) {
+        if let Some(hold) = self.holds.get(&pod.uid) {
+            self.metrics.point("PreBind", status, &pod.scheduler_name, now - hold.since);
+        }
     }
 
     /// Takes it off its node without telling anybody.
@@ -90,8 +97,11 @@ impl Core {
     pub(super) fn volumes_failed(&mut self, pod: Arc<PodInfo>, why: &str, now: Instant) -> Report {
         let waited = self.holds.get(&pod.uid).map(|hold| now - hold.since).unwrap_or_default();
         self.metrics.attempt("error", &pod.scheduler_name, waited);
+        self.end_wait(&pod, "Error", now);
+        self.metrics.volumes_failed();
         self.let_go(&pod, now);
         self.queue.fail(&pod.uid, Failure::Error, now);
-        Report::new(pod, "SchedulerError", format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}"))
+        let message = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}");
+        Report { nomination: Nomination::Clear, ..Report::new(pod, "SchedulerError", message) }
     }
 }

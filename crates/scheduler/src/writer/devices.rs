@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::devices::{FINALIZER, reserve};
+use client::recorder::Type;
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -22,7 +23,15 @@ const READ_AGAIN: Duration = Duration::from_secs(1);
 
 impl Writer {
     /// One outcome for each step. After a failure the others are not tried.
-    pub async fn claim(&self, Claiming { pod, steps }: &Claiming) -> Vec<Claimed> {
+    pub async fn claim(&self, Claiming { pod, steps, waits_on }: &Claiming) -> Vec<Claimed> {
+        let mut devices =
+            steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
+        let has_conditions = devices.any(|device| device.binding_conditions.is_some());
+        if let Some(node) = waits_on.as_ref().filter(|_| has_conditions) {
+            let note = format!("waiting for binding conditions for device on node {node}");
+            self.event(pod, pod, Type::Normal, "BindingConditionsPending", note);
+            self.tell_node(pod, node).await;
+        }
         let mut outcomes: Vec<Claimed> = Vec::new();
         for step in steps {
             let is_over = outcomes.iter().any(|outcome| outcome.error.is_some());

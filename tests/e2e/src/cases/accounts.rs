@@ -175,6 +175,13 @@ pub fn metrics_are_read_with_a_token(c: &Cluster) -> anyhow::Result<()> {
     ensure!(read(10259, "nonsense")?.starts_with("401") && read(10259, &token)?.starts_with("403"));
     c.k("create clusterrolebinding scraper --clusterrole=system:monitoring --serviceaccount=default:scraper")?;
     eventually(PATIENCE, || crate::cluster::contains(&read(10259, &token)?, &["scheduler_pending_pods"]))?;
-    crate::cluster::contains(&read(10257, &token)?, &["workqueue_depth{name=\"job\"}"])?;
+    crate::cluster::contains(
+        &read(10257, &token)?,
+        &[
+            "workqueue_depth{name=\"job\"}",
+            "rest_client_requests_total{code=\"200\"",
+            "leader_election_master_status{name=\"kube-controller-manager\"} 1",
+        ],
+    )?;
     c.k("delete clusterrolebinding/scraper serviceaccount/scraper").map(drop)
 }

@@ -45,9 +45,11 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
     h.sh("node-1", &format!("{join} && {join}"))?;
     h.sh("node-1", "test ! -e /etc/kubernetes/pki/ca.key -a ! -e /etc/kubernetes/admin.conf")?;
     h.sh("cp-1", DEPLOY)?;
+    // Each word twice: the check of a sector of the store's log may cut one in two.
     h.sh(
         "cp-1",
-        "kubectl create secret generic kept --from-literal=word=sesame; kubectl create configmap kept --from-literal=word=in-the-open
+        "kubectl create secret generic kept --from-literal={word,again}=sesame
+        kubectl create configmap kept --from-literal={word,again}=in-the-open
         grep -rq in-the-open /var/lib/kube-store
         if grep -rl c2VzYW1l /var/lib/kube-store /var/log/kubernetes; then exit 1; fi
         grep -q '\"resource\":\"secrets\".*\"username\":\"kubernetes-admin\"' /var/log/kubernetes/audit.log",

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::meta;
-use controller_manager::controllers::certificate::Authority;
 use controller_manager::flags::Flags;
 use controller_manager::signer::Signer;
 use http::request::Parts;
@@ -50,7 +49,9 @@ const JOINER: &str = "system:bootstrap:abcdef";
 fn equip(flags: &mut Flags) {
     let pair = pki::Authority::create("test", clock::now()).expect("an authority");
     let authority = pki::Authority::load(&pair).expect("an authority");
-    flags.authority = Some(Arc::new(Authority { authority, lifetime: SignedDuration::from_hours(24) }));
+    let (authority, signers) =
+        (Arc::new(authority), ["kubernetes.io/kube-apiserver-client", "kubernetes.io/kube-apiserver-client-kubelet"]);
+    flags.authorities = signers.map(|signer| (signer, authority.clone())).into();
     flags.signer = Some(Arc::new(Signer::load(pair.key_pem.as_bytes()).expect("a key")));
     flags.root_ca = Some("root".to_owned());
 }

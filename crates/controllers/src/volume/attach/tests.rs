@@ -14,6 +14,7 @@ struct World {
     pods: &'static [&'static str],
     mode: &'static str,
     attach_required: bool,
+    may_force: bool,
 }
 
 fn world(pods: &'static [&'static str], status: Value) -> World {
@@ -22,6 +23,7 @@ fn world(pods: &'static [&'static str], status: Value) -> World {
         pods,
         mode: "ReadWriteOnce",
         attach_required: true,
+        may_force: true,
     }
 }
 
@@ -71,7 +73,12 @@ impl World {
         let attachments = Vec::from_iter(attached_to.iter().map(|node| self.attached(node, true)));
         let users = Vec::from_iter(self.pods.iter().flat_map(|node| self.pods_on(node)));
         let mut unneeded = attachments.iter().map(|of| (of.name().to_owned(), at(since))).collect();
-        let observed = Observed { volume: &self.volume("v").expect("there"), attachments: &attachments, users: &users };
+        let observed = Observed {
+            may_force: self.may_force,
+            volume: &self.volume("v").expect("there"),
+            attachments: &attachments,
+            users: &users,
+        };
         volume(&observed, self, &mut unneeded, at(400))
     }
 
@@ -117,6 +124,8 @@ fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
     assert_eq!(silent.plan(&["a"], 41).requeue_after.map(|after| after.as_secs()), Some(1));
     let leaves_gone = |world: &World, since: i64| world.plan(&["gone"], since).ops.iter().any(Op::is_delete);
     assert!(leaves_gone(&silent, 40) && !leaves_gone(&silent, 41) && !leaves_gone(&world(&["gone"], json!({})), 0));
+    silent.may_force = false;
+    assert!(!goes(&silent, 0) && !leaves_gone(&silent, 0));
     silent.node["spec"] = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
     assert!(goes(&silent, 400));
 }
@@ -136,4 +145,12 @@ fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
     let mut off = world(&[], status(true, true, "Unknown"));
     off.node["spec"] = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
     assert_eq!(after(off), [format!("delete volumeattachments/{ON_A}")]);
+}
+
+#[test]
+fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
+    let (world, mut unneeded) = (world(&[], json!({})), Unneeded::new());
+    let mut both = [world.attached("gone", true), world.attached("gone", true)];
+    Arc::make_mut(&mut both[0]).spec.source.persistent_volume_name = Some("gone".into());
+    assert_eq!([0, 359, 360].map(|second| abandoned(&both, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
 }

@@ -5,6 +5,24 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+#[derive(Debug, clap::Args)]
+#[group(id = "rate")]
+pub struct Args {
+    /// Writes a second, of the scheduler or of each controller; unlimited without it
+    #[arg(long)]
+    kube_api_qps: Option<f64>,
+    /// How many of them may come at once
+    #[arg(long)]
+    kube_api_burst: Option<usize>,
+}
+
+impl Args {
+    pub fn rate(&self) -> Option<Rate> {
+        let qps = self.kube_api_qps.filter(|qps| *qps > 0.0)?;
+        Some(Rate::new(qps, self.kube_api_burst.unwrap_or(qps.ceil() as usize)))
+    }
+}
+
 /// Time is given out in slots of `1/qps`; up to `burst` slots may be saved.
 #[derive(Debug)]
 pub struct Rate {

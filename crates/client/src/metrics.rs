@@ -1,0 +1,84 @@
+//! client-go's metrics, of all clients of the process.
+
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use http::{Method, Request, Response};
+use hyper::body::{Body, Incoming};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+
+const SECONDS: [f64; 12] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0];
+
+type Labels<const N: usize> = [(&'static str, String); N];
+
+struct Metrics {
+    requests: Family<Labels<3>, Counter>,
+    duration: Family<Labels<2>, Histogram>,
+    sent: Family<Labels<2>, Histogram>,
+    received: Family<Labels<2>, Histogram>,
+    leading: Family<Labels<1>, Gauge>,
+}
+
+static METRICS: OnceLock<Metrics> = OnceLock::new();
+
+/// Nothing is counted before.
+pub fn register(registry: &daemon::metrics::Metrics) {
+    let bytes: fn() -> Histogram =
+        || Histogram::new([64.0, 256.0, 512.0].into_iter().chain(exponential_buckets(1024.0, 4.0, 8)));
+    let all = METRICS.get_or_init(|| Metrics {
+        requests: Family::default(),
+        duration: Family::new_with_constructor(|| Histogram::new(SECONDS)),
+        sent: Family::new_with_constructor(bytes),
+        received: Family::new_with_constructor(bytes),
+        leading: Family::default(),
+    });
+    registry.register(|r| {
+        r.register("rest_client_requests", "Requests that were sent", all.requests.clone());
+        r.register("rest_client_request_duration_seconds", "Until their answers began", all.duration.clone());
+        r.register("rest_client_request_size_bytes", "Their bodies", all.sent.clone());
+        r.register("rest_client_response_size_bytes", "Answers that told their size", all.received.clone());
+        r.register("leader_election_master_status", "1 while this process holds the Lease", all.leading.clone());
+    });
+}
+
+pub(crate) fn lead(lease: &str, is_leader: bool) {
+    if let Some(all) = METRICS.get() {
+        all.leading.get_or_create(&[("name", lease.to_owned())]).set(is_leader.into());
+    }
+}
+
+/// A request that is under way.
+pub(crate) struct Call {
+    metrics: &'static Metrics,
+    host: String,
+    method: Method,
+    bytes: u64,
+    begun: Instant,
+}
+
+impl Call {
+    pub fn begin(request: &Request<impl Body>) -> Option<Self> {
+        Some(Self {
+            metrics: METRICS.get()?,
+            host: request.uri().authority()?.as_str().rsplit('@').next()?.to_owned(),
+            method: request.method().clone(),
+            bytes: request.body().size_hint().lower(),
+            begun: Instant::now(),
+        })
+    }
+
+    pub fn end(self, answer: Option<&Response<Incoming>>) {
+        let (all, labels) = (self.metrics, [("host", self.host), ("verb", self.method.as_str().to_owned())]);
+        all.duration.get_or_create(&labels).observe(self.begun.elapsed().as_secs_f64());
+        all.sent.get_or_create(&labels).observe(self.bytes as f64);
+        if let Some(bytes) = answer.and_then(|answer| answer.body().size_hint().exact()) {
+            all.received.get_or_create(&labels).observe(bytes as f64);
+        }
+        let code = answer.map_or_else(|| "<error>".to_owned(), |answer| answer.status().as_str().to_owned());
+        let [host, (_, method)] = labels;
+        all.requests.get_or_create(&[("code", code), host, ("method", method)]).inc();
+    }
+}

@@ -1,0 +1,45 @@
+//! How upstream names a metric, and tells of one that fails.
+
+use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
+
+use crate::selector::spelt;
+
+pub const NO_PODS: &str = "no pods returned by selector while calculating replica count";
+
+pub fn external(metric: &MetricIdentifier) -> String {
+    format!("external metric {}({})", metric.name, spelt(metric.selector.as_ref()))
+}
+
+/// Of one that others serve, and that could not be read.
+pub fn unread(metric: &MetricSpec, namespace: &str, why: &str) -> String {
+    match metric {
+        MetricSpec { pods: Some(of), .. } => format!("unable to get metric {}: {why}", of.metric.name),
+        MetricSpec { object: Some(of), .. } => {
+            let (name, object) = (&of.metric.name, &of.described_object);
+            format!("unable to get metric {name}: {} on {namespace} {}/{why}", object.kind, object.name)
+        }
+        MetricSpec { external: Some(of), .. } => {
+            let (name, selector) = (&of.metric.name, spelt(of.metric.selector.as_ref()));
+            format!("unable to get external metric {namespace}/{name}/{selector}: {why}")
+        }
+        _ => why.to_owned(),
+    }
+}
+
+/// As the first of those that have failed.
+pub fn invalid(metric: &MetricSpec, why: &str) -> String {
+    let (what, within) = match metric {
+        MetricSpec { resource: Some(of), .. } => (format!("{} resource", of.name), None),
+        MetricSpec { container_resource: Some(of), .. } => (format!("{} container", of.container), None),
+        MetricSpec { object: Some(of), .. } => {
+            ("object".to_owned(), of.target.average_value.as_ref().map(|_| format!("{} object metric", of.metric.name)))
+        }
+        MetricSpec { external: Some(of), .. } => match (&of.metric.name, &of.target.average_value) {
+            (name, Some(_)) => (format!("{name} external"), Some(format!("{name} external metric"))),
+            (name, None) => (format!("{name} external"), Some(format!("external metric {name}"))),
+        },
+        _ => ("pods".to_owned(), None),
+    };
+    let within = within.map(|what| format!("failed to get {what}: ")).unwrap_or_default();
+    format!("failed to get {what} metric value: {within}{why}")
+}

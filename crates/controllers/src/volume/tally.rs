@@ -1,0 +1,53 @@
+//! What is counted of volumes. For an operation that is under way there is a sample, whose value is up to who times it.
+
+use api::volumes::is_bound;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+
+use super::{PROVISIONED_BY, provision, release};
+use crate::meta::Meta;
+use crate::metrics::{ATTACHING, Metric, Sample, VOLUME_OPERATIONS};
+
+pub fn csi_plugin(driver: &str) -> String {
+    format!("kubernetes.io/csi:{driver}")
+}
+
+pub fn plugin(volume: &PersistentVolume) -> String {
+    let Some(spec) = &volume.spec else { return "N/A".to_owned() };
+    let known =
+        [(spec.host_path.is_some(), "host-path"), (spec.local.is_some(), "local-volume"), (spec.nfs.is_some(), "nfs")];
+    let known = known.into_iter().find_map(|(is, name)| is.then(|| format!("kubernetes.io/{name}")));
+    spec.csi.as_ref().map(|csi| csi_plugin(&csi.driver)).or(known).unwrap_or_else(|| "N/A".to_owned())
+}
+
+pub(super) fn operation(metric: &'static Metric, name: &str, plugin: &str) -> Sample {
+    metric.of(1).with("operation_name", name).with("plugin_name", plugin)
+}
+
+pub fn provisioning(claim: &PersistentVolumeClaim) -> Option<Sample> {
+    let by = claim.annotation(provision::ASKED[0]).filter(|_| !is_bound(claim))?;
+    Some(operation(&VOLUME_OPERATIONS, "provision", by))
+}
+
+pub fn deleting(volume: &PersistentVolume) -> Option<Sample> {
+    let by = volume.annotation(PROVISIONED_BY)?;
+    (release::phase(volume) == "Released" && release::policy(volume) == "Delete")
+        .then(|| operation(&VOLUME_OPERATIONS, "delete", by))
+}
+
+pub fn is_attached(of: &VolumeAttachment) -> bool {
+    of.status.as_ref().is_some_and(|status| status.attached)
+}
+
+pub fn attaching(of: &VolumeAttachment) -> Option<Sample> {
+    (!is_attached(of)).then(|| of_attacher("volume_attach", of))
+}
+
+pub fn detaching(of: &VolumeAttachment) -> Option<Sample> {
+    of.deleting().then(|| of_attacher("volume_detach", of))
+}
+
+fn of_attacher(name: &str, of: &VolumeAttachment) -> Sample {
+    let sample = ATTACHING.of(0).with("migrated", "false").with("operation_name", name).with("status", "success");
+    sample.with("volume_plugin", &csi_plugin(&of.spec.attacher))
+}
