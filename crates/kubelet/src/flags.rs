@@ -36,7 +36,7 @@ pub struct Flags {
     pub hostname_override: Option<String>,
     /// The node's addresses, comma separated: at most one per family
     #[arg(long, value_delimiter = ',')]
-    pub node_ip: Vec<std::net::IpAddr>,
+    pub node_ip: Vec<String>,
     /// Directory for volumes, pods and other state
     #[arg(long, default_value = "/var/lib/kubelet")]
     pub root_dir: PathBuf,

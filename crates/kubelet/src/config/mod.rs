@@ -93,11 +93,15 @@ impl Settings {
         }
         config.register_with_taints.clone_from(&taints);
         ensure!(flags.node_ip.len() <= 2, "--node-ip: at most one address per family");
+        // Scripts give the flag with a variable that may be empty.
+        let named = flags.node_ip.iter().filter(|text| !text.is_empty());
+        let node_ips =
+            named.map(|text| text.parse().with_context(|| format!("--node-ip={text}"))).collect::<Result<_, _>>()?;
         let log_max_bytes = podsync::quantity::value(&Quantity(config.container_log_max_size.clone()));
         ensure!(log_max_bytes > 0, "containerLogMaxSize: {:?} is no size", config.container_log_max_size);
         Ok(Settings {
             node_name: node_name(flags.hostname_override.as_deref())?,
-            node_ips: flags.node_ip.clone(),
+            node_ips,
             cert_dir: std::path::absolute(flags.cert_dir.clone().unwrap_or_else(|| flags.root_dir.join("pki")))?,
             bootstrap_kubeconfig: flags.bootstrap_kubeconfig.clone(),
             has_cloud: flags.cloud_provider == "external",

@@ -29,6 +29,14 @@ pub struct Wanted<'a> {
     pub target_id: Option<&'a str>,
 }
 
+fn confinement(ctx: &Context, wanted: &Wanted<'_>) -> cri::v1::LinuxContainerSecurityContext {
+    let (Wanted { pod, container, image, target_id, .. }, settings) = (wanted, &ctx.settings);
+    let mut context =
+        security::container(pod, container, image, &settings.root_dir, settings.config.seccomp_default, *target_id);
+    context.supplemental_groups.extend(crate::volumes::claim::groups(&settings.pod_dir(spec::uid(pod))));
+    context
+}
+
 /// Errors are `CreateContainerConfigError` messages.
 pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig, String> {
     let Wanted { pod, container, .. } = *wanted;
@@ -64,14 +72,7 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
                 oom_score_adj: resources::oom_score_adj(pod, container, ctx.machine.memory_bytes),
                 ..ctx.cgroups.for_runtime(resources::container_limits(container))
             }),
-            security_context: Some(security::container(
-                pod,
-                container,
-                wanted.image,
-                &ctx.settings.root_dir,
-                ctx.settings.config.seccomp_default,
-                wanted.target_id,
-            )),
+            security_context: Some(confinement(ctx, wanted)),
         }),
         envs: environment.into_pairs().into_iter().map(|(key, value)| KeyValue { key, value }).collect(),
         devices: block_devices(wanted)?,

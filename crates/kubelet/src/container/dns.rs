@@ -8,6 +8,7 @@ use crate::config::KubeletConfiguration;
 /// The kernel's and glibc's limits, beyond which entries are dropped.
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
+const MAX_SEARCH_BYTES: usize = 2048;
 
 fn parse(resolv_conf: &str) -> DnsConfig {
     let mut dns = DnsConfig::default();
@@ -18,7 +19,7 @@ fn parse(resolv_conf: &str) -> DnsConfig {
             Some("search") => {
                 dns.searches = words.map(|w| w.trim_end_matches('.').to_owned()).filter(|w| !w.is_empty()).collect();
             }
-            Some("options") => dns.options = words.map(ToOwned::to_owned).collect(),
+            Some("options") => dns.options.extend(words.map(ToOwned::to_owned)),
             _ => {}
         }
     }
@@ -31,7 +32,7 @@ fn cluster(config: &KubeletConfiguration, namespace: &str, host: DnsConfig) -> D
     if !domain.is_empty() {
         searches.extend([format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.clone()]);
     }
-    searches.extend(host.searches);
+    add_unique(&mut searches, host.searches);
     DnsConfig { servers: config.cluster_dns.clone(), searches, options: vec!["ndots:5".into()] }
 }
 
@@ -58,8 +59,8 @@ fn add_unique(list: &mut Vec<String>, extra: impl IntoIterator<Item = String>) {
     }
 }
 
-/// `host` is the text of the host's resolv.conf.
-pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> DnsConfig {
+/// `host` is the text of the host's resolv.conf. With what is to be said of entries that are dropped.
+pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> (DnsConfig, Vec<String>) {
     let mut dns = by_policy(pod, config, parse(host));
     if let Some(extra) = pod.spec.as_ref().and_then(|s| s.dns_config.clone()) {
         add_unique(&mut dns.servers, extra.nameservers.unwrap_or_default());
@@ -72,9 +73,26 @@ pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> DnsConfig
             );
         }
     }
-    dns.servers.truncate(MAX_NAMESERVERS);
-    dns.searches.truncate(MAX_SEARCHES);
-    dns
+    let warnings = limit(&mut dns);
+    (dns, warnings)
+}
+
+fn limit(DnsConfig { servers, searches, .. }: &mut DnsConfig) -> Vec<String> {
+    let (had_servers, had_searches) = (servers.len(), searches.len());
+    servers.truncate(MAX_NAMESERVERS);
+    searches.truncate(MAX_SEARCHES);
+    while searches.join(" ").len() > MAX_SEARCH_BYTES {
+        searches.pop();
+    }
+    let both = [
+        ("Nameserver", "nameservers", "nameserver", servers, had_servers),
+        ("Search Line", "search paths", "search", searches, had_searches),
+    ];
+    let cut = both.into_iter().filter(|(.., left, had)| left.len() < *had);
+    Vec::from_iter(cut.map(|(limit, what, line, left, _)| {
+        let left = left.join(" ");
+        format!("{limit} limits were exceeded, some {what} have been omitted, the applied {line} line is: {left}")
+    }))
 }
 
 #[cfg(test)]
@@ -94,7 +112,7 @@ mod tests {
             spec["containers"] = json!([]);
             let meta = json!({"namespace": "ns"});
             let pod: Pod = serde_json::from_value(json!({"metadata": meta, "spec": spec})).expect("a pod");
-            let dns = config(&pod, &settings, host);
+            let (dns, _) = config(&pod, &settings, host);
             assert_eq!((dns.servers, dns.searches, dns.options), (owned(servers), owned(searches), owned(options)));
         };
         let clustered = ["ns.svc.cluster.local", "svc.cluster.local", "cluster.local", "lan"];
@@ -110,5 +128,13 @@ mod tests {
 
     fn owned(list: &[&str]) -> Vec<String> {
         list.iter().map(|s| (*s).to_owned()).collect()
+    }
+
+    #[test]
+    fn what_is_dropped_is_told() {
+        let host = "nameserver a\nnameserver b\nnameserver c\nnameserver d\noptions edns0\noptions rotate\n";
+        let (dns, warnings) = config(&Pod::default(), &KubeletConfiguration::default(), host);
+        assert_eq!(dns.options, ["edns0", "rotate"]);
+        assert!(matches!(&warnings[..], [one] if one.ends_with("nameserver line is: a b c")), "{warnings:?}");
     }
 }

@@ -94,9 +94,13 @@ pub fn check_hostname(ctx: &Context, pod: &Pod) -> Result<(), String> {
     }
 }
 
-pub fn config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
+/// As [`dns::config`].
+pub fn resolver(ctx: &Context, pod: &Pod) -> (cri::v1::DnsConfig, Vec<String>) {
     let settings = &ctx.settings.config;
-    let resolv = std::fs::read_to_string(&settings.resolv_conf).unwrap_or_default();
+    dns::config(pod, settings, &std::fs::read_to_string(&settings.resolv_conf).unwrap_or_default())
+}
+
+pub fn config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
     PodSandboxConfig {
         metadata: Some(PodSandboxMetadata {
             name: spec::name(pod).into(),
@@ -106,7 +110,7 @@ pub fn config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
         }),
         hostname: hostname(ctx, pod),
         log_directory: log_dir(ctx, pod).to_string_lossy().into_owned(),
-        dns_config: Some(dns::config(pod, settings, &resolv)),
+        dns_config: Some(resolver(ctx, pod).0),
         port_mappings: ports(pod),
         labels: labels(pod),
         annotations: annotations(pod),

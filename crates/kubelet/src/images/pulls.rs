@@ -89,10 +89,6 @@ impl Pulls {
             let is_suspect = records::of_pod::<Begun>(&self.dir).iter().any(|(_, pull)| pull.may_have_brought(found));
             return (!self.trusts_preloaded(&asked) || is_suspect).then(Vec::new);
         };
-        // What never took credentials is everybody's under any name.
-        if !pulled.proofs.is_empty() && pulled.proofs.iter().all(|(_, proof)| proof == ANYBODY) {
-            return None;
-        }
         let proofs = Vec::from_iter(pulled.proofs.into_iter().filter(|(at, _)| *at == asked).map(|(_, proof)| proof));
         proofs.iter().all(|proof| proof != ANYBODY).then_some(proofs)
     }
@@ -178,8 +174,6 @@ mod tests {
         assert_eq!((demanded("sha256:new", "new"), demanded(IMAGE, "loaded later")), (Some(vec![]), None));
         pulls.grant(IMAGE, "new", &[ANYBODY.into()]).expect("noted");
         assert_eq!(demanded(IMAGE, "new"), None);
-        pulls.grant(IMAGE, "public", &[ANYBODY.into()]).expect("noted");
-        assert_eq!((demanded("local/app", "public"), demanded("local/app", "new")), (None, Some(vec![])));
     }
 
     #[test]

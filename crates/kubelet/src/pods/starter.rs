@@ -152,6 +152,9 @@ impl Starter {
         if let Err(error) = std::fs::create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "cannot make the pod's log directory");
         }
+        for warning in sandbox::resolver(&self.ctx, &self.pod).1 {
+            self.ctx.events.pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
+        }
         let mut config = sandbox::config(&self.ctx, &self.pod, attempt);
         isolation.confine_sandbox(&mut config);
         let request = RunPodSandboxRequest { config: Some(config), runtime_handler: handler };

@@ -1,5 +1,6 @@
 //! Static pods: manifests in a directory, followed by inotify.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const FOLLOW_LINKS: Duration = Duration::from_secs(20);
 
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, dir: PathBuf, token: CancellationToken) {
+    let mut known = BTreeMap::new();
     let follow = async {
         loop {
             let is_file = dir.is_file()
@@ -28,7 +30,7 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, dir: PathBuf, token: Cancel
             let watch = std::fs::create_dir_all(watched).and_then(|()| Watch::new([watched]));
             match watch {
                 Ok(mut watch) => loop {
-                    pods.apply_static(&ctx, read(&dir, &ctx.settings.node_name));
+                    pods.apply_static(&ctx, read(&dir, &ctx.settings.node_name, &mut known));
                     let patience =
                         if manifests(&dir).iter().any(|path| path.is_symlink()) { FOLLOW_LINKS } else { Duration::MAX };
                     if let Ok(Err(_)) = tokio::time::timeout(patience, watch.changed()).await {
@@ -52,22 +54,29 @@ fn manifests(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// A file that cannot be read as a pod costs only itself.
-pub fn read(dir: &Path, node: &str) -> Vec<Pod> {
-    let mut pods = Vec::new();
-    for path in manifests(dir) {
-        match std::fs::read_to_string(&path).map_err(Into::into).and_then(|text| parse(&text, &path, node)) {
-            Ok(pod) => pods.push(pod),
+/// A file that cannot be read as a pod stands for the one that it was last `known` to be: a slip of the editor ends nothing.
+fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> {
+    let paths = manifests(dir);
+    known.retain(|path, _| paths.contains(path));
+    for path in paths {
+        let text = std::fs::read_to_string(&path);
+        let is_blank = text
+            .as_ref()
+            .is_ok_and(|text| text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')));
+        match text.map_err(Into::into).and_then(|text| parse(&text, &path, node)) {
+            Ok(pod) => drop(known.insert(path, pod)),
+            Err(_) if is_blank => drop(known.remove(&path)),
             Err(error) => tracing::warn!(error = format!("{error:#}"), file = %path.display(), "not a static pod"),
         }
     }
-    pods
+    known.values().cloned().collect()
 }
 
 /// As upstream completes one: named after the node, an identity made of its contents, and
 /// tolerant of whatever befalls the node.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod: Pod = daemon::config::yaml(text).context("cannot parse the manifest")?;
+    let meaning = serde_json::to_string(&pod)?;
     ensure!(super::housekeeping::references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("no spec")?;
     ensure!(!spec.containers.is_empty(), "no containers");
@@ -84,7 +93,7 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     ensure!(api::names::dns_1123_subdomain(name).is_empty(), "{name:?} is no name for a pod");
     meta.name = Some(format!("{name}-{node}"));
     meta.namespace.get_or_insert_with(|| "default".into());
-    let hash = hex(&Sha256::digest(format!("{node}\n{}\n{text}", path.display())));
+    let hash = hex(&Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
     let uid = meta.uid.clone().filter(|uid| !uid.is_empty()).unwrap_or_else(|| hash[..32].to_owned());
     let notes = meta.annotations.get_or_insert_default();
     notes.insert(labels::CONFIG_HASH.into(), hash[..32].to_owned());
@@ -133,5 +142,21 @@ mod tests {
         {
             assert!(parse(bad, Path::new("/m/x"), "n1").is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn neither_a_comment_nor_a_slip_ends_a_pod() {
+        let (dir, mut known) = (tempfile::tempdir().expect("a directory"), BTreeMap::new());
+        let (file, good) =
+            (dir.path().join("web.yaml"), "metadata: {name: web}\nspec: {containers: [{name: c, image: i}]}\n");
+        let [first, commented, broken] = ["", "# why", "]"].map(|more| {
+            std::fs::write(&file, [good, more].concat()).expect("written");
+            read(dir.path(), "n1", &mut known).remove(0).metadata.uid
+        });
+        assert!(first == commented && first == broken);
+        std::fs::write(&file, "# off").expect("written");
+        assert!(read(dir.path(), "n1", &mut known.clone()).is_empty());
+        std::fs::remove_file(file).expect("removed");
+        assert!(read(dir.path(), "n1", &mut known).is_empty());
     }
 }

@@ -11,16 +11,31 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
 use podsync::pod as spec;
+use serde::{Deserialize, Serialize};
 
 use super::owner::{Group, hand_over};
 use super::plain::{describe, give, host_path};
 use super::{Place, Result, csi, mounts_below, nfs, place};
 use crate::context::Context;
+use crate::records::{self, Record};
 
 const RETAINED: &str = "retained";
 const NOTES: &str = "provisioned";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+const GROUP: &str = "pv.beta.kubernetes.io/gid";
 const PROVISIONER: &str = "coxswain.io/local";
+
+/// A group that the pod's containers are in, because its volume's files are that group's.
+#[derive(Deserialize, Serialize)]
+struct Membership(u32);
+
+impl Record for Membership {
+    const FOLDER: &str = "groups";
+}
+
+pub fn groups(pod_dir: &Path) -> Vec<i64> {
+    records::of_pod(pod_dir).into_iter().map(|(_, Membership(id))| id.into()).collect()
+}
 
 pub fn is_one(volume: &Volume) -> bool {
     volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
@@ -38,6 +53,15 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
     let (claim, found) = bound(ctx, pod, volume).await?;
     if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
+    }
+    if let Some(id) = found
+        .metadata
+        .annotations
+        .as_ref()
+        .and_then(|all| all.get(GROUP)?.parse::<u32>().ok())
+        .filter(|id| !groups(pod_dir).contains(&i64::from(*id)))
+    {
+        records::write(pod_dir, &volume.name, &Membership(id))?;
     }
     let said = found.spec.clone().unwrap_or_default();
     if let Some(required) = said.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref())

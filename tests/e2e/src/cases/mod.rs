@@ -96,6 +96,7 @@ cases![ALL:
     workloads::stateful_sets_are_ordered,
     storage::a_stateful_set_keeps_its_data,
     storage::an_image_is_a_volume,
+    storage::a_pod_is_in_the_group_of_its_volume,
     devices::a_device_plugin_gives_each_device_to_one_pod,
     devices::a_device_goes_from_one_pod_to_the_next,
     devices::a_class_serves_an_extended_resource,

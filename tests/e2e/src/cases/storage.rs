@@ -97,3 +97,29 @@ spec:
         Ok(())
     })
 }
+
+pub fn a_pod_is_in_the_group_of_its_volume(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: PersistentVolume
+metadata: {name: grouped, annotations: {pv.beta.kubernetes.io/gid: '4242'}}
+spec: {capacity: {storage: 1}, accessModes: [ReadOnlyMany], hostPath: {path: /usr/share}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: grouped}
+spec: {storageClassName: '', volumeName: grouped, accessModes: [ReadOnlyMany], resources: {requests: {storage: 1}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: grouped}
+spec:
+  restartPolicy: Never
+  containers: [{name: id, image: 'busybox:1.36', command: [cat, /proc/self/status], volumeMounts: [{name: v, mountPath: /v}]}]
+  volumes: [{name: v, persistentVolumeClaim: {claimName: grouped, readOnly: true}}]",
+    )?;
+    c.await_json("pod grouped", "{.status.phase}", "Succeeded")?;
+    let status = c.k("logs grouped")?;
+    anyhow::ensure!(status.lines().any(|line| line.starts_with("Groups:") && line.contains("4242")), "{status}");
+    c.k("delete pod/grouped pvc/grouped pv/grouped").map(drop)
+}
