@@ -1,25 +1,27 @@
-//! Bearer tokens on a daemon's side port, as Prometheus sends them. The API server says whose one is, and whether they may `get` the path.
+//! Who may read a daemon's side port. The API server says whose a token is, and whether they, or a certificate's subject, may `get` the path.
 //! https://kubernetes.io/docs/concepts/cluster-administration/system-metrics/
 
 use std::path::PathBuf;
 
-use daemon::health::Health;
+use daemon::health::{Credential, Health};
 use http::StatusCode;
-use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use k8s_openapi::api::authorization::v1::{NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use kube::api::{Api, PostParams};
 use tokio::sync::Semaphore;
 
-/// Reviews under way: strangers cannot have more than that asked of the API server in this daemon's name.
+/// Reviews of tokens under way: strangers cannot have more than that asked of the API server in this daemon's name.
 static AT_A_TIME: Semaphore = Semaphore::const_new(2);
+/// The same for reviews of known users, who do not wait behind strangers.
+static OF_USERS: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, clap::Args)]
 #[group(id = "delegation")]
 pub struct Args {
-    /// Kubeconfig to create TokenReviews with. Without it the secure port takes no bearer tokens
+    /// Kubeconfig to create TokenReviews with. Without it the secure port takes no bearer tokens, and all certificates of --client-ca-file
     #[arg(long)]
     authentication_kubeconfig: Option<PathBuf>,
-    /// Kubeconfig to create SubjectAccessReviews with, for those tokens; --authentication-kubeconfig without it
+    /// Kubeconfig to create SubjectAccessReviews with; --authentication-kubeconfig without it
     #[arg(long, requires = "authentication_kubeconfig")]
     authorization_kubeconfig: Option<PathBuf>,
 }
@@ -29,12 +31,11 @@ impl Args {
         let Some(first) = &self.authentication_kubeconfig else { return Ok(()) };
         let tokens = Api::all(crate::connect(first, name)?);
         let rights = Api::all(crate::connect(self.authorization_kubeconfig.as_ref().unwrap_or(first), name)?);
-        health.review_tokens(move |token, path| {
+        health.review_with(move |shown, path| {
             let (tokens, rights) = (tokens.clone(), rights.clone());
             Box::pin(async move {
-                let _turn = AT_A_TIME.acquire().await;
-                review(&tokens, &rights, token, path).await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "cannot have a token reviewed");
+                review(&tokens, &rights, shown, path).await.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "cannot have a client reviewed");
                     StatusCode::INTERNAL_SERVER_ERROR
                 })
             })
@@ -43,17 +44,33 @@ impl Args {
     }
 }
 
+async fn user(tokens: &Api<TokenReview>, shown: Credential) -> kube::Result<Option<UserInfo>> {
+    match shown {
+        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().map(|subject| UserInfo {
+            username: Some(subject.common_name),
+            groups: Some([subject.organizations, vec!["system:authenticated".to_owned()]].concat()),
+            ..UserInfo::default()
+        })),
+        Credential::Token(token) => {
+            let _turn = AT_A_TIME.acquire().await;
+            let asked = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
+            let status = tokens.create(&PostParams::default(), &asked).await?.status.unwrap_or_default();
+            Ok(status.user.filter(|_| status.authenticated == Some(true)))
+        }
+    }
+}
+
 async fn review(
     tokens: &Api<TokenReview>,
     rights: &Api<SubjectAccessReview>,
-    token: String,
+    shown: Credential,
     path: String,
 ) -> kube::Result<StatusCode> {
-    let asked = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
-    let status = tokens.create(&PostParams::default(), &asked).await?.status.unwrap_or_default();
-    let Some(user) = status.user.filter(|_| status.authenticated == Some(true)) else {
-        return Ok(StatusCode::UNAUTHORIZED);
-    };
+    let Some(user) = user(tokens, shown).await? else { return Ok(StatusCode::UNAUTHORIZED) };
+    // They get in while the API server is away, too.
+    if user.groups.iter().flatten().any(|group| group == "system:masters") {
+        return Ok(StatusCode::OK);
+    }
     let spec = SubjectAccessReviewSpec {
         user: user.username,
         uid: user.uid,
@@ -62,6 +79,7 @@ async fn review(
         non_resource_attributes: Some(NonResourceAttributes { path: Some(path), verb: Some("get".to_owned()) }),
         resource_attributes: None,
     };
+    let _turn = OF_USERS.acquire().await;
     let answer = rights.create(&PostParams::default(), &SubjectAccessReview { spec, ..Default::default() }).await?;
     Ok(if answer.status.is_some_and(|status| status.allowed) { StatusCode::OK } else { StatusCode::FORBIDDEN })
 }

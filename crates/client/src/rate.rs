@@ -33,7 +33,7 @@ pub struct Rate {
 
 impl Rate {
     pub fn new(qps: f64, burst: usize) -> Self {
-        let interval = Duration::from_secs_f64(1.0 / qps);
+        let interval = Duration::from_secs_f64((1.0 / qps).min(86_400.0));
         let saved = interval.saturating_mul(u32::try_from(burst.saturating_sub(1)).unwrap_or(u32::MAX));
         let next = Instant::now().checked_sub(saved).unwrap_or_else(Instant::now);
         Rate { interval, saved, next: Mutex::new(next) }

@@ -20,6 +20,9 @@ const REMEMBERED: usize = 4096;
 /// So many messages of one reason about one object, none later than [`QUIET`] after the one before, and the rest is one event.
 const SIMILAR: usize = 10;
 const QUIET: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
+/// An event that has come so often is written once in [`RARELY`]; its count goes on.
+const OFTEN: i32 = 25;
+const RARELY: jiff::SignedDuration = jiff::SignedDuration::from_mins(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
@@ -112,7 +115,8 @@ pub fn reference<K: Resource<DynamicType = ()>>(object: &K) -> ObjectReference {
 struct Writer {
     client: Client,
     source: EventSource,
-    seen: HashMap<Same, (String, i32)>,
+    /// Its name, its count, and when it was last written.
+    seen: HashMap<Same, (String, i32, Timestamp)>,
     /// By all but the message: how many messages there were, and when the last.
     similar: HashMap<Same, (usize, Timestamp)>,
 }
@@ -130,8 +134,12 @@ impl Writer {
         let namespace = wanted.about.namespace.as_deref().filter(|ns| !ns.is_empty()).unwrap_or("default");
         let api: Api<Event> = Api::namespaced(self.client.clone(), namespace);
         let (same, message) = self.combined(wanted);
-        if let Some((name, count)) = self.seen.get_mut(&same) {
+        if let Some((name, count, written)) = self.seen.get_mut(&same) {
             *count += 1;
+            if *count > OFTEN && wanted.at.duration_since(*written) < RARELY {
+                return Ok(());
+            }
+            *written = wanted.at;
             let patch = match wanted.action {
                 Some(_) => json!({"series": {"count": *count, "lastObservedTime": MicroTime(wanted.at)}}),
                 None => json!({"count": *count, "lastTimestamp": Time(wanted.at), "message": message}),
@@ -148,7 +156,7 @@ impl Writer {
         if self.seen.len() >= REMEMBERED {
             self.seen.clear();
         }
-        self.seen.insert(same, (name, 1));
+        self.seen.insert(same, (name, 1, wanted.at));
         Ok(())
     }
 
@@ -227,5 +235,18 @@ mod tests {
             let method = if n > SIMILAR { http::Method::PATCH } else { http::Method::POST };
             assert_eq!(told.recv().await, Some((method, n >= SIMILAR)), "{n}");
         }
+    }
+
+    #[tokio::test]
+    async fn one_that_keeps_coming_is_not_written_each_time() {
+        let (recorder, mut told) = recorder(&["Last"]);
+        for reason in ["Again"; 100].into_iter().chain(["Last"]) {
+            recorder.event(&ObjectReference::default(), Type::Normal, reason, "so");
+        }
+        let mut writes = 0;
+        while let Some((_, false)) = told.recv().await {
+            writes += 1;
+        }
+        assert_eq!(writes, OFTEN);
     }
 }

@@ -42,7 +42,7 @@ pub struct Args {
     /// Private key matching --tls-cert-file
     #[arg(long, requires = "tls_cert_file")]
     tls_private_key_file: Option<PathBuf>,
-    /// Clients with a certificate signed by one of these authorities may read the metrics
+    /// Authorities of the certificates by which clients ask for metrics
     #[arg(long)]
     client_ca_file: Option<PathBuf>,
     /// Paths that anybody may read, besides those of health; one that ends in `*` stands for all that begin so

@@ -119,6 +119,7 @@ impl Autoscalers {
         }
         self.known.lock().entry(key.clone()).and_modify(|known| known.memory = memory);
         for (counted, took) in decision.plan.samples.iter().zip(took) {
+            self.samples.take(counted);
             self.samples
                 .take(&Sample { labels: counted.labels.clone(), ..COMPUTATION_DURATION.of(took.as_secs_f64()) });
         }
@@ -236,7 +237,12 @@ impl Autoscalers {
 
     async fn usage(&self, namespace: &str, selector: &str) -> Result<Usage, String> {
         let path = format!("{METRICS}/namespaces/{namespace}/pods?labelSelector={}", encoded(selector));
-        self.get(&path).await.map(|list| readings(&list)).map_err(|error| words(&error))
+        self.get(&path).await.map(|list| readings(&list)).map_err(|error| match error {
+            kube::Error::Api(status) if status.code == 404 => {
+                "the server could not find the requested resource (get pods.metrics.k8s.io)".to_owned()
+            }
+            error => words(&error),
+        })
     }
 }
 

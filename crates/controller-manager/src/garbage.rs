@@ -21,6 +21,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::discovery::Discovered;
 use crate::executor::Executor;
+use crate::namespace::Wake;
 use crate::request;
 use crate::work::Work;
 
@@ -39,10 +40,11 @@ pub struct Collector {
     watched: Mutex<HashMap<String, watch::Receiver<bool>>>,
     /// Rung when kinds may have come or gone.
     rediscover: Arc<Notify>,
+    namespaces: Option<Wake>,
 }
 
 impl Collector {
-    pub fn new(executor: Executor, work: Work, rediscover: Arc<Notify>) -> Arc<Self> {
+    pub fn new(executor: Executor, work: Work, rediscover: Arc<Notify>, namespaces: Option<Wake>) -> Arc<Self> {
         Arc::new(Self {
             executor,
             work,
@@ -50,6 +52,7 @@ impl Collector {
             discovered: RwLock::default(),
             watched: Mutex::default(),
             rediscover,
+            namespaces,
         })
     }
 
@@ -178,6 +181,10 @@ impl Collector {
     }
 
     fn remove(&self, kind: &Kind, uid: &str, how: fn(&mut Graph, &str) -> Vec<Uid>) {
+        let namespace = self.graph.lock().node(uid).and_then(|node| node.target.namespace.clone());
+        if let (Some(wake), Some(namespace)) = (&self.namespaces, namespace) {
+            wake(&namespace);
+        }
         let woken = how(&mut self.graph.lock(), uid);
         self.wake(woken);
         self.note_kinds(kind);

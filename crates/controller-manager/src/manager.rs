@@ -163,6 +163,7 @@ impl Manager {
         counted.follow(&discovered);
         let mut tasks = JoinSet::new();
         let runners = self.spawn_all(built, &watches.caches, &token, &mut tasks);
+        let emptied = namespaces.as_ref().map(|(work, _)| namespace::waking(&watches.caches, work, self.clock));
         if let Some((work, namespaces)) = namespaces {
             let (workers, token) = (self.flags.concurrent_namespace_syncs, token.clone());
             tasks.spawn(async move { work.run(workers, &token, move |key| namespaces.clone().sync(key)).await });
@@ -176,7 +177,7 @@ impl Manager {
             // Kinds may have come while this one stood by, and the collector must know of all dependents.
             let Some(discovered) = self.first_discovery(&ours, &token).await else { return };
             counted.follow(&discovered);
-            let collector = self.build_collector(&rediscover);
+            let collector = self.build_collector(&rediscover, emptied);
             if let Some(collector) = collector.clone() {
                 collector.follow(discovered.clone(), &token);
                 tasks.spawn(collect(collector, self.flags.concurrent_gc_syncs, token.clone()));
@@ -211,9 +212,12 @@ impl Manager {
     fn build_namespaces(&self, informers: &mut Informers, caches: &Caches) -> Option<(Work, Arc<Namespaces>)> {
         self.flags.enables(NAMESPACE.0, NAMESPACE.1).then(|| {
             let work = Work::new("namespace", &self.metrics);
-            namespace::watch(informers, caches, &work);
+            namespace::watch(informers, caches, &work, self.clock);
             let executor = self.executor(NAMESPACE.0, NAMESPACE.0);
-            (work, Arc::new(Namespaces { executor, caches: caches.clone(), clock: self.clock }))
+            (
+                work,
+                Arc::new(Namespaces { executor, caches: caches.clone(), clock: self.clock, is_told: self.collects() }),
+            )
         })
     }
 
@@ -239,12 +243,19 @@ impl Manager {
         })
     }
 
-    fn build_collector(&self, rediscover: &Arc<Notify>) -> Option<Arc<Collector>> {
-        let enabled =
-            self.flags.enable_garbage_collector && self.flags.enables(GARBAGE_COLLECTOR.0, GARBAGE_COLLECTOR.1);
-        enabled.then(|| {
+    fn collects(&self) -> bool {
+        self.flags.enable_garbage_collector && self.flags.enables(GARBAGE_COLLECTOR.0, GARBAGE_COLLECTOR.1)
+    }
+
+    fn build_collector(&self, rediscover: &Arc<Notify>, emptied: Option<namespace::Wake>) -> Option<Arc<Collector>> {
+        self.collects().then(|| {
             let work = Work::new("garbage_collector_attempt_to_delete", &self.metrics);
-            Collector::new(self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector"), work, rediscover.clone())
+            Collector::new(
+                self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector"),
+                work,
+                rediscover.clone(),
+                emptied,
+            )
         })
     }
 

@@ -24,6 +24,8 @@ use crate::work::{Clock, Work};
 /// While something remains the namespace is looked at again: often at first, then every so often.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
+/// Where it is told of what goes: for kinds that cannot be watched.
+const LONGEST_REST: Duration = Duration::from_secs(300);
 /// The Accept header that asks for metadata only.
 const PARTIAL: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
@@ -31,6 +33,8 @@ pub struct Namespaces {
     pub executor: Executor,
     pub caches: Caches,
     pub clock: Clock,
+    /// Whether the garbage collector runs, which tells of every object that goes.
+    pub is_told: bool,
 }
 
 /// Only what the findings need of a list.
@@ -53,21 +57,33 @@ struct ItemMeta {
 }
 
 /// Namespaces wake themselves; the end of a pod wakes its namespace, which may have waited for it.
-pub fn watch(informers: &mut Informers, caches: &Caches, work: &Work) {
+pub fn watch(informers: &mut Informers, caches: &Caches, work: &Work, clock: Clock) {
     let waker = work.clone();
     informers.namespaces.on_change(move |change| {
         if change.object().deleting() && !matches!(change, Change::Deleted(_)) {
             waker.add(Key::of(change.object().as_ref()));
         }
     });
-    let (namespaces, waker) = (caches.namespaces.clone(), work.clone());
+    let wake = waking(caches, work, clock);
     informers.pods.on_change(move |change| {
-        let Change::Deleted(pod) = change else { return };
-        let key = Key::new("", pod.namespace());
-        if namespaces.get(&key).is_some_and(|namespace| namespace.deleting()) {
-            waker.add(key);
+        if let Change::Deleted(pod) = change {
+            wake(pod.namespace());
         }
     });
+}
+
+/// To be told the namespace of an object that has gone.
+pub type Wake = Box<dyn Fn(&str) + Send + Sync>;
+
+pub fn waking(caches: &Caches, work: &Work, clock: Clock) -> Wake {
+    let (namespaces, work) = (caches.namespaces.clone(), work.clone());
+    Box::new(move |name| {
+        let key = Key::new("", name);
+        // Many that go one after the other share a search.
+        if let Some(namespace) = namespaces.get(&key).filter(|namespace| namespace.deleting()) {
+            work.add_after(key, wait(&namespace, clock()).min(LONGEST_WAIT));
+        }
+    })
 }
 
 impl Namespaces {
@@ -96,7 +112,9 @@ impl Namespaces {
             tracing::debug!(namespace = namespace.name(), error = ?error, "namespace not updated");
             return Outcome::Retry;
         }
-        if findings.is_empty() { Outcome::Done } else { Outcome::After(wait(namespace, now)) }
+        let may_rest = self.is_told && findings.discovery_error.is_none() && findings.delete_error.is_none();
+        let wait = wait(namespace, now).clamp(FIRST_WAIT, if may_rest { LONGEST_REST } else { LONGEST_WAIT });
+        if findings.is_empty() { Outcome::Done } else { Outcome::After(wait) }
     }
 
     async fn empty(&self, namespace: &str, discovered: &Discovered) -> Findings {
@@ -187,5 +205,5 @@ async fn list(client: &Client, collection: &Target) -> Result<Vec<Item>, kube::E
 fn wait(namespace: &Namespace, now: Timestamp) -> Duration {
     let since = namespace.meta().deletion_timestamp.as_ref().map_or(now, |time| time.0);
     let age = Duration::try_from(now.duration_since(since)).unwrap_or_default();
-    (age / 4).clamp(FIRST_WAIT, LONGEST_WAIT)
+    age / 4
 }

@@ -1,6 +1,6 @@
 //! Where the samples of the single controllers end: one family for each of [`controllers::metrics::ALL`].
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
@@ -16,7 +16,12 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::informers::{Feed, Object};
 
+/// Tenants choose the values of some labels. Samples beyond these bounds are dropped.
+const MAX_SERIES: usize = 1000;
+const MAX_LABEL_BYTES: usize = 256;
+
 type Labels = Vec<(&'static str, String)>;
+type Series = Mutex<HashSet<Labels>>;
 
 #[derive(Clone)]
 struct Bounds(Buckets);
@@ -39,7 +44,7 @@ enum Kept {
 }
 
 #[derive(Clone)]
-pub struct Samples(Arc<HashMap<&'static str, Kept>>);
+pub struct Samples(Arc<HashMap<&'static str, (Kept, Series)>>);
 
 impl Samples {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
@@ -54,7 +59,7 @@ impl Samples {
                 Kept::Counter(family) => registry.register(metric.name.trim_end_matches("_total"), metric.help, family),
                 Kept::Histogram(family) => registry.register(metric.name, metric.help, family),
             });
-            (metric.name, kept)
+            (metric.name, (kept, Mutex::default()))
         });
         Self(Arc::new(all.collect()))
     }
@@ -97,7 +102,15 @@ impl Samples {
 
     pub fn take(&self, sample: &Sample) {
         let labels = Labels::from_iter(sample.labels.iter().map(|(name, value)| (*name, escaped(value))));
-        match &self.0[sample.metric.name] {
+        let (kept, series) = &self.0[sample.metric.name];
+        let mut series = series.lock();
+        if !series.contains(&labels) {
+            if series.len() >= MAX_SERIES || labels.iter().any(|(_, value)| value.len() > MAX_LABEL_BYTES) {
+                return;
+            }
+            series.insert(labels.clone());
+        }
+        match kept {
             Kept::Counter(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
             Kept::Sum(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
             Kept::Histogram(family) => family.get_or_create(&labels).observe(sample.value),
@@ -123,5 +136,16 @@ mod tests {
             shown.contains("cronjob_controller_job_creation_skew_duration_seconds_bucket{le=\"4.0\"} 1"),
             "{shown}"
         );
+    }
+
+    #[test]
+    fn labels_that_tenants_choose_are_bounded() {
+        let registry = daemon::metrics::Metrics::default();
+        let samples = Samples::register(&registry);
+        for name in ["long".repeat(100)].into_iter().chain((0..2 * MAX_SERIES).map(|n| n.to_string())) {
+            samples.take(&SLICE_CHANGES.of(1).with("chosen", &name));
+        }
+        let text = registry.encode();
+        assert!(text.matches("chosen=").count() == MAX_SERIES && !text.contains("longlong"));
     }
 }

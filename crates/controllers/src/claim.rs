@@ -48,7 +48,12 @@ where
     O: Resource + Metadata<Ty = ObjectMeta>,
     T: Resource + Metadata<Ty = ObjectMeta>,
 {
-    let patch = json!({"metadata": {"uid": object.meta().uid, "ownerReferences": [controller_reference(owner)]}});
+    let mut patch = json!({"metadata": {"uid": object.meta().uid, "ownerReferences": [controller_reference(owner)]}});
+    if O::KIND == "Job" {
+        // Said twice, by a cache that lags, it would have a pod counted twice.
+        patch["metadata"]["resourceVersion"] = json!(object.meta().resource_version);
+        patch["metadata"]["finalizers"] = json!([TRACKING_FINALIZER]);
+    }
     Op::patch(Target::of(object), PatchType::Strategic, patch)
         .guarded(Guard::Alive { target: Target::of(owner), uid: owner.uid().to_owned() })
 }

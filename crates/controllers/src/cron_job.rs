@@ -112,7 +112,8 @@ impl View<'_> {
     }
 
     fn warn(&mut self) {
-        for job in self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(job)) {
+        let strangers = self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(job));
+        if let Some(job) = strangers.max_by_key(|job| (job.created(), job.name())) {
             let message = format!("Saw a job that the controller did not create or forgot: {}", job.name());
             self.plan.events.push(warning(&self.about, "UnexpectedJob", message));
         }

@@ -37,12 +37,20 @@ type Check = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 type Preparation = Arc<dyn Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync>;
 /// Given path and query, answers what is no check and no page.
 type Resource = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
-/// Given a bearer token and a path, tells whether it may be read: 200, or the code to refuse with.
-type Reviewer = Arc<dyn Fn(String, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
+/// Given a credential and a path, tells whether it may be read: 200, or the code to refuse with.
+type Reviewer = Arc<dyn Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 /// The code, the content type and the body.
 pub type Answer = (StatusCode, &'static str, String);
 /// Given the query, tells the code, the content type and the body.
 type Page = Arc<dyn Fn(&str) -> (StatusCode, &'static str, String) + Send + Sync>;
+
+/// What a client has shown.
+#[derive(Clone)]
+pub enum Credential {
+    Token(String),
+    /// In DER; the handshake has verified it.
+    Certificate(Vec<u8>),
+}
 
 /// Named checks and pages; cheap to clone.
 #[derive(Clone, Default)]
@@ -114,18 +122,20 @@ impl Health {
         *self.inner.resource.write() = Some(Arc::new(resource));
     }
 
-    /// Lets clients without a certificate in by their token.
-    pub fn review_tokens(
+    /// Without this, every certificate that the handshake takes lets its client in, and no token does.
+    pub fn review_with(
         &self,
-        reviewer: impl Fn(String, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
+        reviewer: impl Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
     ) {
         *self.inner.reviewer.write() = Some(Arc::new(reviewer));
     }
 
     fn review<B>(&self, request: &Request<B>) -> Option<BoxFuture<'static, StatusCode>> {
-        let token = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")?;
-        let path = Some(request.uri().path()).filter(|path| !is_health(path))?;
-        Some(self.inner.reviewer.read().as_ref()?(token.trim().to_owned(), path.to_owned()))
+        let path = Some(request.uri().path()).filter(|path| !is_health(path) && !self.is_open(path))?;
+        let token = || request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ");
+        let shown =
+            request.extensions().get().cloned().or_else(|| Some(Credential::Token(token()?.trim().to_owned())))?;
+        Some(self.inner.reviewer.read().as_ref()?(shown, path.to_owned()))
     }
 
     /// A page of its own: returns content type and body.
@@ -195,7 +205,7 @@ impl Health {
     /// The answer to any request, once what it tells is known.
     pub async fn answer<B>(&self, request: &Request<B>, mut trusted: bool) -> Response<Full<Bytes>> {
         trusted |= self.is_open(request.uri().path());
-        if !trusted && let Some(review) = self.review(request) {
+        if let Some(review) = self.review(request) {
             match review.await {
                 StatusCode::OK => trusted = true,
                 code => return response((code, "text/plain; charset=utf-8", format!("{code}\n"))),
@@ -303,20 +313,24 @@ pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health
 
 async fn connection(stream: tokio::net::TcpStream, acceptor: Option<TlsAcceptor>, health: Health) {
     match acceptor {
-        None => http(TokioIo::new(stream), health, true).await,
+        None => http(TokioIo::new(stream), health, true, None).await,
         Some(acceptor) => {
             let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, acceptor.accept(stream)).await else { return };
-            let trusted = stream.get_ref().1.peer_certificates().is_some();
-            http(TokioIo::new(stream), health, trusted).await;
+            let own = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            let shown = own.map(|der| Credential::Certificate(der.to_vec()));
+            http(TokioIo::new(stream), health, shown.is_some(), shown).await;
         }
     }
 }
 
-async fn http<I>(io: I, health: Health, trusted: bool)
+async fn http<I>(io: I, health: Health, trusted: bool, shown: Option<Credential>)
 where
     I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        if let Some(shown) = shown.clone() {
+            request.extensions_mut().insert(shown);
+        }
         let health = health.clone();
         async move { Ok::<_, Infallible>(health.answer(&request, trusted).await) }
     });

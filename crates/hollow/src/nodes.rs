@@ -1,5 +1,7 @@
 //! Registers nodes and renews their Leases, evenly over the period.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -59,21 +61,33 @@ impl Nodes {
     }
 
     /// Says that all live, for ever.
-    pub async fn live(&self) {
-        let leases = Api::<Lease>::namespaced(self.client.clone(), LEASES);
+    pub async fn live(self: &Arc<Self>) {
+        let heard =
+            Vec::from_iter((0..self.flags.nodes).map(|_| Arc::new(AtomicI64::new(Timestamp::now().as_second()))));
         let between =
             Duration::from_secs(self.flags.renew_seconds) / u32::try_from(self.flags.nodes.max(1)).unwrap_or(u32::MAX);
         let mut turns = tokio::time::interval(between);
         for index in (0..self.flags.nodes).cycle() {
             turns.tick().await;
-            let (leases, name) = (leases.clone(), self.name(index));
-            let patch = Patch::Merge(json!({"spec": self.lease(&name)}));
+            let (this, heard) = (self.clone(), heard[index].clone());
             tokio::spawn(async move {
-                if let Err(error) = leases.patch(&name, &PatchParams::default(), &patch).await {
-                    tracing::warn!(%error, name, "lease not renewed");
+                if let Err(error) = this.renew(index, &heard).await {
+                    tracing::warn!(%error, index, "lease not renewed");
                 }
             });
         }
+    }
+
+    /// A node that was last `heard` long ago may have been given up, and says again that it is ready.
+    async fn renew(&self, index: usize, heard: &AtomicI64) -> anyhow::Result<()> {
+        let (leases, name) = (Api::<Lease>::namespaced(self.client.clone(), LEASES), self.name(index));
+        leases.patch(&name, &PatchParams::default(), &Patch::Merge(json!({"spec": self.lease(&name)}))).await?;
+        let now = Timestamp::now().as_second();
+        if now.abs_diff(heard.load(Ordering::Relaxed)) > 3 * self.flags.renew_seconds {
+            Box::pin(self.register_one(index)).await?;
+        }
+        heard.store(now, Ordering::Relaxed);
+        Ok(())
     }
 }
 

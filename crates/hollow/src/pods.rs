@@ -22,6 +22,9 @@ const WORKERS: usize = 64;
 enum Step {
     Start,
     End(Duration),
+    /// It was taken for unready while its node was silent.
+    Recover,
+    Kill,
     Go,
 }
 
@@ -46,7 +49,9 @@ pub async fn run(client: Client, prefix: String, run_for: Duration, token: Cance
             }
         })
         .start(token.clone());
-    let pods = Arc::new(Pods { client, copy: informer, run_for, addresses: AtomicU32::new(0) });
+    // Another process, or an earlier one, has most likely begun far from here.
+    let addresses = AtomicU32::new(Timestamp::now().subsec_nanosecond().unsigned_abs());
+    let pods = Arc::new(Pods { client, copy: informer, run_for, addresses });
     queue.run(WORKERS, &token, move |key| pods.clone().sync(key)).await;
 }
 
@@ -65,10 +70,12 @@ fn next(pod: &Pod, run_for: Duration) -> Option<Step> {
     let over = matches!(phase, "Succeeded" | "Failed");
     if pod.metadata.deletion_timestamp.is_some() {
         let asked = pod.metadata.deletion_grace_period_seconds == Some(0);
-        return (!(over && asked)).then_some(Step::Go);
+        return if over { (!asked).then_some(Step::Go) } else { Some(Step::Kill) };
     }
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     match phase {
         _ if over => None,
+        "Running" if conditions.any(|it| it.type_ == "Ready" && it.status == "False") => Some(Step::Recover),
         "Running" => {
             let ends = pod.spec.as_ref().is_some_and(|spec| spec.restart_policy.as_deref() != Some("Always"));
             ends.then_some(Step::End(run_for))
@@ -89,8 +96,10 @@ impl Pods {
                 if ran < run_for {
                     return Outcome::After(run_for - ran);
                 }
-                self.tell(&pod, &ended(&pod)).await
+                self.tell(&pod, &ended(&pod, 0)).await
             }
+            Some(Step::Recover) => self.tell(&pod, &json!({"conditions": [holds("Ready")]})).await,
+            Some(Step::Kill) => self.tell(&pod, &ended(&pod, 137)).await,
             Some(Step::Go) => self.remove(&pod).await,
         };
         match done {
@@ -132,22 +141,26 @@ impl Pods {
         let [_, a, b, c] = self.addresses.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         let address = format!("10.{a}.{b}.{c}");
         let now = Time(Timestamp::now());
-        let condition = |kind: &str| json!({"type": kind, "status": "True", "lastTransitionTime": now});
         json!({
             "phase": "Running", "startTime": now, "podIP": address, "podIPs": [{"ip": address}],
-            "conditions": [condition("Initialized"), condition("Ready"), condition("ContainersReady")],
+            "conditions": [holds("Initialized"), holds("Ready"), holds("ContainersReady")],
             "containerStatuses": containers(pod, &json!({"running": {"startedAt": now}}), true),
         })
     }
 }
 
-fn ended(pod: &Pod) -> Value {
+fn holds(kind: &str) -> Value {
+    json!({"type": kind, "status": "True", "lastTransitionTime": Time(Timestamp::now())})
+}
+
+fn ended(pod: &Pod, code: i32) -> Value {
+    let (phase, reason) = if code == 0 { ("Succeeded", "Completed") } else { ("Failed", "Error") };
     let now = Time(Timestamp::now());
-    let state = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": now, "finishedAt": now}});
+    let state = json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": now, "finishedAt": now}});
     let condition =
         |kind: &str| json!({"type": kind, "status": "False", "reason": "PodCompleted", "lastTransitionTime": now});
     json!({
-        "phase": "Succeeded", "conditions": [condition("Ready"), condition("ContainersReady")],
+        "phase": phase, "conditions": [condition("Ready"), condition("ContainersReady")],
         "containerStatuses": containers(pod, &state, false),
     })
 }
@@ -178,7 +191,12 @@ mod tests {
         check(json!({"spec": spec("Never"), "status": {"phase": "Succeeded"}}), None);
         let going =
             |seconds: i64| json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": seconds});
-        check(json!({"metadata": going(30), "status": {"phase": "Running"}}), Some(Step::Go));
+        check(json!({"metadata": going(30), "status": {"phase": "Running"}}), Some(Step::Kill));
+        check(json!({"metadata": going(30), "status": {"phase": "Failed"}}), Some(Step::Go));
+        check(
+            json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]}}),
+            Some(Step::Recover),
+        );
         check(json!({"metadata": going(0), "status": {"phase": "Succeeded"}}), None);
     }
 }

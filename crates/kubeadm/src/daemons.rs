@@ -218,6 +218,7 @@ fn apiserver(host: &Host) -> (String, &[Arg]) {
 fn elected(name: &str) -> String {
     format!(
         "kubeconfig={ETC}/{name}.conf
+        authentication-kubeconfig={ETC}/{name}.conf
         bind-address=127.0.0.1
         tls-cert-file={PKI}/{name}.crt
         tls-private-key-file={PKI}/{name}.key

@@ -65,8 +65,11 @@ pub fn each(bundle: &str) -> impl Iterator<Item = &str> {
 
 /// Reads the first certificate of a PEM text.
 pub fn facts(pem: &str) -> Result<Facts, Error> {
-    let der = der(pem)?;
-    let (_, cert) = X509Certificate::from_der(&der).map_err(|e| Error::Parse(e.to_string()))?;
+    facts_of(&der(pem)?)
+}
+
+pub fn facts_of(der: &[u8]) -> Result<Facts, Error> {
+    let (_, cert) = X509Certificate::from_der(der).map_err(|e| Error::Parse(e.to_string()))?;
     let texts = |attributes: Vec<Option<String>>| attributes.into_iter().flatten().collect::<Vec<_>>();
     let subject = cert.subject();
     let common_name = subject.iter_common_name().map(|a| a.as_str().ok().map(ToOwned::to_owned)).collect();

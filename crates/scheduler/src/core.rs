@@ -400,7 +400,7 @@ impl Core {
         if !gated && !assumed && !pod.nominated_node.is_empty() && !self.is_promised_a_node(&pod.uid) {
             self.snapshot.nominate(&pod.nominated_node, pod.clone());
         }
-        let event = if self.queue.get(&pod.uid).is_some() { "UnschedulablePodUpdate" } else { "UnscheduledPodAdd" };
+        let event = if self.queue.get(&pod.uid).is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {
             self.metrics.woken(event, &[place]);
         }
@@ -476,10 +476,11 @@ impl Core {
     /// How many pods wait unscheduled, by plugin and profile.
     pub fn unschedulable(&self) -> HashMap<(&'static str, Box<str>), i64> {
         let mut counts = HashMap::new();
-        for (pod, plugins) in self.queue.unschedulable_plugins() {
-            for plugin in plugins {
-                *counts.entry((*plugin, pod.scheduler_name.clone())).or_default() += 1;
-            }
+        let refused = self.queue.unschedulable_plugins().filter(|(pod, _)| !self.holds.contains_key(&pod.uid));
+        let refused = refused.flat_map(|(pod, plugins)| plugins.iter().map(move |plugin| (pod, *plugin)));
+        let gated = self.queue.gated().filter_map(|pod| Some((pod, self.profile(pod)?.gate(pod)?.0)));
+        for (pod, plugin) in refused.chain(gated) {
+            *counts.entry((plugin, pod.scheduler_name.clone())).or_default() += 1;
         }
         counts
     }

@@ -197,6 +197,18 @@ impl Queue {
         self.move_to(uid, place, now)
     }
 
+    /// Brings a pod back that has its node and waits for what `plugin` knows of. Its next turn is part of the same attempt.
+    pub fn wait(&mut self, uid: &str, plugin: &'static str, now: Instant) {
+        if self.fail(uid, Failure::Unschedulable(vec![plugin]), now).is_some() {
+            self.uncounted.pop();
+            self.entries.entry(uid.into()).and_modify(|entry| entry.attempts = entry.attempts.saturating_sub(1));
+        }
+    }
+
+    pub fn gated(&self) -> impl Iterator<Item = &PodInfo> {
+        self.entries.values().filter(|entry| entry.place == Place::Gated).map(|entry| &*entry.pod)
+    }
+
     /// Brings a pod that is in flight back, to be tried next among its equals: it has not failed.
     pub fn resume(&mut self, uid: &str, now: Instant) {
         if let Some(since) =
@@ -434,5 +446,14 @@ mod tests {
         assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(Place::Backoff));
         queue.pop(now);
         assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(Place::Unschedulable));
+    }
+
+    #[test]
+    fn waiting_is_no_attempt() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        queue.put(pod("a", 0), false, now);
+        let uid = &queue.pop(now).expect("a pod").pod.uid;
+        queue.wait(uid, "VolumeBinding", now);
+        assert_eq!(queue.take(uid, now).map(|taken| taken.attempts), Some(1));
     }
 }

@@ -166,7 +166,6 @@ impl Writer {
 
     /// Tells volumes whose they are, and claims on which node new ones are wanted.
     pub async fn tell(&self, selection: &Selection) -> Result<(), String> {
-        self.tell_node(&selection.pod, &selection.node).await;
         for (_, volume) in &selection.volumes {
             let core::PersistentVolume { metadata, spec, .. } = &**volume;
             let (name, claim) =
@@ -190,6 +189,7 @@ impl Writer {
                 return Err(words(&error));
             }
         }
+        self.tell_node(&selection.pod, &selection.node).await;
         Ok(())
     }
 

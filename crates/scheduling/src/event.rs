@@ -50,8 +50,8 @@ impl<'a> Event<'a> {
             Event::AssignedPodUpdated { .. } => "AssignedPodUpdate",
             Event::AssignedPodDeleted(_) => "AssignedPodDelete",
             Event::NamespaceLabelled { .. } => "NamespaceUpdate",
-            Event::ClaimChanged { .. } => "PvcUpdate",
-            Event::VolumesChanged => "PvUpdate",
+            Event::ClaimChanged { .. } => "PersistentVolumeClaimUpdate",
+            Event::VolumesChanged => "PersistentVolumeUpdate",
             Event::DeviceClaimChanged { .. } => "ResourceClaimUpdate",
             Event::DevicesChanged => "ResourceSliceUpdate",
         }

@@ -72,6 +72,7 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     setup.samples.time(&mut feeds.attachments, tally::attaching, |now| now.is_some());
     setup.samples.time(&mut feeds.attachments, tally::detaching, |now| now.is_none());
+    setup.samples.follow(&mut feeds.attachments, tally::failures);
     built(work, 4, Shell { known, may_force: !setup.flags.disable_force_detach_on_timeout, unneeded: Mutex::default() })
 }
 

@@ -1,13 +1,13 @@
 //! Processor and memory, of whole pods or of one of their containers.
 
-use api::quantity::Quantity;
+use api::quantity::{Format, Quantity};
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ResourceMetricStatus,
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::replicas::{Aim, Reading, Share, counts, is_ready, milli, propose};
-use super::{Failed, Proposal, Usage, View, custom, parsed};
+use super::{Failed, Proposal, Text, Usage, View, parsed};
 use crate::meta::Meta;
 use crate::pods;
 
@@ -71,9 +71,12 @@ impl View<'_> {
             });
         }
         let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
+        let format = if name == "memory" { Format::BinarySi } else { Format::DecimalSi };
         let shown = MetricValueStatus {
             average_utilization: percent.map(|_| i32::try_from(level.percent).unwrap_or(i32::MAX)),
-            average_value: Some(custom::shown(level.average as f64 / 1000.0)),
+            average_value: Some(Text(
+                Quantity::from_milli(i64::try_from(level.average).unwrap_or(i64::MAX), format).to_string(),
+            )),
             value: None,
         };
         Ok((replicas, level.ratio(aim) > 1.0, shown))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 
-use super::sets::{NOT_COPIED, ROLLBACK_TO, revision, same_template, without_hash};
+use super::sets::{NOT_COPIED, ROLLBACK_TO, revision, same_template, split, without_hash};
 use crate::meta::Meta;
 use crate::plan::{Op, normal, reference, warning};
 
@@ -15,7 +15,8 @@ pub fn asked(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> Option<Op> {
     let mut revisions = Vec::from_iter(sets.iter().map(|set| revision(set.as_ref())));
     revisions.sort_unstable();
     let wanted = match deployment.annotation(ROLLBACK_TO)?.parse().ok()? {
-        0 => revisions.iter().rev().nth(1).copied(),
+        // A template that has no set yet is the last revision.
+        0 => revisions.iter().rev().nth(split(deployment, sets).0.is_some().into()).copied(),
         number => Some(number),
     };
     let (about, name, mut back) = (reference(deployment), deployment.name(), deployment.clone());
@@ -56,6 +57,8 @@ mod tests {
             json!({"metadata": {"annotations": {key: value, "cause": version}}, "spec": spec})
         };
         let sets = ["1", "2", "3"].map(|number| Arc::new(object(with(REVISION, number, number))));
+        let changed = asked(&object(with(ROLLBACK_TO, "0", "new")), &sets).and_then(|op| op.announce.success);
+        assert!(changed.expect("an event").message.ends_with("revision 3"));
         for (to, version, reason) in
             [("0", "2", ""), ("1", "1", ""), ("3", "3", "TemplateUnchanged"), ("7", "3", "RevisionNotFound")]
         {

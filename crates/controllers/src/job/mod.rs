@@ -70,6 +70,10 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     let claimed = claim(job, observed.pods, |labels| {
         spec.selector.as_ref().is_some_and(|wanted| !selector::is_empty(wanted) && selector::matches(wanted, labels))
     });
+    // One that has ended counts only once it is seen with the finalizer.
+    if claimed.mine.iter().any(|pod| pod.controller().is_none()) {
+        return Plan { ops: claimed.ops, ..Plan::default() };
+    }
     let mut view = View::new(job, spec, claimed.mine, now);
     streak.note(&view.pods, |pod| view.counts_as_failed(pod));
     view.backoff_until = streak.backoff_until();

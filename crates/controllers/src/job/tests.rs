@@ -206,3 +206,12 @@ fn not_all_indexes_are_looked_at() {
     let vast = json!({"completionMode": "Indexed", "completions": i32::MAX, "backoffLimitPerIndex": 1});
     check(vast, &[], &["create pods/j-0-", "create pods/j-1-"]);
 }
+
+#[test]
+fn a_pod_that_is_adopted_is_tracked_before_another_is_made() {
+    let mut orphan = pod("a", "Succeeded", false);
+    Arc::make_mut(&mut orphan).metadata.owner_references = None;
+    let plan = run(&job(json!({}), json!({})), &[orphan]);
+    let [Op { verb: Verb::Patch { patch, .. }, .. }] = &plan.ops[..] else { panic!("{plan:?}") };
+    assert_eq!(patch["metadata"]["finalizers"], json!([TRACKING_FINALIZER]));
+}

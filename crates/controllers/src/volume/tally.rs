@@ -40,14 +40,23 @@ pub fn is_attached(of: &VolumeAttachment) -> bool {
 }
 
 pub fn attaching(of: &VolumeAttachment) -> Option<Sample> {
-    (!is_attached(of)).then(|| of_attacher("volume_attach", of))
+    (!is_attached(of)).then(|| of_attacher("volume_attach", "success", of))
 }
 
 pub fn detaching(of: &VolumeAttachment) -> Option<Sample> {
-    of.deleting().then(|| of_attacher("volume_detach", of))
+    of.deleting().then(|| of_attacher("volume_detach", "success", of))
 }
 
-fn of_attacher(name: &str, of: &VolumeAttachment) -> Sample {
-    let sample = ATTACHING.of(0).with("migrated", "false").with("operation_name", name).with("status", "success");
+/// For each new error that an attacher tells of; how long it has tried is not known.
+pub fn failures(old: Option<&VolumeAttachment>, new: Option<&VolumeAttachment>) -> Vec<Sample> {
+    let [was, is] = [old, new].map(|of| of.and_then(|of| of.status.clone()).unwrap_or_default());
+    let both =
+        [("volume_attach", was.attach_error, is.attach_error), ("volume_detach", was.detach_error, is.detach_error)];
+    let fresh = both.into_iter().filter(|(_, was, is)| is.is_some() && was != is);
+    fresh.filter_map(|(name, ..)| Some(of_attacher(name, "fail-unknown", new?))).collect()
+}
+
+fn of_attacher(name: &str, status: &str, of: &VolumeAttachment) -> Sample {
+    let sample = ATTACHING.of(0).with("migrated", "false").with("operation_name", name).with("status", status);
     sample.with("volume_plugin", &csi_plugin(&of.spec.attacher))
 }

@@ -43,7 +43,7 @@ impl Core {
         let waits_on = steps.iter().all(|step| matches!(step, Step::Await(_))).then(|| node.into());
         let claiming = Claiming { pod, steps, waits_on };
         if claiming.waits_on.is_some() {
-            self.queue.fail(&claiming.pod.uid, Failure::Unschedulable(vec![NAME]), now);
+            self.queue.wait(&claiming.pod.uid, NAME, now);
         }
         claiming
     }

@@ -12,7 +12,6 @@ use scheduling::storage::{Claims, Storage};
 use scheduling::{Event, PodInfo, Profile};
 
 use super::{Core, Report};
-use crate::queue::Failure;
 
 /// Volumes that there are: as they were seen, and promised to their claims.
 pub type Promises = Vec<(Arc<PersistentVolume>, Arc<PersistentVolume>)>;
@@ -42,7 +41,7 @@ impl Core {
         mut claims: Vec<Box<str>>,
         now: Instant,
     ) -> Selection {
-        self.queue.fail(&pod.uid, Failure::Unschedulable(vec!["VolumeBinding"]), now);
+        self.queue.wait(&pod.uid, "VolumeBinding", now);
         let found = self.matches(&pod, &node);
         claims.retain(|name| found.iter().all(|(claim, _)| Some(&**name) != claim.metadata.name.as_deref()));
         self.hold(&node, &pod, now);

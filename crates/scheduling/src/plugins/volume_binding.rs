@@ -60,6 +60,8 @@ const NONE: &str = "node(s) didn't find available persistent volumes to bind";
 impl<'a> Needs<'a> {
     fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
         let mut needs = Needs { bound: Vec::new(), waiting: Vec::new() };
+        // That one is missing is told before what another waits for.
+        pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
             need(storage, name, usable(storage, pod, name)?, &mut needs)?;
         }

@@ -58,6 +58,12 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.sh("cp-1", "kubectl get node node-1 -o yaml")?, &["NetworkUnavailable"])?;
     let as_podnet = "kubectl --kubeconfig /etc/kubernetes/kube-podnet.conf patch node cp-1 --subresource status -p {}";
     contains(&h.refused("node-1", as_podnet)?, &["forbidden"])?;
+    let scrape = |who: &str| {
+        let server = "--server https://127.0.0.1:10259 --insecure-skip-tls-verify";
+        format!("kubectl --kubeconfig /etc/kubernetes/{who}.conf {server} get --raw /metrics/resources")
+    };
+    contains(&h.sh("cp-1", &scrape("admin"))?, &["kube_pod_resource_request"])?;
+    contains(&h.refused("cp-1", &scrape("kubelet"))?, &["Forbidden"])?;
     let anybody = |path: &str| h.sh("node-1", &format!("curl -sk https://{}:6443{path}", address("cp-1")));
     ensure!(anybody("/readyz")? == "ok");
     contains(&anybody("/version")?, &["Unauthorized"])

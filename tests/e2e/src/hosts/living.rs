@@ -112,9 +112,14 @@ pub fn hosts_that_were_off_for_too_long_come_back(h: &Hosts) -> anyhow::Result<(
 }
 
 pub fn all_are_rolled_back_under_load(h: &Hosts) -> anyhow::Result<()> {
+    // On one host a first attempt ends halfway.
+    let newer = h.sh("node-2", "echo ARGS=--no-such-flag >/etc/default/kube-proxy; readlink /opt/coxswain/current")?;
+    contains(&h.refused("node-2", "kubeadm upgrade rollback")?, &["run this again"])?;
+    h.sh("node-2", "rm /etc/default/kube-proxy; systemctl start kube-proxy")?;
     load::unharmed(&h.kubeconfig("cp-2"), || {
         NAMES.into_iter().try_for_each(|host| h.sh(host, "kubeadm upgrade rollback; kubeadm certs renew all").map(drop))
     })?;
+    ensure!(h.sh("node-2", "readlink /opt/coxswain/previous")? == newer);
     runs(h, "1")
 }
 
