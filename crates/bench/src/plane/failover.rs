@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, pod, post, workload};
 
-/// As the units in deploy/systemd have it.
+/// As kubeadm gives it.
 const ELECTION: [&str; 4] = [
     "--leader-elect=true",
     "--leader-elect-lease-duration=2s",
