@@ -13,7 +13,11 @@ use super::{Attributes, Operation};
 /// Costs next to nothing where no quota counts such objects, and no write where the counts stay as they are.
 pub async fn charge(a: &Attributes<'_>, object: &Value) -> Result<Charge, ApiError> {
     let (cache, namespace) = (a.api.cached("resourcequotas"), meta::namespace(object));
-    if cache.is_empty() || namespace.is_empty() || !may_count(a, object) {
+    if namespace.is_empty() || !may_count(a, object) {
+        return Ok(Charge::default());
+    }
+    a.api.caches.own_writes(cache).await?;
+    if cache.is_empty() {
         return Ok(Charge::default());
     }
     let resource = quota::resource_name(&a.kind.row.group, &a.kind.row.plural);
