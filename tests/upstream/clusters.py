@@ -1,6 +1,7 @@
 """Small random clusters, and random pods that ask for a place in them. Few values, so that they often meet."""
 
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
+OLD_ZONE = "failure-domain.beta.kubernetes.io/zone"
 DRIVER = "gpu.example.com"
 EFFECTS = ["NoSchedule", "NoExecute", "PreferNoSchedule"]
 
@@ -17,6 +18,7 @@ class Dice:
     def node(self, name):
         labels = {HOST: name} | self.maybe(0.6, disk=lambda: self.pick("ab"), rank=lambda: self.pick("159"))
         labels |= {ZONE: self.pick("xyz")} if self.chance(0.9) else {}
+        labels |= {OLD_ZONE: self.pick("xyz")} if self.chance(0.3) else {}
         taints = [{"key": key, "value": self.pick("ab"), "effect": self.pick(EFFECTS)} for key in "kl" if self.chance(0.1)]
         room = {"cpu": self.pick("248"), "memory": "4Gi", "pods": self.pick(["3", "9", "9"])}
         room |= {"example.com/key": "2"} if self.chance(0.5) else {}

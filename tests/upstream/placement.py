@@ -17,6 +17,7 @@ import time
 
 from clusters import Dice
 from servers import arguments, running
+from storage import COLLECTIONS, VOLUMES, Storage
 
 NAMESPACES = ["default", "other"]
 DEVICES = "/apis/resource.k8s.io/v1"
@@ -72,8 +73,13 @@ class Both:
             if answer.code >= 300:
                 sys.exit(f"{name}: {method} {path}: {answer.text}")
 
-    def found(self, dice, seed):
-        for node in [dice.node(f"node-{seed}-{n}") for n in range(6)]:
+    def found(self, dice, storage):
+        for path, body in storage.objects():
+            self.send("POST", path, body)
+            if path == VOLUMES:
+                status = {"status": {"phase": "Bound" if "claimRef" in body["spec"] else "Available"}}
+                self.send("PATCH", f"{path}/{body['metadata']['name']}/status", status, "application/merge-patch+json")
+        for node in [dice.node(name) for name in storage.nodes]:
             name = node["metadata"]["name"]
             self.send("POST", "/api/v1/nodes", node)
             # Admission has added that it is not ready.
@@ -81,14 +87,14 @@ class Both:
             self.send("POST", f"{DEVICES}/resourceslices", dice.slice(name))
             for pod in [dice.pod(f"on-{name}-{n}", 0.08) for n in range(dice.pick([0, 1, 1, 2, 3]))]:
                 pod["spec"]["nodeName"] = name
-                self.send("POST", pods(pod), pod)
+                self.send("POST", pods(pod), storage.equip(pod))
         time.sleep(SETTLE_SECONDS)
 
     def clear(self):
         for namespace in NAMESPACES:
             self.send("DELETE", f"/api/v1/namespaces/{namespace}/pods?gracePeriodSeconds=0")
-        self.send("DELETE", "/api/v1/nodes")
-        self.send("DELETE", f"{DEVICES}/resourceslices")
+        for path in ["/api/v1/nodes", f"{DEVICES}/resourceslices", *COLLECTIONS]:
+            self.send("DELETE", path)
 
     def place(self, pod, claim):
         """What each made of it."""
@@ -130,7 +136,7 @@ def main():
     options = parser.parse_args()
     extender = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Extender)
     threading.Thread(target=extender.serve_forever, daemon=True).start()
-    counts = {"pods": 0, "fit nowhere": 0, "got devices": 0, "differ": 0}
+    counts = {"pods": 0, "fit nowhere": 0, "got devices": 0, "have volumes": 0, "differ": 0}
     with (
         running(options, [GATES, "--runtime-config=resource.k8s.io/v1alpha3=true"]) as servers,
         scheduler(options, "upstream", options.port, extender.server_port, GATES),
@@ -148,13 +154,14 @@ def main():
 
 
 def compare(both, dice, seed, counts):
-    both.found(dice, seed)
+    storage = Storage(dice, seed, [f"node-{seed}-{n}" for n in range(6)])
+    both.found(dice, storage)
     for n in range(25):
         claims = dice.chance(0.25)
         pod = dice.pod(f"pod-{seed}-{n}", 0.05 if claims else 0.25)
         claim = dice.claim({"name": pod["metadata"]["name"]}) if claims else None
-        theirs, ours = both.place(pod, claim)
-        for what, holds in zip(counts, [True, not theirs[0], len(theirs) > 2, theirs != ours]):
+        theirs, ours = both.place(pod if claims else storage.equip(pod), claim)
+        for what, holds in zip(counts, [True, not theirs[0], len(theirs) > 2, "volumes" in pod["spec"], theirs != ours]):
             counts[what] += holds
         if theirs != ours:
             print(f"seed {seed}: {json.dumps(pod)} {json.dumps(claim)}\n    upstream {theirs}\n    ours     {ours}", flush=True)

@@ -18,6 +18,9 @@ pub const DEFAULT_MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// Where the scheduler wants the volume of a claim that waits for its first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+/// The provisioner that is built in.
+pub const LOCAL: &str = "coxswain.io/local";
 /// Of classes whose volumes are made by hand.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// Where old clients name the class.

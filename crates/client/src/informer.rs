@@ -4,6 +4,8 @@
 //! with the old object at hand; after a lost connection the copy is re-listed and the differences are reported like
 //! any other change, deletions included.
 
+mod reflector;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::{self, Debug};
 use std::panic::AssertUnwindSafe;
@@ -13,11 +15,15 @@ use std::time::Duration;
 
 use daemon::CancellationToken;
 use futures::{FutureExt as _, Stream, StreamExt, stream};
+use k8s_openapi::api::core::v1::Namespace;
+use kube::api::ListParams;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Resource};
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use reflector::{Ask, Reflector};
 
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_MOST: Duration = Duration::from_secs(5);
@@ -41,6 +47,13 @@ where
         let failed = event.is_err();
         Some((event, (events, errors, failed)))
     })
+}
+
+/// The store's, for [`Informer::catch_up`]; if it cannot be had, one that only a new list reaches.
+pub async fn revision(client: &kube::Client) -> u64 {
+    let (namespaces, one) = (Api::<Namespace>::all(client.clone()), ListParams::default().limit(1));
+    let listed = tokio::time::timeout(RETRY_MOST, namespaces.list_metadata(&one)).await;
+    listed.ok().and_then(|list| list.ok()?.metadata.resource_version?.parse().ok()).unwrap_or(u64::MAX)
 }
 
 /// Doubles with every error, with jitter.
@@ -101,12 +114,19 @@ pub struct Informer<K> {
     handlers: Arc<Mutex<Vec<Handler<K>>>>,
     is_listing: Arc<AtomicBool>,
     synced: watch::Receiver<bool>,
+    asks: mpsc::Sender<Ask>,
 }
 
 impl<K> Clone for Informer<K> {
     fn clone(&self) -> Self {
         let (objects, handlers) = (self.objects.clone(), self.handlers.clone());
-        Self { objects, handlers, is_listing: self.is_listing.clone(), synced: self.synced.clone() }
+        Self {
+            objects,
+            handlers,
+            is_listing: self.is_listing.clone(),
+            synced: self.synced.clone(),
+            asks: self.asks.clone(),
+        }
     }
 }
 
@@ -144,15 +164,12 @@ where
         self.objects.read().get(namespace).map(|objects| objects.values().cloned().collect()).unwrap_or_default()
     }
 
-    /// For handlers that come late: they hear of all that is there as added, and then of every change.
-    pub fn follow(&self, late: Vec<Handler<K>>) {
-        let mut handlers = self.handlers.lock();
-        // It has ended, and would never let go of them.
-        if self.synced.has_changed().is_err() {
-            return;
-        }
-        self.list().into_iter().for_each(|object| tell(&late, &Change::Added(object)));
-        handlers.extend(late);
+    /// Waits until the handlers have heard of all changes up to a revision that the store has reached, or the informer is stopped.
+    pub async fn catch_up(&self, revision: u64) {
+        let (waits, done) = oneshot::channel();
+        // In both cases the answer is that it is dropped.
+        drop(self.asks.send((revision, waits)).await);
+        drop(done.await);
     }
 
     pub fn len(&self) -> usize {
@@ -203,15 +220,16 @@ where
 
     /// Runs until the token is cancelled.
     pub fn start(self, token: CancellationToken) -> Informer<K> {
-        let (sender, synced) = watch::channel(false);
+        let ((sender, synced), (asks, asked)) = (watch::channel(false), mpsc::channel(1));
         let handlers = Arc::new(Mutex::new(self.handlers));
         let informer =
-            Informer { objects: Arc::default(), handlers: handlers.clone(), is_listing: Arc::default(), synced };
+            Informer { objects: Arc::default(), handlers: handlers.clone(), is_listing: Arc::default(), synced, asks };
         let state =
             State { objects: informer.objects.clone(), handlers: handlers.clone(), trim: self.trim, fresh: None };
         let (api, config, is_listing) = (self.api, self.config, informer.is_listing.clone());
+        let reflector = Reflector { api, config, state, is_listing, version: None, errors: 0 };
         tokio::spawn(async move {
-            let following = AssertUnwindSafe(run(api, config, state, &sender, &is_listing)).catch_unwind();
+            let following = AssertUnwindSafe(reflector.run(&sender, asked)).catch_unwind();
             if let Some(Err(_)) = token.run_until_cancelled(following).await {
                 tracing::error!("an informer has panicked; the daemon would go on deaf");
                 std::process::exit(1);
@@ -232,32 +250,8 @@ struct State<K> {
     fresh: Option<HashSet<Key>>,
 }
 
-async fn run<K>(
-    api: Api<K>,
-    config: watcher::Config,
-    mut state: State<K>,
-    synced: &watch::Sender<bool>,
-    is_listing: &AtomicBool,
-) where
-    K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
-{
-    let mut events = events(api, config).boxed();
-    while let Some(event) = events.next().await {
-        match event {
-            Ok(event) => {
-                if state.step(event) {
-                    synced.send_replace(true);
-                }
-                is_listing.store(state.fresh.is_some(), Ordering::SeqCst);
-            }
-            Err(error) => tracing::debug!(%error, kind = std::any::type_name::<K>(), "watch interrupted"),
-        }
-    }
-}
-
 impl<K: Resource> State<K> {
-    /// Applies one event; true when a list has been completed.
-    fn step(&mut self, event: Event<K>) -> bool {
+    fn step(&mut self, event: Event<K>) {
         match event {
             Event::Init => self.fresh = Some(HashSet::new()),
             Event::InitApply(object) => {
@@ -273,10 +267,8 @@ impl<K: Resource> State<K> {
                 for key in self.keys().into_iter().filter(|key| !fresh.contains(key)) {
                     self.remove(&key, None);
                 }
-                return true;
             }
         }
-        false
     }
 
     fn keys(&self) -> Vec<Key> {
@@ -338,8 +330,7 @@ mod tests {
         object
     }
 
-    /// The handler comes after the events that are `missed`.
-    fn check(missed: Vec<Event<ConfigMap>>, events: Vec<Event<ConfigMap>>, expected: &[&str]) {
+    fn check(events: Vec<Event<ConfigMap>>, expected: &[&str]) {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let log = seen.clone();
         let handler: Handler<ConfigMap> = Box::new(move |change| {
@@ -350,13 +341,8 @@ mod tests {
             };
             log.lock().push(format!("{word}{}", Key::of(change.object().as_ref())));
         });
-        let mut state = State { objects: Arc::default(), handlers: Arc::default(), trim: None, fresh: None };
-        for event in missed {
-            state.step(event);
-        }
-        let (objects, handlers, (_runs, synced)) =
-            (state.objects.clone(), state.handlers.clone(), watch::channel(true));
-        Informer { objects, handlers, is_listing: Arc::default(), synced }.follow(vec![handler]);
+        let mut state =
+            State { objects: Arc::default(), handlers: Arc::new(Mutex::new(vec![handler])), trim: None, fresh: None };
         for event in events {
             state.step(event);
         }
@@ -395,7 +381,6 @@ mod tests {
     #[test]
     fn a_relist_reports_only_differences() {
         check(
-            Vec::new(),
             vec![
                 Event::Init,
                 Event::InitApply(object("a", "1")),
@@ -410,13 +395,6 @@ mod tests {
             ],
             &["+ns/a", "+ns/b", "~ns/a", "+ns/c", "-ns/b", "-ns/c"],
         );
-    }
-
-    #[test]
-    fn who_comes_late_hears_of_what_is_there() {
-        let missed =
-            vec![Event::Apply(object("a", "1")), Event::Apply(object("b", "2")), Event::Delete(object("b", "3"))];
-        check(missed, vec![Event::Apply(object("a", "4"))], &["+ns/a", "~ns/a"]);
     }
 
     #[test]

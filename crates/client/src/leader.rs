@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use futures::{FutureExt, StreamExt, TryFutureExt};
+use futures::{StreamExt, TryFutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -29,9 +29,6 @@ pub const RETRY_PERIOD: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(16);
 /// Prompt renewals in a row, after which a lease is as short as it was configured.
 const CALM: u32 = 120;
-
-/// The number of a term, a blank, and what its leader has left for the next.
-const NOTE: &str = "coxswain.io/hand-over";
 
 #[derive(Clone, Debug)]
 pub struct Election {
@@ -78,8 +75,6 @@ struct Observed {
     since: Option<Instant>,
     /// How long it is held from then on, unless it is renewed.
     duration: Duration,
-    /// What the last leader has left.
-    note: Option<String>,
     /// When our last write was sent. Others count from when it took effect, which may be long before its answer.
     sent: Option<Instant>,
 }
@@ -104,16 +99,6 @@ fn holder(lease: &Lease) -> &str {
     lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
 }
 
-fn term(lease: &Lease) -> i32 {
-    lease.spec.as_ref().and_then(|spec| spec.lease_transitions).unwrap_or_default()
-}
-
-/// Only of who has led last, and has given the lease back.
-fn note(lease: &Lease) -> Option<String> {
-    let (of, text) = lease.metadata.annotations.as_ref()?.get(NOTE)?.split_once(' ')?;
-    (holder(lease).is_empty() && of.parse() == Ok(term(lease))).then(|| text.to_owned())
-}
-
 /// Waits to become the leader, runs `work` with a token that is cancelled when leadership is lost, and gives the
 /// lease back on the way out so that the next leader need not wait. Returns when `token` is cancelled or leadership
 /// is lost; true means lost.
@@ -121,20 +106,6 @@ pub async fn run<F, Fut>(client: kube::Client, election: Election, token: Cancel
 where
     F: FnOnce(CancellationToken) -> Fut,
     Fut: Future<Output = ()> + Send,
-{
-    run_handing_over(client, election, token, |leading, _| work(leading).map(|()| None)).await
-}
-
-/// The same; `work` is given what that of the last leader has returned, if that one has left in order.
-pub async fn run_handing_over<F, Fut>(
-    client: kube::Client,
-    election: Election,
-    token: CancellationToken,
-    work: F,
-) -> bool
-where
-    F: FnOnce(CancellationToken, Option<String>) -> Fut,
-    Fut: Future<Output = Option<String>> + Send,
 {
     let api: Api<Lease> = Api::namespaced(client.clone(), &election.namespace);
     metrics::lead(&election.name, false);
@@ -150,15 +121,15 @@ where
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     announce(&client, &election, true);
     let leading = token.child_token();
-    let mut work = std::pin::pin!(work(leading.clone(), observed.note.take()));
+    let mut work = std::pin::pin!(work(leading.clone()));
     // Who is told to stop goes on renewing until its work has ended.
-    let done = tokio::select! {
-        () = hold(&api, &election, &mut observed) => None,
-        note = &mut work => Some(note),
+    let is_done = tokio::select! {
+        () = hold(&api, &election, &mut observed) => false,
+        () = &mut work => true,
     };
     leading.cancel();
-    if let Some(note) = done {
-        release(&api, &election, note).await;
+    if is_done {
+        release(&api, &election).await;
         return false;
     }
     announce(&client, &election, false);
@@ -254,10 +225,8 @@ async fn attempt(api: &Api<Lease>, election: &Election, observed: &mut Observed)
             return Ok(false);
         }
     }
-    (observed.note, observed.sent) = (note(&lease), Some(Instant::now()));
+    observed.sent = Some(Instant::now());
     lease.spec = Some(claim(election, lease.spec.as_ref(), Timestamp::now()));
-    // It would be written again with every renewal.
-    lease.metadata.annotations.as_mut().and_then(|all| all.remove(NOTE));
     api.replace(&election.name, &PostParams::default(), &lease).await.map(|_| true)
 }
 
@@ -273,7 +242,7 @@ fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseS
     spec
 }
 
-async fn release(api: &Api<Lease>, election: &Election, note: Option<String>) {
+async fn release(api: &Api<Lease>, election: &Election) {
     let give_back = async {
         let mut lease = api.get(&election.name).await?;
         let spec = lease.spec.get_or_insert_default();
@@ -281,8 +250,6 @@ async fn release(api: &Api<Lease>, election: &Election, note: Option<String>) {
             spec.holder_identity = Some(String::new());
             spec.lease_duration_seconds = Some(1);
             spec.renew_time = Some(MicroTime(Timestamp::now()));
-            let note = note.map(|text| (NOTE.to_owned(), format!("{} {text}", term(&lease))));
-            lease.metadata.annotations.get_or_insert_default().extend(note);
             api.replace(&election.name, &PostParams::default(), &lease).await?;
         }
         Ok::<(), kube::Error>(())
@@ -360,21 +327,6 @@ mod tests {
         let never_ends = |_| std::future::pending();
         assert!(run(client, Election::new("x", "me".into()), CancellationToken::new(), never_ends).await);
         assert!(began.elapsed() >= RENEW_DEADLINE && began.elapsed() <= LEASE_DURATION);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_note_is_for_the_next_leader_alone() {
-        let (client, _) = server(|_| false);
-        for (found, left) in [(None, Some("a b")), (Some("a b"), None), (None, None)] {
-            let work = |_, note: Option<String>| async move {
-                assert_eq!(note.as_deref(), found);
-                left.map(str::to_owned)
-            };
-            run_handing_over(client.clone(), Election::new("x", "me".into()), CancellationToken::new(), work).await;
-        }
-        // Upstream's daemons leave it where it is.
-        let left = json!({"metadata": {"annotations": {NOTE: "1 a"}}, "spec": {"leaseTransitions": 2}});
-        assert_eq!(note(&serde_json::from_value(left).expect("a lease")), None);
     }
 
     /// Here: on a slow machine a controller manager lost its lease some seconds after each time that it had taken it.

@@ -2,6 +2,7 @@
 //! is done, and one added meanwhile is handed out once more afterwards; failures come back later and later.
 //! Keys may be in lanes, which take turns: a namespace with ten thousand changes does not hold up one with a single change.
 
+mod backlog;
 mod lanes;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use backlog::Backlog;
 use lanes::Lanes;
 
 /// Upstream's per-item back-off: 5 ms doubling to 1000 s; capped lower here, since a retry is cheap and a stall is not.
@@ -45,6 +47,9 @@ struct Turn {
 
 struct Inner<T> {
     ready: Lanes<T>,
+    backlog: Backlog<T>,
+    is_held: bool,
+    is_backlogs_turn: bool,
     waiting: HashSet<T>,
     active: HashMap<T, Turn>,
     delayed: BTreeMap<(Instant, u64), T>,
@@ -86,6 +91,9 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     pub fn in_lanes(lane: fn(&T) -> &str) -> Self {
         let inner = Inner {
             ready: Lanes::new(lane),
+            backlog: Backlog::new(lane),
+            is_held: false,
+            is_backlogs_turn: false,
             waiting: HashSet::new(),
             active: HashMap::new(),
             delayed: BTreeMap::new(),
@@ -94,6 +102,19 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             serial: 0,
         };
         Self { inner: Arc::new(Mutex::new(inner)), wake: Arc::new(Notify::new()) }
+    }
+
+    /// What is added until it is [run](Self::run) is a backlog, which takes turns with what comes afterwards.
+    #[must_use]
+    pub fn held(self) -> Self {
+        self.inner.lock().is_held = true;
+        self
+    }
+
+    /// `None` unless it is held.
+    pub fn held_keys(&self) -> Option<usize> {
+        let inner = self.inner.lock();
+        inner.is_held.then(|| inner.backlog.len())
     }
 
     pub fn add(&self, key: T) {
@@ -112,7 +133,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
 
     /// Keys that are ready to be worked on.
     pub fn depth(&self) -> usize {
-        self.inner.lock().ready.len()
+        self.inner.lock().depth()
     }
 
     /// How long a key that is being worked on was ready before.
@@ -138,7 +159,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
                 let mut inner = self.inner.lock();
                 inner.promote(Instant::now());
                 if let Some(key) = inner.take() {
-                    if inner.ready.len() > 0 {
+                    if inner.depth() > 0 {
                         self.wake.notify_one();
                     }
                     return key;
@@ -182,15 +203,18 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         F: Fn(T) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Outcome> + Send,
     {
+        self.inner.lock().release();
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..workers {
             let (queue, token, work) = (self.clone(), token.clone(), work.clone());
             tasks.spawn(async move {
                 loop {
-                    let key = tokio::select! { () = token.cancelled() => return, key = queue.next() => key };
+                    let key = tokio::select! { biased; () = token.cancelled() => return, key = queue.next() => key };
                     // A few objects that meet a bug would else take all workers, and nobody would notice.
                     let outcome = AssertUnwindSafe(work(key.clone())).catch_unwind().await;
                     queue.finish(key, outcome.unwrap_or(Outcome::Retry));
+                    // Keys that need nothing done never wait, and would keep the thread from watches and answers.
+                    tokio::task::yield_now().await;
                 }
             });
         }
@@ -198,14 +222,31 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     }
 }
 
-/// With a tenth of jitter, so that failures together are not retried together.
 fn backoff(failures: u32) -> Duration {
-    let base = RETRY_FIRST.saturating_mul(1 << failures.min(20)).min(RETRY_MOST);
+    jittered(RETRY_FIRST.saturating_mul(1 << failures.min(20)).min(RETRY_MOST))
+}
+
+/// Up to a tenth longer, so that failures together are not retried together.
+pub fn jittered(base: Duration) -> Duration {
     base + base.mul_f64(rand::random::<f64>() * 0.1)
 }
 
 impl<T: Clone + Eq + Hash> Inner<T> {
+    fn depth(&self) -> usize {
+        if self.is_held { 0 } else { self.ready.len() + self.backlog.len() }
+    }
+
+    fn release(&mut self) {
+        if std::mem::take(&mut self.is_held) {
+            self.backlog.close();
+        }
+    }
+
     fn add(&mut self, key: T) {
+        if self.is_held {
+            return self.backlog.add(key);
+        }
+        self.backlog.remove(&key);
         if let Some(at) = self.due.remove(&key) {
             self.delayed.remove(&at);
         }
@@ -215,6 +256,9 @@ impl<T: Clone + Eq + Hash> Inner<T> {
     }
 
     fn add_at(&mut self, key: T, at: Instant) {
+        if self.is_held {
+            return self.backlog.add(key);
+        }
         if self.waiting.contains(&key) {
             return;
         }
@@ -239,7 +283,9 @@ impl<T: Clone + Eq + Hash> Inner<T> {
     }
 
     fn take(&mut self) -> Option<T> {
-        let (key, since) = self.ready.pop()?;
+        self.is_backlogs_turn = !self.is_backlogs_turn || self.ready.len() == 0;
+        let old = if self.is_backlogs_turn { self.backlog.pop() } else { None };
+        let (key, since) = old.or_else(|| self.ready.pop())?;
         self.waiting.remove(&key);
         let begun = Instant::now();
         self.active.insert(key.clone(), Turn { begun, waited: begun - since });
@@ -338,5 +384,16 @@ mod tests {
         };
         queue.run(1, &token, work).await;
         assert!(token.is_cancelled());
+    }
+
+    #[test]
+    fn a_backlog_is_served_from_its_end_and_holds_up_no_news() {
+        let queue = Queue::new().held();
+        [1, 2, 3, 4, 5, 1].into_iter().for_each(|key| queue.add(key));
+        assert_eq!((queue.depth(), queue.held_keys()), (0, Some(5)));
+        queue.inner.lock().release();
+        [6, 2].into_iter().for_each(|key| queue.add(key));
+        assert_eq!(queue.depth(), 6);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().take())), [1, 6, 5, 2, 4, 3]);
     }
 }

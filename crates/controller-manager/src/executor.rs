@@ -20,6 +20,7 @@ use client::{Key, Recorder, recorder};
 use controllers::metrics::Sample;
 use controllers::plan::{Event, EventType, Guard, Op, Plan, Target, Verb};
 use controllers::{Failure, Kind};
+use daemon::CancellationToken;
 use futures::stream::{self, StreamExt};
 use k8s_openapi::api::authorization::v1::{SubjectAccessReview, SubjectAccessReviewSpec};
 use serde_json::{Value, json};
@@ -31,6 +32,8 @@ use crate::request;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests of one plan under way at a time.
 const PARALLEL: usize = 16;
+/// Tried for one object, as the API server would.
+const NAMES: usize = 8;
 const FIRST_BATCH: usize = 1;
 /// How long to ask again whether a create went through; an API server that starts anew is back by then.
 const UNSURE: Duration = Duration::from_secs(60);
@@ -59,6 +62,8 @@ pub enum Error {
     OwnerGone { what: String },
     #[error("{what} is there after all")]
     OwnerBack { what: String },
+    #[error("it is left to the next leader")]
+    Resigned,
 }
 
 impl Error {
@@ -90,7 +95,8 @@ impl Error {
 
     /// In a namespace that is going away nothing can be created any more; trying again is pointless.
     pub fn is_pointless(&self) -> bool {
-        matches!(self, Self::Refused { message, .. } if message.contains("because it is being terminated"))
+        matches!(self, Self::Resigned)
+            || matches!(self, Self::Refused { message, .. } if message.contains("because it is being terminated"))
     }
 }
 
@@ -126,11 +132,18 @@ pub struct Executor {
     lister: Client,
     recorder: Recorder,
     rate: Option<Arc<Rate>>,
+    term: CancellationToken,
 }
 
 impl Executor {
     pub fn new(client: Client, lister: Client, recorder: Recorder) -> Self {
-        Self { client, lister, recorder, rate: None }
+        Self { client, lister, recorder, rate: None, term: CancellationToken::new() }
+    }
+
+    /// No write begins after that, however much is left of a plan.
+    #[must_use]
+    pub fn until(self, term: CancellationToken) -> Self {
+        Self { term, ..self }
     }
 
     #[must_use]
@@ -219,6 +232,12 @@ impl Executor {
     }
 
     async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
+        if let Some(rate) = &self.rate {
+            self.term.run_until_cancelled(rate.turn()).await;
+        }
+        if self.term.is_cancelled() {
+            return Err(Error::Resigned);
+        }
         let result = if op.is_create() { self.create(op).await } else { self.send(op).await };
         match &result {
             Ok(written) => {
@@ -235,10 +254,12 @@ impl Executor {
 
     /// If somebody else has the name that was chosen for an object, it gets another.
     async fn create(&self, op: &Op) -> Result<Option<Written>, Error> {
+        let mut tried = 0;
         loop {
+            tried += 1;
             let generated = named(op);
             match self.create_once(generated.as_ref().unwrap_or(op)).await {
-                Err(Error::Conflict { exists: true, .. }) if generated.is_some() => {}
+                Err(Error::Conflict { exists: true, .. }) if generated.is_some() && tried < NAMES => {}
                 Err(Error::Conflict { exists: true, .. }) if op.exists_is_ok => return Ok(None),
                 outcome => return outcome,
             }
@@ -264,7 +285,7 @@ impl Executor {
             if !is_unknown || (attempt >= LEAST_ATTEMPTS && started.elapsed() > UNSURE) {
                 return outcome;
             }
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep(client::queue::jittered(wait)).await;
             wait = (wait * 2).min(ASK_AGAIN_MOST);
         }
     }
@@ -288,9 +309,6 @@ impl Executor {
             create: op.is_create(),
             delete: op.is_delete(),
         })?;
-        if let Some(rate) = &self.rate {
-            rate.turn().await;
-        }
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request::<Value>(request)).await;
         match answer {
             Err(_) => Err(Error::Timeout { what }),
@@ -529,5 +547,18 @@ mod tests {
         let ops = vec![Op { target: target("a"), ..Op::create(&Pod::default()) }, patch("a"), patch("b")];
         assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_aside()).await.error.is_some());
         assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_plan_ends_with_the_term() {
+        let ((executor, log), term) = (executor(usize::MAX, 403), CancellationToken::new());
+        let (executor, plan) = (executor.with_rate(Some(Rate::new(1.0, 1))).until(term.clone()), creates(100));
+        let resign = async {
+            tokio::time::sleep(Duration::from_millis(2_500)).await;
+            term.cancel();
+        };
+        let (done, ()) = tokio::join!(executor.execute(&plan), resign);
+        assert!(matches!(done.error, Some(Error::Resigned)));
+        assert_eq!(log.lock().len(), 3);
     }
 }

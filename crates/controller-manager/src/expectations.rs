@@ -62,11 +62,6 @@ impl Expectations {
         Some(self.pending.lock().get(key)?.1.first()?.kind.clone())
     }
 
-    /// Of all keys.
-    pub fn are_met(&self, visible: impl Fn(&Written) -> bool) -> bool {
-        self.pending.lock().values().flat_map(|(_, writes)| writes).all(visible)
-    }
-
     /// Whether everything written for `key` is visible; forgets what is.
     pub fn satisfied(&self, key: &Key, visible: impl Fn(&Written) -> bool) -> bool {
         let mut pending = self.pending.lock();

@@ -56,10 +56,6 @@ impl Collector {
         })
     }
 
-    pub fn work(&self) -> &Work {
-        &self.work
-    }
-
     /// Watches kinds that are new in discovery, and no longer those that are gone from it.
     pub fn follow(self: &Arc<Self>, discovered: Discovered, token: &CancellationToken) {
         let collectable: Vec<_> = discovered
@@ -85,7 +81,7 @@ impl Collector {
     }
 
     /// Waits until every kind watched now has been listed, but not for ever: one may be broken.
-    pub async fn synced(&self) {
+    pub async fn synced(self: Arc<Self>) {
         let receivers = self.watched.lock().clone();
         let deadline = tokio::time::Instant::now() + PATIENCE;
         for (kind, mut receiver) in receivers {

@@ -1,9 +1,8 @@
 //! One informer per kind, shared by all controllers.
 //!
-//! A standby fills the caches only; the handlers hear of what is in them when it takes over. A kind the API server does not serve has an empty cache and
+//! A kind the API server does not serve has an empty cache and
 //! never an event; its feed is started once discovery shows it.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,6 +15,7 @@ use client::{Change, Informer, Key};
 use controllers::Kind;
 use controllers::meta::Meta;
 use daemon::CancellationToken;
+use futures::future::{FutureExt as _, join_all};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -75,7 +75,7 @@ pub struct Cache<K> {
 struct Inner<K> {
     informer: OnceLock<Informer<K>>,
     /// The highest resourceVersion any event carried.
-    newest: Arc<AtomicU64>,
+    newest: AtomicU64,
     /// The only name that its objects have.
     name: Option<&'static str>,
 }
@@ -88,7 +88,7 @@ impl<K> Clone for Cache<K> {
 
 impl<K: Object> Cache<K> {
     fn new(name: Option<&'static str>) -> Self {
-        Self { inner: Arc::new(Inner { informer: OnceLock::new(), newest: Arc::default(), name }) }
+        Self { inner: Arc::new(Inner { informer: OnceLock::new(), newest: AtomicU64::new(0), name }) }
     }
 
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
@@ -107,12 +107,10 @@ impl<K: Object> Cache<K> {
         self.inner.informer.get().is_some()
     }
 
-    /// Up to which it has all changes; `None` in the middle of a list.
-    fn version(&self) -> Option<u64> {
-        self.inner
-            .informer
-            .get()
-            .map_or(Some(0), |informer| informer.settled(|| self.inner.newest.load(Ordering::Acquire)))
+    async fn catch_up(&self, revision: u64) {
+        if let Some(informer) = self.inner.informer.get() {
+            informer.catch_up(revision).await;
+        }
     }
 }
 
@@ -155,42 +153,29 @@ impl<K: Object> Feed<K> {
 /// A feed whose kind is forgotten, so that all can be started alike.
 trait Startable: Send + Sync {
     fn kind(&self) -> Kind;
-    /// Fills the cache, unless that is being done.
-    fn watch(&self, client: &Client, token: &CancellationToken) -> Started;
-    /// Of a feed that is watched.
-    fn tell_handlers(self: Box<Self>);
+    fn start(self: Box<Self>, client: &Client, token: &CancellationToken);
 }
-
-/// Resolves when the first list has arrived.
-pub type Started = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl<K: Object> Startable for Feed<K> {
     fn kind(&self) -> Kind {
         Kind::of::<K>()
     }
 
-    fn watch(&self, client: &Client, token: &CancellationToken) -> Started {
-        let informer = self.cache.inner.informer.get_or_init(|| {
-            let builder = Informer::builder((self.api)(client), self.config.clone()).trim(|object: &mut K| {
-                <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields = None;
-            });
-            let newest = self.cache.inner.newest.clone();
-            let note = move |change: &Change<K>| {
-                newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
-            };
-            builder.on_change(note).start(token.clone())
+    fn start(self: Box<Self>, client: &Client, token: &CancellationToken) {
+        let Self { cache, handlers, api, config } = *self;
+        let builder = Informer::builder(api(client), config).trim(|object: &mut K| {
+            <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields = None;
         });
-        let informer = informer.clone();
-        Box::pin(async move { informer.synced().await })
-    }
-
-    fn tell_handlers(self: Box<Self>) {
-        self.cache.inner.informer.get().expect("it is watched").follow(self.handlers);
+        let told = cache.clone();
+        let tell = move |change: &Change<K>| {
+            // Handlers read the cache, which gets its informer a moment after that has started.
+            told.inner.informer.wait();
+            told.inner.newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
+            handlers.iter().for_each(|handler| handler(change));
+        };
+        cache.inner.informer.get_or_init(|| builder.on_change(tell).start(token.clone()));
     }
 }
-
-/// How far each cache has come, by its name.
-pub type Versions = BTreeMap<String, Option<u64>>;
 
 macro_rules! informers {
     ($($field:ident: $kind:ty = $feed:expr,)*) => {
@@ -222,8 +207,9 @@ macro_rules! informers {
         }
 
         impl Caches {
-            pub fn versions(&self) -> Versions {
-                [$((stringify!($field).to_owned(), self.$field.version()),)*].into()
+            /// Waits until all are listed, and have every change up to that revision of the store.
+            pub async fn catch_up(&self, revision: u64) {
+                join_all([$(self.$field.catch_up(revision).boxed(),)*]).await;
             }
 
             /// Whether plans would see a write. So they do where there is no cache.
@@ -302,20 +288,9 @@ pub struct Pending {
 
 impl Pending {
     /// Fills the caches of the kinds that are served.
-    pub fn watch_served(
-        &self,
-        served: impl Fn(&Kind) -> bool,
-        client: &Client,
-        token: &CancellationToken,
-    ) -> Vec<Started> {
-        self.feeds.iter().filter(|feed| served(&feed.kind())).map(|feed| feed.watch(client, token)).collect()
-    }
-
-    /// The same, and their handlers hear of it.
     pub fn start_served(&mut self, served: impl Fn(&Kind) -> bool, client: &Client, token: &CancellationToken) {
         for feed in self.feeds.extract_if(.., |feed| served(&feed.kind())) {
-            drop(feed.watch(client, token));
-            feed.tell_handlers();
+            feed.start(client, token);
         }
     }
 

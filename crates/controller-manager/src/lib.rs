@@ -13,9 +13,9 @@ mod expectations;
 pub mod flags;
 mod garbage;
 mod gauges;
-mod hand_over;
 mod index;
 mod informers;
+mod kinds;
 pub mod manager;
 mod namespace;
 mod request;
@@ -54,8 +54,11 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     }
     let election = election(&flags);
     while let Some(Some(standby)) = token.run_until_cancelled(manager.stand_by(&token)).await {
-        let work = |leading, note| manager.take_over(standby, note, leading);
-        leader::run_handing_over(client.clone(), election.clone(), token.clone(), work).await;
+        leader::run(client.clone(), election.clone(), standby.term(), |leading| standby.take_over(leading)).await;
+        if token.is_cancelled() {
+            // To free every object of a large cluster takes longer than all else in a stop.
+            std::mem::forget(standby);
+        }
     }
     Ok(())
 }

@@ -1,39 +1,40 @@
 //! Builds the controllers, starts the informers, and runs everything until leadership ends.
+//!
+//! A standby does all that a leader does but take keys from its queues (docs/decisions/0214).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Recorder;
+use client::informer::revision;
 use client::kube::Client;
+use client::queue::Outcome;
+use client::{Key, Recorder};
 use controllers::autoscaler::replicas::WarmUp;
-use controllers::metrics::DISCOVERY_ERRORS;
 use daemon::CancellationToken;
 use daemon::health::Health;
+use futures::future::{BoxFuture, FutureExt as _};
 use jiff::Timestamp;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::autoscaler::{self, Autoscalers};
 use crate::controllers::{AUTOSCALER, Built, GARBAGE_COLLECTOR, NAMESPACE, Row, Setup, TABLE};
 use crate::counted::Counted;
-use crate::discovery::{Discovered, discover};
 use crate::executor::Executor;
 use crate::expectations::Expectations;
 use crate::flags::Flags;
 use crate::garbage::Collector;
 use crate::gauges::Gauges;
-use crate::hand_over;
 use crate::index::Indexes;
-use crate::informers::{Caches, Informers, Pending, Started};
+use crate::informers::{Caches, Informers};
+use crate::kinds::Kinds;
 use crate::namespace::{self, Namespaces};
 use crate::samples::Samples;
 use crate::work::{Clock, Metrics, Runner, Work};
 
-/// Discovery is asked again after this, doubling while nothing changes; a new CustomResourceDefinition asks at once.
-const FIRST_RECHECK: Duration = Duration::from_secs(10);
-const SHORTEST_RECHECK: Duration = Duration::from_secs(1);
-const LONGEST_RECHECK: Duration = Duration::from_secs(300);
+/// The keys of objects that are gone stay in a standby's queues. It begins anew when it has this many more than twice its first.
+const SPARE_KEYS: usize = 100_000;
+const COUNT_KEYS: Duration = Duration::from_secs(60);
 
 /// The client of a service account, by its name.
 type Accounts = Box<dyn Fn(&str) -> Client + Send + Sync>;
@@ -49,32 +50,18 @@ pub struct Manager {
     accounts: Option<Accounts>,
 }
 
-/// Controllers that are ready to begin, and caches of which they have not heard yet.
-pub struct Standby {
-    watches: Watches,
-    listed: Vec<Started>,
-    pending: Pending,
-    discovered: Discovered,
-    rediscover: Arc<Notify>,
-    counted: Arc<Counted>,
-    built: Vec<(&'static Row, Built)>,
-    namespaces: Option<(Work, Arc<Namespaces>)>,
-    autoscalers: Option<(Work, Arc<Autoscalers>)>,
-}
-
-/// The caches are kept current until this is dropped.
-struct Watches {
+/// Controllers that are ready to begin. Their caches are kept current until this is dropped.
+pub struct Standby<'a> {
+    manager: &'a Manager,
     caches: Caches,
-    /// A revision of the store.
-    begun_after: u64,
-    token: CancellationToken,
+    crews: Vec<Crew>,
+    /// Ends the work, or the wait for it.
+    term: CancellationToken,
+    watching: CancellationToken,
 }
 
-impl Drop for Watches {
-    fn drop(&mut self) {
-        self.token.cancel();
-    }
-}
+/// Starts the workers of a controller.
+type Crew = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// All controllers by name and alias.
 pub fn names() -> Vec<(&'static str, &'static str)> {
@@ -101,253 +88,197 @@ impl Manager {
         Self { clock, ..self }
     }
 
-    fn executor(&self, component: &str, account: &str) -> Executor {
-        let accounts = self.accounts.as_ref().filter(|_| !account.is_empty());
-        let client = accounts.map_or_else(|| self.client.clone(), |accounts| accounts(account));
-        Executor::new(client.clone(), self.client.clone(), Recorder::new(client, component, None))
-            .with_rate(self.flags.writes.rate())
-    }
-
-    /// Works until the token is cancelled; what is under way is completed.
+    /// Works until the token is cancelled, with no leader before it; requests that are under way are completed.
     pub async fn run(&self, token: CancellationToken) {
         if let Some(standby) = self.stand_by(&token).await {
-            self.work(standby, token).await;
+            standby.work(0).await;
         }
     }
 
     /// Begins to fill the caches. `None` if the token is cancelled first.
-    pub async fn stand_by(&self, token: &CancellationToken) -> Option<Standby> {
-        let (mut informers, watching) = (Informers::default(), CancellationToken::new());
-        let indexes = Indexes::follow(&mut informers);
-        let caches = informers.caches();
-        let rediscover = Arc::new(Notify::new());
-        let counted = Arc::new(Counted::new(self.client.clone(), rediscover.clone(), watching.clone()));
-        let built = self.build(&mut informers, &caches, &indexes, &counted);
-        let namespaces = self.build_namespaces(&mut informers, &caches);
-        let autoscalers = self.build_autoscalers(&mut informers, &caches);
-        let pending = informers.into_pending();
-        let discovered = self.first_discovery(&pending.groups(), token).await?;
-        let begun_after = hand_over::revision(&self.client).await;
-        let listed = pending.watch_served(|kind| discovered.serves(kind), &self.client, &watching);
-        let watches = Watches { caches, begun_after, token: watching };
-        Some(Standby { watches, listed, pending, discovered, rediscover, counted, built, namespaces, autoscalers })
-    }
-
-    /// As [`Manager::run`], after a leader who has left that note; returns the one for the next.
-    pub async fn take_over(&self, standby: Standby, note: Option<String>, token: CancellationToken) -> Option<String> {
-        if hand_over::is_caught_up(&standby.watches.caches, standby.watches.begun_after, note.as_deref()).await {
-            tracing::info!("taking over with the caches that are there");
-            return self.work(standby, token).await;
-        }
-        drop(standby);
-        self.work(self.stand_by(&token).await?, token).await
-    }
-
-    async fn work(&self, standby: Standby, token: CancellationToken) -> Option<String> {
-        let Standby { watches, listed, mut pending, discovered, rediscover, counted, built, namespaces, autoscalers } =
-            standby;
-        let (ours, client, watching) = (pending.groups(), self.client.clone(), watches.token.clone());
-        // In a large cluster this takes long, and the Lease is renewed meanwhile.
-        let told = tokio::spawn(async move {
-            let mut tell = || pending.start_served(|kind| discovered.serves(kind), &client, &watching);
-            match Handle::current().runtime_flavor() {
-                RuntimeFlavor::MultiThread => tokio::task::block_in_place(tell),
-                _ => tell(),
-            }
-            (pending, discovered)
-        });
-        let (pending, discovered) = told.await.expect("handlers do not panic");
-        tracing::info!(informers = listed.len(), not_served = ?pending.kinds(), "informers started");
-        token.run_until_cancelled(futures::future::join_all(listed)).await?;
-        let _shown = self.gauges.show(&watches.caches);
-        counted.follow(&discovered);
-        let mut tasks = JoinSet::new();
-        let runners = self.spawn_all(built, &watches.caches, &token, &mut tasks);
-        let emptied = namespaces.as_ref().map(|(work, _)| namespace::waking(&watches.caches, work, self.clock));
-        if let Some((work, namespaces)) = namespaces {
-            let (workers, token) = (self.flags.concurrent_namespace_syncs, token.clone());
-            tasks.spawn(async move { work.run(workers, &token, move |key| namespaces.clone().sync(key)).await });
-        }
-        if let Some((work, autoscalers)) = autoscalers {
-            let (workers, token) = (self.flags.concurrent_horizontal_pod_autoscaler_syncs, token.clone());
-            tasks.spawn(async move { work.run(workers, &token, move |key| autoscalers.clone().sync(key)).await });
-        }
-        tracing::info!("controllers running");
-        let discovering = async {
-            // Kinds may have come while this one stood by, and the collector must know of all dependents.
-            let Some(discovered) = self.first_discovery(&ours, &token).await else { return };
-            counted.follow(&discovered);
-            let collector = self.build_collector(&rediscover, emptied);
-            if let Some(collector) = collector.clone() {
-                collector.follow(discovered.clone(), &token);
-                tasks.spawn(collect(collector, self.flags.concurrent_gc_syncs, token.clone()));
-            }
-            recheck(self, (pending, discovered), counted, collector, rediscover, watches.token.clone()).await;
-        };
-        token.run_until_cancelled(discovering).await;
-        while tasks.join_next().await.is_some() {}
-        hand_over::note(&runners, &watches.caches).await
-    }
-
-    fn build(
-        &self,
-        informers: &mut Informers,
-        caches: &Caches,
-        indexes: &Indexes,
-        counted: &Arc<Counted>,
-    ) -> Vec<(&'static Row, Built)> {
-        let mut setup = Setup {
-            informers,
-            caches: caches.clone(),
-            indexes: indexes.clone(),
-            flags: &self.flags,
-            metrics: &self.metrics,
-            samples: &self.samples,
-            counted,
-        };
-        let enabled = TABLE.iter().filter(|row| self.flags.enables(row.name, row.alias));
-        enabled.map(|row| (row, (row.build)(&mut setup))).collect()
-    }
-
-    fn build_namespaces(&self, informers: &mut Informers, caches: &Caches) -> Option<(Work, Arc<Namespaces>)> {
-        self.flags.enables(NAMESPACE.0, NAMESPACE.1).then(|| {
-            let work = Work::new("namespace", &self.metrics);
-            namespace::watch(informers, caches, &work, self.clock);
-            let executor = self.executor(NAMESPACE.0, NAMESPACE.0);
-            (
-                work,
-                Arc::new(Namespaces { executor, caches: caches.clone(), clock: self.clock, is_told: self.collects() }),
-            )
-        })
-    }
-
-    fn build_autoscalers(&self, informers: &mut Informers, caches: &Caches) -> Option<(Work, Arc<Autoscalers>)> {
-        self.flags.enables(AUTOSCALER.0, AUTOSCALER.1).then(|| {
-            let work = Work::new("horizontalpodautoscaler", &self.metrics);
-            autoscaler::watch(informers, &work);
-            let autoscalers = Autoscalers {
-                executor: self.executor("horizontal-pod-autoscaler", "horizontal-pod-autoscaler"),
-                caches: caches.clone(),
-                period: self.flags.horizontal_pod_autoscaler_sync_period,
-                tolerance: self.flags.horizontal_pod_autoscaler_tolerance,
-                warm_up: WarmUp {
-                    period: self.flags.horizontal_pod_autoscaler_cpu_initialization_period,
-                    readiness_delay: self.flags.horizontal_pod_autoscaler_initial_readiness_delay,
-                },
-                down_window: self.flags.horizontal_pod_autoscaler_downscale_stabilization,
-                samples: self.samples.clone(),
-                clock: self.clock,
-                known: Default::default(),
-            };
-            (work, Arc::new(autoscalers))
-        })
+    pub async fn stand_by(&self, token: &CancellationToken) -> Option<Standby<'_>> {
+        self.samples.mute(true);
+        let (mut informers, term, watching) = (Informers::default(), token.child_token(), CancellationToken::new());
+        let (client, rediscover) = (self.client.clone(), Arc::new(Notify::new()));
+        let counted = Arc::new(Counted::new(client.clone(), rediscover.clone(), watching.clone()));
+        let mut standby =
+            Standby { manager: self, caches: informers.caches(), crews: Vec::new(), term, watching: watching.clone() };
+        standby.add_table(&mut informers, &counted);
+        standby.add_autoscalers(&mut informers);
+        let emptied = standby.add_namespaces(&mut informers);
+        let collector = standby.add_collector(&rediscover, emptied);
+        let (pending, samples) = (informers.into_pending(), self.samples.clone());
+        token
+            .run_until_cancelled(Kinds { client, samples, pending, counted, collector, rediscover, watching }.start())
+            .await?;
+        let (caches, wear) = (standby.caches.clone(), wear_out(self.metrics.clone(), standby.term()));
+        let wear = async move { caches.catch_up(0).then(|()| wear).await };
+        tokio::spawn(standby.watching.clone().run_until_cancelled_owned(wear));
+        Some(standby)
     }
 
     fn collects(&self) -> bool {
         self.flags.enable_garbage_collector && self.flags.enables(GARBAGE_COLLECTOR.0, GARBAGE_COLLECTOR.1)
     }
+}
 
-    fn build_collector(&self, rediscover: &Arc<Notify>, emptied: Option<namespace::Wake>) -> Option<Arc<Collector>> {
-        self.collects().then(|| {
-            let work = Work::new("garbage_collector_attempt_to_delete", &self.metrics);
-            Collector::new(
-                self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector"),
-                work,
-                rediscover.clone(),
-                emptied,
-            )
+impl Standby<'_> {
+    /// Cancelled when this one is of no more use.
+    pub fn term(&self) -> CancellationToken {
+        self.term.clone()
+    }
+
+    /// As [`Manager::run`], once the caches have all that the last leader has written: else pods would be made twice.
+    pub async fn take_over(&self, leading: CancellationToken) {
+        let work = async {
+            if let Some(revision) = self.term.run_until_cancelled(revision(&self.manager.client)).await {
+                self.work(revision).await;
+            }
+        };
+        let end = self.term.run_until_cancelled(leading.cancelled()).map(|_| self.term.cancel());
+        tokio::join!(work, end);
+    }
+
+    async fn work(&self, revision: u64) {
+        self.manager.samples.mute(false);
+        if self.term.run_until_cancelled(self.caches.catch_up(revision)).await.is_none() {
+            return;
+        }
+        let _shown = self.manager.gauges.show(&self.caches);
+        let mut tasks = JoinSet::from_iter(self.crews.iter().map(|crew| crew()));
+        tracing::info!("controllers running");
+        self.term.cancelled().await;
+        while tasks.join_next().await.is_some() {}
+    }
+
+    fn executor(&self, component: &str, account: &str) -> Executor {
+        let Manager { client: own, accounts, flags, .. } = self.manager;
+        let accounts = accounts.as_ref().filter(|_| !account.is_empty());
+        let client = accounts.map_or_else(|| own.clone(), |accounts| accounts(account));
+        Executor::new(client.clone(), own.clone(), Recorder::new(client, component, None))
+            .with_rate(flags.writes.rate())
+            .until(self.term())
+    }
+
+    fn crew<T, Fut>(&self, work: Work, workers: usize, controller: Arc<T>, sync: fn(Arc<T>, Key) -> Fut) -> Crew
+    where
+        T: Send + Sync + 'static,
+        Fut: Future<Output = Outcome> + Send + 'static,
+    {
+        let term = self.term();
+        Box::new(move || {
+            let (work, term, controller) = (work.clone(), term.clone(), controller.clone());
+            async move { work.run(workers, &term, move |key| sync(controller.clone(), key)).await }.boxed()
         })
     }
 
-    fn spawn_all(
-        &self,
-        built: Vec<(&'static Row, Built)>,
-        caches: &Caches,
-        token: &CancellationToken,
-        tasks: &mut JoinSet<()>,
-    ) -> Vec<Arc<Runner>> {
-        let mut runners = Vec::new();
-        for (row, Built { work, workers, controller }) in built {
-            let runner = Arc::new(Runner {
-                name: row.name,
-                controller,
-                executor: self.executor(row.component, row.account),
-                caches: caches.clone(),
-                expectations: Expectations::default(),
-                failures: Default::default(),
-                samples: self.samples.clone(),
-                clock: self.clock,
-            });
-            runners.push(runner.clone());
-            let token = token.clone();
-            tasks.spawn(async move {
-                let sync = move |key| {
-                    let runner = runner.clone();
-                    async move { runner.sync(key).await }
-                };
-                work.run(workers, &token, sync).await;
-            });
-        }
-        runners
-    }
-
-    /// The API server may not be there yet, or not answer for a group of ours: with an empty cache in place of it,
-    /// everything would be taken for gone.
-    async fn first_discovery(&self, ours: &[String], token: &CancellationToken) -> Option<Discovered> {
-        let mut wait = Duration::from_millis(100);
-        loop {
-            match discover(&self.client).await {
-                Ok(discovered) if !ours.iter().any(|group| discovered.unknown.contains(group)) => {
-                    return Some(discovered);
-                }
-                Ok(discovered) => tracing::warn!(errors = ?discovered.errors, "not all is discovered; will try again"),
-                Err(error) => tracing::warn!(%error, "cannot discover the API; will try again"),
-            }
-            tokio::select! { () = token.cancelled() => return None, () = tokio::time::sleep(wait) => {} }
-            wait = (wait * 2).min(FIRST_RECHECK);
+    fn add_table(&mut self, informers: &mut Informers, counted: &Arc<Counted>) {
+        let Manager { flags, metrics, samples, .. } = self.manager;
+        let (indexes, caches) = (Indexes::follow(informers), self.caches.clone());
+        let mut setup = Setup { informers, caches, indexes, flags, metrics, samples, counted };
+        for row in TABLE.iter().filter(|row| flags.enables(row.name, row.alias)) {
+            self.add_row(row, (row.build)(&mut setup));
         }
     }
-}
 
-async fn collect(collector: Arc<Collector>, workers: usize, token: CancellationToken) {
-    tokio::select! { () = collector.synced() => {}, () = token.cancelled() => return }
-    let work = collector.work().clone();
-    work.run(workers, &token, move |uid| collector.clone().sync(uid)).await;
-}
-
-/// Starts what was not served at first, and has new kinds collected.
-async fn recheck(
-    Manager { client, samples, .. }: &Manager,
-    (mut pending, mut known): (Pending, Discovered),
-    counted: Arc<Counted>,
-    collector: Option<Arc<Collector>>,
-    rediscover: Arc<Notify>,
-    token: CancellationToken,
-) {
-    let mut wait = FIRST_RECHECK;
-    loop {
-        tokio::select! {
-            () = rediscover.notified() => wait = FIRST_RECHECK,
-            () = tokio::time::sleep(wait) => wait = (wait * 2).min(LONGEST_RECHECK),
-        }
-        let outcome = discover(client).await;
-        samples.take(&DISCOVERY_ERRORS.of(!outcome.as_ref().is_ok_and(|found| found.errors.is_empty())));
-        let discovered = match outcome {
-            Ok(discovered) => discovered.recalling(&known),
-            Err(error) => {
-                tracing::debug!(%error, "cannot discover the API");
-                continue;
-            }
+    fn add_row(&mut self, row: &Row, Built { work, workers, controller }: Built) {
+        let runner = Runner {
+            name: row.name,
+            controller,
+            executor: self.executor(row.component, row.account),
+            caches: self.caches.clone(),
+            expectations: Expectations::default(),
+            failures: Default::default(),
+            samples: self.manager.samples.clone(),
+            clock: self.manager.clock,
         };
-        if discovered.kinds.len() != known.kinds.len() {
-            wait = FIRST_RECHECK;
+        self.crews.push(self.crew(work, workers, Arc::new(runner), Runner::sync));
+    }
+
+    fn add_namespaces(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {
+        let &Manager { ref flags, ref metrics, clock, .. } = self.manager;
+        flags.enables(NAMESPACE.0, NAMESPACE.1).then(|| {
+            let work = Work::new("namespace", metrics);
+            namespace::watch(informers, &self.caches, &work, clock);
+            let (executor, caches) = (self.executor(NAMESPACE.0, NAMESPACE.0), self.caches.clone());
+            let namespaces = Arc::new(Namespaces { executor, caches, clock, is_told: self.manager.collects() });
+            self.crews.push(self.crew(work.clone(), flags.concurrent_namespace_syncs, namespaces, Namespaces::sync));
+            namespace::waking(&self.caches, &work, clock)
+        })
+    }
+
+    fn add_autoscalers(&mut self, informers: &mut Informers) {
+        let Manager { flags, metrics, samples, clock, .. } = self.manager;
+        if !flags.enables(AUTOSCALER.0, AUTOSCALER.1) {
+            return;
         }
-        known.clone_from(&discovered);
-        pending.start_served(|kind| discovered.serves(kind), client, &token);
-        counted.follow(&discovered);
-        if let Some(collector) = &collector {
-            collector.follow(discovered, &token);
+        let work = Work::new("horizontalpodautoscaler", metrics);
+        autoscaler::watch(informers, &work);
+        let autoscalers = Autoscalers {
+            executor: self.executor("horizontal-pod-autoscaler", "horizontal-pod-autoscaler"),
+            caches: self.caches.clone(),
+            period: flags.horizontal_pod_autoscaler_sync_period,
+            tolerance: flags.horizontal_pod_autoscaler_tolerance,
+            warm_up: WarmUp {
+                period: flags.horizontal_pod_autoscaler_cpu_initialization_period,
+                readiness_delay: flags.horizontal_pod_autoscaler_initial_readiness_delay,
+            },
+            down_window: flags.horizontal_pod_autoscaler_downscale_stabilization,
+            samples: samples.clone(),
+            clock: *clock,
+            known: Default::default(),
+        };
+        let workers = flags.concurrent_horizontal_pod_autoscaler_syncs;
+        self.crews.push(self.crew(work, workers, Arc::new(autoscalers), Autoscalers::sync));
+    }
+
+    fn add_collector(&mut self, rediscover: &Arc<Notify>, emptied: Option<namespace::Wake>) -> Option<Arc<Collector>> {
+        self.manager.collects().then(|| {
+            let work = Work::new("garbage_collector_attempt_to_delete", &self.manager.metrics);
+            let executor = self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector");
+            let collector = Collector::new(executor, work.clone(), rediscover.clone(), emptied);
+            let crew = self.crew(work, self.manager.flags.concurrent_gc_syncs, collector.clone(), Collector::sync);
+            let (term, lists) = (self.term(), collector.clone());
+            self.crews.push(Box::new(move || {
+                let (listed, work) = (term.clone().run_until_cancelled_owned(lists.clone().synced()), crew());
+                listed.then(|_| work).boxed()
+            }));
+            collector
+        })
+    }
+}
+
+impl Drop for Standby<'_> {
+    fn drop(&mut self) {
+        self.watching.cancel();
+    }
+}
+
+/// Ends the term of a standby that has too many [`SPARE_KEYS`]. Returns soon once it works.
+async fn wear_out(queues: Metrics, term: CancellationToken) {
+    let mut first = None;
+    loop {
+        tokio::time::sleep(COUNT_KEYS).await;
+        let Some(keys) = queues.held_keys() else { return };
+        if keys > 2 * *first.get_or_insert(keys) + SPARE_KEYS {
+            tracing::info!(keys, "standing by anew, with empty queues");
+            return term.cancel();
         }
-        tokio::time::sleep(SHORTEST_RECHECK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_queues_of_a_standby_are_bounded() {
+        let (queues, term) = (Metrics::register(Health::new().metrics()), CancellationToken::new());
+        let work = Work::new("job", &queues);
+        tokio::spawn(wear_out(queues, term.clone()));
+        for (keys, is_over) in [(0..10, false), (10..SPARE_KEYS + 20, false), (SPARE_KEYS..SPARE_KEYS + 21, true)] {
+            keys.for_each(|name| work.add(Key::new("", &name.to_string())));
+            assert_eq!(tokio::time::timeout(2 * COUNT_KEYS, term.cancelled()).await.is_ok(), is_over);
+        }
     }
 }

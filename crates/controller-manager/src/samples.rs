@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use client::{Change, Key};
@@ -44,7 +44,10 @@ enum Kept {
 }
 
 #[derive(Clone)]
-pub struct Samples(Arc<HashMap<&'static str, (Kept, Series)>>);
+pub struct Samples {
+    families: Arc<HashMap<&'static str, (Kept, Series)>>,
+    is_muted: Arc<AtomicBool>,
+}
 
 impl Samples {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
@@ -61,7 +64,12 @@ impl Samples {
             });
             (metric.name, (kept, Mutex::default()))
         });
-        Self(Arc::new(all.collect()))
+        Self { families: Arc::new(all.collect()), is_muted: Arc::default() }
+    }
+
+    /// A standby sees what the leader counts; a sum over both would have it twice.
+    pub fn mute(&self, is_muted: bool) {
+        self.is_muted.store(is_muted, Ordering::Relaxed);
     }
 
     /// Takes what `count` makes of each change of an object: as it was, and as it is.
@@ -101,8 +109,11 @@ impl Samples {
     }
 
     pub fn take(&self, sample: &Sample) {
+        if self.is_muted.load(Ordering::Relaxed) {
+            return;
+        }
         let labels = Labels::from_iter(sample.labels.iter().map(|(name, value)| (*name, escaped(value))));
-        let (kept, series) = &self.0[sample.metric.name];
+        let (kept, series) = &self.families[sample.metric.name];
         let mut series = series.lock();
         if !series.contains(&labels) {
             if series.len() >= MAX_SERIES || labels.iter().any(|(_, value)| value.len() > MAX_LABEL_BYTES) {

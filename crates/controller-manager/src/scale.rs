@@ -39,14 +39,30 @@ pub async fn plural(client: &Client, version: &str, kind: &str) -> Result<String
     if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && *named == kind) {
         return Ok((*plural).to_owned());
     }
-    let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
-    let listed = match request::read(client, &path).await {
-        Err(client::kube::Error::Api(status)) if status.code == 404 => Value::Null,
-        answer => answer.map_err(|error| words(&error))?,
-    };
+    let listed = resources(client, version).await?;
     let mut all = listed["resources"].as_array().into_iter().flatten();
     let found = all.find(|one| one["kind"] == kind && one["name"].as_str().is_some_and(|name| !name.contains('/')));
     let found = found.and_then(|one| one["name"].as_str()).map(str::to_owned);
     let group = version.split_once('/').map_or("", |(group, _)| group);
     found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
+}
+
+/// What is behind an error of [`read`]; `None` if it is only that the object is not there.
+pub async fn obstacle(client: &Client, version: &str, kind: &str, error: String) -> Option<String> {
+    let Ok((plural, listed)) = futures::try_join!(plural(client, version, kind), resources(client, version)) else {
+        return Some(error);
+    };
+    if listed["resources"].as_array()?.iter().any(|one| one["name"] == format!("{plural}/scale")) {
+        return Some(error).filter(|error| !error.ends_with("not found"));
+    }
+    let group = version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
+    Some(format!("{plural}{group} does not implement the scale subresource"))
+}
+
+async fn resources(client: &Client, version: &str) -> Result<Value, String> {
+    let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
+    match request::read(client, &path).await {
+        Err(client::kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),
+        answer => answer.map_err(|error| words(&error)),
+    }
 }

@@ -96,6 +96,11 @@ impl Metrics {
         });
         this
     }
+
+    /// Of all queues, while none is worked on.
+    pub fn held_keys(&self) -> Option<usize> {
+        self.queues.0.lock().values().map(Queue::held_keys).sum()
+    }
 }
 
 /// They are looked at when somebody asks.
@@ -138,7 +143,7 @@ pub struct Work {
 
 impl Work {
     pub fn new(name: &'static str, metrics: &Metrics) -> Self {
-        let queue = Queue::in_lanes(|key: &Key| &key.namespace);
+        let queue = Queue::in_lanes(|key: &Key| &key.namespace).held();
         metrics.queues.0.lock().insert(name, queue.clone());
         let name = Name { name };
         Self {
@@ -260,11 +265,7 @@ pub struct Runner {
 }
 
 impl Runner {
-    pub fn has_seen_its_writes(&self) -> bool {
-        self.expectations.are_met(|write| self.caches.show(write))
-    }
-
-    pub async fn sync(&self, key: Key) -> Outcome {
+    pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         if !self.expectations.satisfied(&key, |write| self.caches.show(write)) {
             self.count_skip(&key);
             return Outcome::After(CATCH_UP);

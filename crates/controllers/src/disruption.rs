@@ -24,9 +24,11 @@ pub struct Observed<'a> {
     pub budget: &'a PodDisruptionBudget,
     /// Pods of its namespace.
     pub pods: &'a [Arc<Pod>],
-    /// The wanted size of what a pod's controller belongs to, with that owner's uid.
-    pub scale: &'a dyn Fn(&OwnerReference) -> Option<(String, i32)>,
+    /// The wanted size of what a pod's controller belongs to, with that owner's uid; or why it cannot be read.
+    pub scale: &'a dyn Fn(&OwnerReference) -> Option<Scale>,
 }
+
+pub type Scale = Result<(String, i32), String>;
 
 struct Numbers {
     expected: i32,
@@ -109,7 +111,7 @@ fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> R
     for pod in pods {
         let Some(owner) = pod.controller() else { continue };
         let (uid, scale) =
-            (observed.scale)(owner).ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))?;
+            (observed.scale)(owner).ok_or_else(|| format!("found no controllers for pod \"{}\"", pod.name()))??;
         scales.insert(uid, scale);
     }
     if pods.iter().any(|pod| pod.controller().is_none()) {
@@ -206,7 +208,7 @@ mod tests {
                 crate::testing::pod(&format!("p{index}"), "o", json!({"app": "web"}), "Running", *ready)
             })
             .collect();
-        let scale = |_: &OwnerReference| Some(("o".to_owned(), 4));
+        let scale = |_: &OwnerReference| Some(Ok(("o".to_owned(), 4)));
         let status = status(&plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0))).expect("written");
         let number = |field: &str| status[field].as_i64().expect("a number");
         assert_eq!((number("disruptionsAllowed"), number("desiredHealthy"), number("expectedPods")), expected);
@@ -229,7 +231,7 @@ mod tests {
             object(json!({"metadata": {"name": "b"}, "spec": spec, "status": {"expectedPods": 1}}));
         let pods = [crate::testing::pod("p", "o", json!({}), "Running", true), Arc::default()];
         for (scale, reason) in [(Some(1), "SufficientPods"), (None, "SyncFailed")] {
-            let scale = |_: &OwnerReference| Some(("o".to_owned(), scale?));
+            let scale = |_: &OwnerReference| Some(Ok(("o".to_owned(), scale?)));
             let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
             assert_eq!(status(&plan).expect("written")["conditions"][0]["reason"], reason);
             assert_eq!(status(&plan).expect("written")["expectedPods"], 1);

@@ -152,7 +152,7 @@ pub struct Event {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Announce {
     pub success: Option<Event>,
-    pub failure: Option<Event>,
+    pub failure: Vec<Event>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -249,7 +249,7 @@ impl Op {
     }
 
     pub fn on_failure(mut self, event: Event) -> Self {
-        self.announce.failure = Some(event);
+        self.announce.failure.push(event);
         self
     }
 

@@ -173,21 +173,25 @@ impl Core {
         let (pod, started, seed) = (taken.pod.clone(), Instant::now(), self.seed);
         match self.decide(&pod, self.is_shared(&pod)) {
             Outcome::Bind(node) => self.place(node, taken, started, now),
-            Outcome::Candidates(nodes, diagnosis) => {
+            Outcome::Candidates(nodes) => {
                 let (candidates, clock) = (nodes.into_iter().map(|(node, _)| node).collect(), self.snapshot.clock());
-                Effect::Consult(Consultation { pod, candidates, diagnosis, taken, started, seed, clock })
+                Effect::Consult(Consultation { pod, candidates, taken, started, seed, clock })
             }
             outcome => {
                 self.metrics.attempt("unschedulable", &pod.scheduler_name, started.elapsed());
-                match outcome {
-                    Outcome::Unfit(diagnosis, PostFilter { rooms, .. })
-                        if !rooms.is_empty() && self.extenders.iter().any(|extender| extender.preempts_for(&pod)) =>
-                    {
-                        Effect::Plead(Plea { pod, rooms, diagnosis, clock: self.snapshot.clock() })
-                    }
-                    outcome => Effect::Report(self.turn_down(pod, outcome, now)),
-                }
+                self.without_node(pod, outcome, now)
             }
+        }
+    }
+
+    fn without_node(&mut self, pod: Arc<PodInfo>, outcome: Outcome, now: Instant) -> Effect {
+        match outcome {
+            Outcome::Unfit(diagnosis, PostFilter { rooms, .. })
+                if !rooms.is_empty() && self.extenders.iter().any(|extender| extender.preempts_for(&pod)) =>
+            {
+                Effect::Plead(Plea { pod, rooms, diagnosis, clock: self.snapshot.clock() })
+            }
+            outcome => Effect::Report(self.turn_down(pod, outcome, now)),
         }
     }
 
@@ -366,10 +370,15 @@ impl Core {
     fn wake(&mut self, event: Event<'_>, now: Instant) {
         // A backlog is not gone through for every pod that is bound or reports on itself.
         if !event.is_of_neighbours() || self.queue.awaits_neighbours() {
-            let profiles = &self.profiles;
+            let (profiles, mut timed) = (&self.profiles, Some(&self.metrics));
             let places = self.queue.wake(now, |pod, plugins| {
                 let profile = profiles.iter().find(|p| p.scheduler_name == pod.scheduler_name);
-                plugins.is_empty() || profile.is_some_and(|p| p.hint(plugins.iter().copied(), pod, event))
+                let hint = |plugin| profile.is_some_and(|p| p.hint([plugin], pod, event));
+                plugins.is_empty()
+                    || match timed.take() {
+                        Some(metrics) => plugins.iter().any(|plugin| metrics.hint(plugin, event.name(), hint)),
+                        None => plugins.iter().copied().any(hint),
+                    }
             });
             self.metrics.woken(event.name(), &places);
         }

@@ -42,9 +42,9 @@ pub async fn explain(
         Shared::new(Core::new(Config::load(file)?.profiles, config.backoff, 0, Metrics::new(&Registry::default())));
     let token = CancellationToken::new();
     let _stops = token.clone().drop_guard();
-    let synced = informers::start(&client, &shared, &token).synced();
+    let informers = informers::start(&client, &shared, &token);
     ensure!(
-        tokio::time::timeout(PATIENCE, synced).await.is_ok(),
+        tokio::time::timeout(PATIENCE, informers.synced()).await.is_ok(),
         "the API server has not told everything in {PATIENCE:?}"
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);

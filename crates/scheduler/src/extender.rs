@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use kube::{Api, Client};
 use scheduling::PodInfo;
+use scheduling::framework::Rejection;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -280,7 +281,7 @@ async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value
     answer.with_context(|| format!("{}: no answer in time", failed()))?.with_context(failed)
 }
 
-type Fitting = (BTreeSet<String>, BTreeMap<String, String>);
+type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);
 
 /// The nodes that are left, and what speaks against others.
 fn fitting(answer: Value) -> anyhow::Result<Fitting> {
@@ -290,8 +291,9 @@ fn fitting(answer: Value) -> anyhow::Result<Fitting> {
     }
     let listed = filtered.nodes.and_then(|nodes| nodes.items).into_iter().flatten();
     let names = listed.filter_map(|node| node.metadata.name).chain(filtered.node_names.into_iter().flatten()).collect();
-    let failed = filtered.failed.into_iter().chain(filtered.unresolvable).flatten().collect();
-    Ok((names, failed))
+    let failed = filtered.failed.into_iter().flatten().map(|(node, why)| (node, Rejection::unschedulable(why)));
+    let hopeless = filtered.unresolvable.into_iter().flatten().map(|(node, why)| (node, Rejection::unresolvable(why)));
+    Ok((names, failed.chain(hopeless).collect()))
 }
 
 #[cfg(test)]

@@ -20,17 +20,19 @@ use crate::scheduler::{Shared, now};
 /// Pods that have ended hold nothing; the API server leaves them out.
 pub(crate) const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
-/// Resolves when the first list has arrived. The informer runs whether anybody waits for that or not.
-type Synced = futures::future::BoxFuture<'static, ()>;
+/// [`Informer::catch_up`]. The informer runs whether anybody waits for that or not.
+type CatchUp = Box<dyn Fn(u64) -> futures::future::BoxFuture<'static, ()> + Send + Sync>;
 
 /// The copies that must be complete before the first decision.
-pub struct Informers {
-    synced: Vec<Synced>,
-}
+pub struct Informers(Vec<CatchUp>);
 
 impl Informers {
-    pub async fn synced(self) {
-        futures::future::join_all(self.synced).await;
+    pub async fn synced(&self) {
+        self.catch_up(0).await;
+    }
+
+    pub async fn catch_up(&self, revision: u64) {
+        futures::future::join_all(self.0.iter().map(|catch_up| catch_up(revision))).await;
     }
 }
 
@@ -45,7 +47,7 @@ impl Starter<'_> {
         &self,
         config: watcher::Config,
         apply: impl Fn(&Shared, &Change<Watched<T>>) + Send + Sync + 'static,
-    ) -> Synced {
+    ) -> CatchUp {
         let api = Api::all_with(self.client.clone(), &());
         let shared = self.shared.clone();
         let [added, updated, deleted] = shared.core.lock().metrics.changes(&<Watched<T> as kube::Resource>::kind(&()));
@@ -61,10 +63,13 @@ impl Starter<'_> {
             shared.wake.notify_one();
         });
         let informer = builder.start(self.token.clone());
-        Box::pin(async move { informer.synced().await })
+        Box::new(move |revision| {
+            let informer = informer.clone();
+            Box::pin(async move { informer.catch_up(revision).await })
+        })
     }
 
-    fn workloads<T: Workload>(&self) -> Synced {
+    fn workloads<T: Workload>(&self) -> CatchUp {
         self.start::<T>(watcher::Config::default(), |shared, change| {
             let (namespace, name) = key(change);
             let id = (namespace, Owner { kind: T::KIND.into(), name });
@@ -79,19 +84,18 @@ impl Starter<'_> {
     }
 }
 
-/// Starts watching everything a decision depends on. Nobody waits for budgets and limits, which may not
-/// be served yet.
+/// Starts watching everything a decision depends on.
 pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationToken) -> Informers {
     let starter = Starter { client, shared, token };
     let plain = watcher::Config::default;
-    drop(starter.start::<DisruptionBudget>(plain(), budget));
-    drop(starter.start::<CSINode>(plain(), volume_limits));
-    drop(starter.start::<VolumeAttachment>(plain(), attachment));
     // Pods wait for their group anyway.
     if shared.core.lock().heeds_groups() {
         drop(starter.start::<PodGroup>(plain(), group));
     }
-    let synced = vec![
+    Informers(vec![
+        starter.start::<DisruptionBudget>(plain(), budget),
+        starter.start::<CSINode>(plain(), volume_limits),
+        starter.start::<VolumeAttachment>(plain(), attachment),
         starter.start::<Node>(plain(), node),
         starter.start::<Pod>(plain().fields(UNFINISHED), pod),
         starter.start::<Namespace>(plain(), namespace),
@@ -107,8 +111,7 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
         starter.start::<ResourceClaim>(plain(), device_claim),
         starter.start::<ResourceSlice>(plain(), slice),
         starter.start::<DeviceClass>(plain(), device_class),
-    ];
-    Informers { synced }
+    ])
 }
 
 fn key<T: Reduced>(change: &Change<Watched<T>>) -> (Box<str>, Box<str>) {

@@ -17,8 +17,7 @@ pub mod records;
 pub mod scheduler;
 pub mod writer;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use client::leader::{self, Election};
@@ -30,6 +29,7 @@ use crate::config::{Config, LeaderElection};
 use crate::core::Core;
 use crate::extender::Extenders;
 use crate::flags::Flags;
+use crate::informers::Informers;
 use crate::metrics::Metrics;
 use crate::scheduler::Shared;
 use crate::writer::Writer;
@@ -59,14 +59,14 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     daemon::notify::ready();
 
     let elect = config.leader_election.leader_elect;
-    let worker = Arc::new(Worker { client, shared, writer, token: token.clone(), watching: AtomicBool::new(false) });
+    let worker = Arc::new(Worker { client, shared, writer, token: token.clone(), informers: OnceLock::new() });
     if !elect || !config.delay_cache_until_active {
         worker.watch();
     }
     if elect {
         contend(&worker, &config.leader_election, &token).await;
     } else {
-        worker.work(token).await;
+        worker.work(0, token).await;
     }
     daemon::notify::stopping();
     Ok(())
@@ -85,7 +85,9 @@ async fn contend(worker: &Arc<Worker>, config: &LeaderElection, token: &Cancella
     };
     while !token.is_cancelled() {
         let (client, worker) = (worker.client.clone(), worker.clone());
-        let work = |leading| async move { worker.work(leading).await };
+        // Else room would be given away that the last leader has filled.
+        let work =
+            |leading| async move { worker.work(client::informer::revision(&worker.client).await, leading).await };
         leader::run(client, election.clone(), token.clone(), work).await;
     }
 }
@@ -96,26 +98,26 @@ struct Worker {
     shared: Arc<Shared>,
     writer: Arc<Writer>,
     token: CancellationToken,
-    watching: AtomicBool,
+    informers: OnceLock<Arc<Informers>>,
 }
 
 impl Worker {
-    async fn work(&self, leading: CancellationToken) {
-        self.watch();
-        tokio::select! { () = self.shared.synced() => {}, () = leading.cancelled() => return }
-        scheduler::run(self.shared.clone(), self.writer.clone(), leading).await;
+    async fn work(&self, revision: u64, leading: CancellationToken) {
+        if leading.run_until_cancelled(self.watch().catch_up(revision)).await.is_some() {
+            scheduler::run(self.shared.clone(), self.writer.clone(), leading).await;
+        }
     }
 
     /// Starts the informers; once.
-    fn watch(&self) {
-        if self.watching.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let informers = informers::start(&self.client, &self.shared, &self.token);
-        let shared = self.shared.clone();
-        tokio::spawn(async move {
-            informers.synced().await;
-            shared.set_synced();
-        });
+    fn watch(&self) -> &Informers {
+        self.informers.get_or_init(|| {
+            let informers = Arc::new(informers::start(&self.client, &self.shared, &self.token));
+            let (shared, started) = (self.shared.clone(), informers.clone());
+            tokio::spawn(async move {
+                started.synced().await;
+                shared.set_synced();
+            });
+            informers
+        })
     }
 }

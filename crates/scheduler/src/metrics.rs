@@ -43,6 +43,14 @@ pub struct Metrics {
     evictions: Family<Labels<1>, Counter>,
     eviction_duration: Family<Labels<1>, Histogram>,
     volume_errors: Family<Labels<1>, Counter>,
+    group_duration: Family<Labels<2>, Histogram>,
+    group_algorithm: Histogram,
+    permit_wait: Family<Labels<1>, Histogram>,
+    hint_duration: Family<[(&'static str, &'static str); 3], Histogram>,
+    after_flush: Counter,
+    claims_made: Family<Labels<1>, Counter>,
+    preparations: Family<Labels<3>, Counter>,
+    preparation_duration: Family<Labels<3>, Histogram>,
     tasks: Family<Labels<1>, Gauge>,
     pending: Family<Labels<1>, Gauge>,
     incoming: Family<Labels<2>, Counter>,
@@ -56,6 +64,10 @@ fn attempt_buckets() -> Histogram {
 
 fn point_buckets() -> Histogram {
     Histogram::new(exponential_buckets(0.0001, 2.0, 12))
+}
+
+fn plugin_buckets() -> Histogram {
+    Histogram::new(exponential_buckets(1e-5, 1.5, 20))
 }
 
 fn sli_buckets() -> Histogram {
@@ -76,11 +88,19 @@ impl Metrics {
             preemption_attempts: Counter::default(),
             preemption_victims: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             plugin_runs: Family::default(),
-            plugin_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(1e-5, 1.5, 20))),
+            plugin_duration: Family::new_with_constructor(plugin_buckets),
             event_duration: Family::new_with_constructor(point_buckets),
             evictions: Family::default(),
             eviction_duration: Family::new_with_constructor(sli_buckets),
             volume_errors: Family::default(),
+            group_duration: Family::new_with_constructor(attempt_buckets),
+            group_algorithm: attempt_buckets(),
+            permit_wait: Family::new_with_constructor(attempt_buckets),
+            hint_duration: Family::new_with_constructor(plugin_buckets),
+            after_flush: Counter::default(),
+            claims_made: Family::default(),
+            preparations: Family::default(),
+            preparation_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.1, 2.0, 14))),
             tasks: Family::default(),
             pending: Family::default(),
             incoming: Family::default(),
@@ -110,6 +130,14 @@ impl Metrics {
             r.register("preemption_goroutines_execution", "Times that the victims of a pod were evicted", self.evictions.clone());
             r.register("preemption_goroutines_duration_seconds", "How long that took", self.eviction_duration.clone());
             r.register("volume_scheduling_stage_error", "Pods whose volumes did not come", self.volume_errors.clone());
+            r.register("podgroup_scheduling_attempt_duration_seconds", "How long an attempt for a group took", self.group_duration.clone());
+            r.register("podgroup_scheduling_algorithm_duration_seconds", "How long it took to find nodes for a group", self.group_algorithm.clone());
+            r.register("permit_wait_duration_seconds", "How long a node was kept for a pod until its group was let in or refused", self.permit_wait.clone());
+            r.register("queueing_hint_execution_duration_seconds", "How long a hint took, for the first waiting pod at each change", self.hint_duration.clone());
+            r.register("pod_scheduled_after_flush", "Pods that found a node though no hint had woken them", self.after_flush.clone());
+            r.register("resourceclaim_creates", "Claims made for extended resources", self.claims_made.clone());
+            r.register("dra_bindingconditions_allocations", "Waits for the binding conditions of devices", self.preparations.clone());
+            r.register("dra_bindingconditions_wait_duration_seconds", "How long they took", self.preparation_duration.clone());
             r.register("goroutines", "Decisions that are being written", self.tasks.clone());
             r.register("pending_pods", "Number of pending pods, by the queue type", self.pending.clone());
             r.register("queue_incoming_pods", "Number of pods added to scheduling queues by event and queue type", self.incoming.clone());
@@ -122,8 +150,36 @@ impl Metrics {
         self.attempt_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
-    pub fn group_attempt(&self, result: &str, profile: &str) {
-        self.group_attempts.get_or_create(&[("profile", profile.to_owned()), ("result", result.to_owned())]).inc();
+    pub fn group_attempt(&self, result: &str, profile: &str, elapsed: Duration) {
+        let labels = [("profile", profile.to_owned()), ("result", result.to_owned())];
+        self.group_attempts.get_or_create(&labels).inc();
+        self.group_duration.get_or_create(&labels).observe(elapsed.as_secs_f64());
+    }
+
+    pub fn group_algorithm(&self, elapsed: Duration) {
+        self.group_algorithm.observe(elapsed.as_secs_f64());
+    }
+
+    pub fn permit(&self, result: &str, waited: Duration) {
+        self.permit_wait.get_or_create(&[("result", result.to_owned())]).observe(waited.as_secs_f64());
+    }
+
+    /// Times a plugin's answer, and passes it on.
+    pub fn hint(&self, plugin: &'static str, event: &'static str, ask: impl Fn(&'static str) -> bool) -> bool {
+        let (begun, wakes) = (Instant::now(), ask(plugin));
+        let labels = [("event", event), ("hint", if wakes { "Queue" } else { "QueueSkip" }), ("plugin", plugin)];
+        self.hint_duration.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
+        wakes
+    }
+
+    pub fn claim_made(&self, is_made: bool) {
+        self.claims_made.get_or_create(&[("status", if is_made { "success" } else { "failure" }.to_owned())]).inc();
+    }
+
+    pub fn prepared(&self, profile: &str, driver: &str, status: &str, waited: Duration) {
+        let labels = [("driver", driver.to_owned()), ("profile", profile.to_owned()), ("status", status.to_owned())];
+        self.preparations.get_or_create(&labels).inc();
+        self.preparation_duration.get_or_create(&labels).observe(waited.as_secs_f64());
     }
 
     pub fn algorithm(&self, elapsed: Duration) {
@@ -183,6 +239,7 @@ impl Metrics {
     }
 
     pub fn scheduled(&self, taken: &Taken, now: Instant) {
+        self.after_flush.inc_by(taken.is_flushed.into());
         self.attempts_per_pod.observe(f64::from(taken.attempts));
         let attempts = [("attempts", if taken.attempts < 15 { taken.attempts.to_string() } else { "15+".to_owned() })];
         self.sli_duration.get_or_create(&attempts).observe((now - taken.since).as_secs_f64());

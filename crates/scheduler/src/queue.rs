@@ -62,6 +62,7 @@ struct Entry {
     failed_with_error: bool,
     /// What it is being tried with is no longer so.
     is_outdated: bool,
+    is_flushed: bool,
 }
 
 impl Entry {
@@ -76,6 +77,8 @@ pub struct Taken {
     pub pod: Arc<PodInfo>,
     pub attempts: u32,
     pub since: Instant,
+    /// Time has brought it back, not a hint.
+    pub is_flushed: bool,
 }
 
 type ActiveKey = (std::cmp::Reverse<i32>, Instant, u64);
@@ -135,6 +138,7 @@ impl Queue {
             held_until: now,
             failed_with_error: false,
             is_outdated: false,
+            is_flushed: false,
         };
         self.entries.insert(uid.clone(), entry);
         let place = if gated { Place::Gated } else { Place::Active };
@@ -175,7 +179,8 @@ impl Queue {
         self.move_to(uid, Place::InFlight, now);
         let entry = self.entries.get_mut(uid)?;
         (entry.attempts, entry.is_outdated) = (entry.attempts + 1, false);
-        Some(Taken { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since })
+        let is_flushed = std::mem::take(&mut entry.is_flushed);
+        Some(Taken { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since, is_flushed })
     }
 
     /// Brings a pod that is in flight back. A pod whose form changed meanwhile is worth another try at once.
@@ -240,7 +245,7 @@ impl Queue {
     }
 
     /// Moves the pods for which `worth_it` says so; returns where each went.
-    pub fn wake(&mut self, now: Instant, worth_it: impl Fn(&PodInfo, &[&'static str]) -> bool) -> Vec<Place> {
+    pub fn wake(&mut self, now: Instant, mut worth_it: impl FnMut(&PodInfo, &[&'static str]) -> bool) -> Vec<Place> {
         let candidates = self.unschedulable.iter().filter(|(_, _, uid)| {
             let entry = &self.entries[uid];
             worth_it(&entry.pod, &entry.plugins)
@@ -263,6 +268,7 @@ impl Queue {
             && since + UNSCHEDULABLE_FLUSH <= now
         {
             let place = self.retry(&uid, now);
+            self.entries.entry(uid).and_modify(|entry| entry.is_flushed = true);
             self.uncounted.extend(place.map(|place| ("UnschedulableTimeout", place)));
             moved += 1;
         }

@@ -2,13 +2,14 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use daemon::CancellationToken;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use crate::core::{Binding, Claiming, Core, Effect, Grouping};
@@ -28,26 +29,21 @@ pub struct Shared {
     pub core: Mutex<Core>,
     /// Something changed that the loop should look at.
     pub wake: Notify,
-    synced: watch::Sender<bool>,
+    synced: AtomicBool,
 }
 
 impl Shared {
     pub fn new(core: Core) -> Arc<Self> {
-        Arc::new(Shared { core: Mutex::new(core), wake: Notify::new(), synced: watch::Sender::new(false) })
+        Arc::new(Shared { core: Mutex::new(core), wake: Notify::new(), synced: AtomicBool::new(false) })
     }
 
     /// Everything a decision depends on is known.
     pub fn set_synced(&self) {
-        self.synced.send_replace(true);
+        self.synced.store(true, Ordering::Release);
     }
 
     pub fn is_synced(&self) -> bool {
-        *self.synced.borrow()
-    }
-
-    pub async fn synced(&self) {
-        // The sender is `self`: it cannot be gone.
-        let _ = self.synced.subscribe().wait_for(|synced| *synced).await;
+        self.synced.load(Ordering::Acquire)
     }
 }
 

@@ -109,9 +109,6 @@ impl Api {
     /// A list, or a watch from a version on.
     fn read(&self, plural: &str, watch: Option<u64>) -> Answer {
         let mut state = self.0.0.lock();
-        if plural == "poddisruptionbudgets" {
-            return status(404, "Failure", "NotFound");
-        }
         if let Some(since) = watch {
             let (sender, receiver) = mpsc::unbounded();
             let version = |object: &Value| object["metadata"]["resourceVersion"].as_str().and_then(|v| v.parse().ok());
@@ -193,7 +190,7 @@ async fn start_with(api: &Api, extenders: &[ExtenderConfig]) -> Running {
     let shared = Shared::new(core.with_extenders(extenders.to_vec()));
     let token = CancellationToken::new();
     let informers = scheduler::informers::start(&client, &shared, &token);
-    tokio::time::timeout(DEADLINE, informers.synced()).await.expect("synced although budgets are not served");
+    tokio::time::timeout(DEADLINE, informers.synced()).await.expect("synced");
     let extenders = Extenders::connect(extenders, client.clone()).expect("valid");
     let writer = Arc::new(Writer::new(client, ["default-scheduler"].into_iter(), None).with_extenders(extenders));
     let task = tokio::spawn(run(shared.clone(), writer, token.clone()));
@@ -345,7 +342,8 @@ async fn an_extender_may_refuse_all() {
     let running = start_with(&api, &[asks(&url)]).await;
     api.put("pods", pod("x", "100m", 0));
     let event = api.written(EVENTS, |e| e["reason"] == "FailedScheduling").await;
-    assert_eq!(event["message"], "0/2 nodes are available: 2 too loud.");
+    let preemption = "preemption: 0/2 nodes are available: 2 No preemption victims found for incoming pod.";
+    assert_eq!(event["message"], format!("0/2 nodes are available: 2 too loud. {preemption}"));
     running.stop().await;
 }
 

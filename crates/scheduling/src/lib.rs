@@ -13,6 +13,7 @@ pub mod explain;
 pub mod framework;
 pub mod labels;
 pub mod memory;
+mod migration;
 pub mod node;
 pub mod plugins;
 pub mod pod;

@@ -51,6 +51,9 @@ pub struct PodInfo {
     pub own_claims: Box<[Box<str>]>,
     #[serde(default)]
     pub disks: Box<[Disk]>,
+    /// Driver and handle of those of its own disks that a CSI driver attaches.
+    #[serde(default)]
+    pub migrated: Box<[(Box<str>, Box<str>)]>,
     pub device_claims: Box<[DeviceClaim]>,
     /// What a DeviceClass may serve.
     #[serde(default)]
@@ -172,6 +175,7 @@ impl PodInfo {
             claims: claims(pod, |_| true),
             own_claims: claims(pod, |volume| volume.ephemeral.is_some()),
             disks: Disk::of(spec),
+            migrated: migrated(spec),
             device_claims: device_claims(pod),
             extended: counted(pod),
             names_extended_claim: api::extended::status(pod).is_some(),
@@ -244,6 +248,11 @@ fn owner(pod: &core::Pod) -> Option<Owner> {
     let owners = pod.metadata.owner_references.iter().flatten();
     let owner = owners.into_iter().find(|o| o.controller == Some(true))?;
     Some(Owner { kind: owner.kind.as_str().into(), name: owner.name.as_str().into() })
+}
+
+fn migrated(spec: &core::PodSpec) -> Box<[(Box<str>, Box<str>)]> {
+    let all = spec.volumes.iter().flatten().filter_map(crate::migration::inline);
+    all.map(|(driver, handle)| (driver.into(), handle.into())).collect()
 }
 
 fn device_claims(pod: &core::Pod) -> Box<[DeviceClaim]> {

@@ -39,7 +39,7 @@ pub fn words(outcome: &Outcome) -> String {
     let why = outcome.message().unwrap_or_default();
     match outcome {
         Outcome::Bind(node) => format!("goes to {node}"),
-        Outcome::Candidates(all, _) => format!("is left to extenders, among {all:?}"),
+        Outcome::Candidates(all) => format!("is left to extenders, among {all:?}"),
         Outcome::Unfit(_, post) if !post.victims.is_empty() => {
             let victims: Vec<String> = post.victims.iter().map(|victim| victim.key()).collect();
             format!("preempts {}: {why}", victims.join(", "))

@@ -29,8 +29,8 @@ pub struct Decision {
 #[derive(Debug)]
 pub enum Outcome {
     Bind(Arc<str>),
-    /// The nodes that fit and what the profile thinks of each, where others have a say; and what speaks against the rest.
-    Candidates(Vec<(Arc<str>, i64)>, Box<Diagnosis>),
+    /// The nodes that fit and what the profile thinks of each, where others have a say.
+    Candidates(Vec<(Arc<str>, i64)>),
     /// No node fits; the pod waits, perhaps for victims to leave.
     Unfit(Box<Diagnosis>, PostFilter),
     /// There is no node at all.
@@ -107,6 +107,12 @@ pub struct Attempt<'a> {
 type Verdict = Result<(), (&'static str, Rejection)>;
 
 impl<'a> Attempt<'a> {
+    fn new(cycle @ Cycle { snapshot, pod }: Cycle<'a>, seed: u64) -> Self {
+        let diagnosis = Diagnosis::new(snapshot.nodes().len());
+        let promised = snapshot.nomination(&pod.uid).and_then(|node| snapshot.place(node));
+        Attempt { cycle, seed, diagnosis, filters: Vec::new(), local: 0, class: None, promised }
+    }
+
     /// Whether the pod fits on `node`, also once the pods nominated to it have come.
     pub fn fits(&mut self, node: &NodeInfo) -> Verdict {
         let Cycle { snapshot, pod } = self.cycle;
@@ -244,9 +250,7 @@ pub fn decide(
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
     }
     let cycle = Cycle { snapshot, pod };
-    let diagnosis = Diagnosis::new(snapshot.nodes().len());
-    let promised = snapshot.nomination(&pod.uid).and_then(|node| snapshot.place(node));
-    let mut attempt = Attempt { cycle, seed, diagnosis, filters: Vec::new(), local: 0, class: None, promised };
+    let mut attempt = Attempt::new(cycle, seed);
     let (class, mut group) = memory.map(|memory| memory.of(pod)).unzip();
     let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), passed);
     let evaluated = feasible.len() + attempt.diagnosis.count();
@@ -269,7 +273,7 @@ pub fn decide(
         [] => Outcome::Unfit(diagnosis.into(), post_filter.unwrap_or_default()),
         several if all => {
             let totals = total_scores(profile, cycle, several, class, group, passed);
-            Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect(), diagnosis.into())
+            Outcome::Candidates(several.iter().map(|at| name(*at)).zip(totals).collect())
         }
         [only] => Outcome::Bind(name(*only)),
         several => {
@@ -280,6 +284,28 @@ pub fn decide(
         passed(Lap::whole("Score", true));
     }
     Decision { outcome, evaluated, feasible: feasible.len() }
+}
+
+/// The end of a cycle in which extenders have refused all [`candidates`]: room may still be made on other nodes.
+pub fn overruled(
+    profile: &Profile,
+    cycle: Cycle<'_>,
+    seed: u64,
+    refused: impl Fn(&str) -> Option<Rejection>,
+) -> Outcome {
+    let mut attempt = Attempt::new(cycle, seed);
+    let mut may_preempt = true;
+    for at in filter(profile, &mut attempt, None, None, &mut |_| {}) {
+        match refused(&cycle.snapshot.nodes()[at].name) {
+            Some(why) => attempt.diagnosis.reject(at, "Extender", &Arc::new(why)),
+            // It has become free meanwhile.
+            None => may_preempt = false,
+        }
+    }
+    let post = profile.post_filters().filter(|_| may_preempt).find_map(|plugin| plugin.post_filter(&mut attempt));
+    // Nobody knows what may change their minds.
+    attempt.diagnosis.plugins.clear();
+    Outcome::Unfit(attempt.diagnosis.into(), post.unwrap_or_default())
 }
 
 /// Whether a pod that was given a node, and has waited there for its claims, can still go to it. What its neighbours have done

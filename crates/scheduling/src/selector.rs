@@ -143,6 +143,11 @@ impl NodeTerm {
             && self.fields.iter().all(|r| r.matches(field(&r.key)))
     }
 
+    /// `None` if they were all that it asked for.
+    pub fn without_fields(self) -> Option<Self> {
+        (self.fields.is_empty() || !self.expressions.is_empty()).then(|| Self { fields: Box::default(), ..self })
+    }
+
     /// The names this term allows, when it names nodes at all.
     pub fn names(&self) -> Option<Vec<&str>> {
         let mut allowed: Option<Vec<&str>> = None;

@@ -64,7 +64,7 @@ fn check_in(mut snapshot: Snapshot, what: &str, nodes: &[Value], running: &[Valu
     let incoming = PodInfo::new(&object(&incoming));
     let decision = candidates(&Profile::default(), &snapshot, &incoming, 1, &mut Memory::default());
     let mut found: Vec<String> = match decision.outcome {
-        Outcome::Candidates(nodes, _) => nodes.into_iter().map(|(name, _)| name.to_string()).collect(),
+        Outcome::Candidates(nodes) => nodes.into_iter().map(|(name, _)| name.to_string()).collect(),
         _ => Vec::new(),
     };
     found.sort();

@@ -103,12 +103,12 @@ pub fn apiserver(bin: &Binaries, cluster: &Cluster) -> Unit {
         .flag("allow-privileged", "true")
 }
 
-/// One that is killed is replaced in six seconds, and one on a busy machine is not taken for dead. Upstream's defaults, made
-/// for slower stores, take fifteen.
+/// As kubeadm has it. Daemons that are not optimized get longer, or they would be taken for dead on a busy machine.
 fn elected(unit: Unit) -> Unit {
+    let (lease, deadline) = if cfg!(debug_assertions) { ("6s", "5s") } else { ("2s", "1500ms") };
     unit.flag("leader-elect", "true")
-        .flag("leader-elect-lease-duration", "6s")
-        .flag("leader-elect-renew-deadline", "5s")
+        .flag("leader-elect-lease-duration", lease)
+        .flag("leader-elect-renew-deadline", deadline)
         .flag("leader-elect-retry-period", "500ms")
 }
 

@@ -25,6 +25,8 @@ use crate::state::Api;
 /// Of the initial objects that are converted and encoded at once, but for the last.
 const BATCH_BYTES: usize = 64 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// A watch that is resumed for no longer than this is about to end, and says how far it has come as soon as it has caught up.
+const BRIEF: Duration = Duration::from_secs(2);
 /// Clocks cannot count to every time that a client can name.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -34,6 +36,7 @@ struct Options {
     /// As it was asked for, else zero.
     revision: u64,
     fresh: Fresh,
+    is_brief: bool,
     bookmarks: bool,
     /// After the initial state comes a bookmark that says so.
     initial_end: bool,
@@ -77,7 +80,17 @@ impl Options {
             seconds => Duration::from_secs(seconds.try_into().unwrap_or(0)),
         };
         let timeout = timeout.min(MAX_TIMEOUT);
-        Ok(Self { start, revision, fresh, bookmarks, initial_end: bookmarks && initial == Some(true), timeout })
+        let is_brief = bookmarks && timeout <= BRIEF && start == Start::After(revision);
+        let fresh = if is_brief { Fresh::Latest } else { fresh };
+        Ok(Self {
+            start,
+            revision,
+            fresh,
+            is_brief,
+            bookmarks,
+            initial_end: bookmarks && initial == Some(true),
+            timeout,
+        })
     }
 }
 
@@ -146,6 +159,8 @@ struct Session {
     encoder: Encoder,
     /// The least revision of a bookmark, if any are wanted: the client may come from a server that is ahead.
     bookmarks_from: Option<u64>,
+    /// Of a watch that is [`BRIEF`].
+    owes_bookmark: bool,
     deadline: Instant,
     /// For the next bookmark, or the deadline.
     timer: Pin<Box<Sleep>>,
@@ -174,6 +189,7 @@ impl Session {
             watcher,
             selection,
             bookmarks_from: options.bookmarks.then_some(options.revision),
+            owes_bookmark: options.is_brief,
             deadline: now + options.timeout,
             timer: Box::pin(tokio::time::sleep_until(now + BOOKMARK_INTERVAL.min(options.timeout))),
             // One of its own: to look at a token takes its lock.
@@ -217,6 +233,12 @@ impl Session {
             }
             if self.done {
                 return None;
+            }
+            if self.owes_bookmark
+                && let Some(bookmark) = self.bookmark()
+            {
+                self.owes_bookmark = false;
+                return Some(bookmark);
             }
             self.wait().await;
         }
@@ -265,16 +287,16 @@ impl Session {
         self.done = true;
     }
 
+    fn bookmark(&self) -> Option<Bytes> {
+        // The revision is read first: a cursor that is at the end after that has seen everything up to it.
+        let revision = self.api.caches.revision();
+        (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
+    }
+
     fn tick(&mut self) {
         let now = Instant::now();
         self.done = now >= self.deadline;
-        if let Some(least) = self.bookmarks_from {
-            // The revision is read first: a cursor that is at the end after that has seen everything up to it.
-            let revision = self.api.caches.revision();
-            if revision >= least && self.watcher.is_drained() {
-                self.ready.push_back(self.encoder.bookmark(revision, false));
-            }
-        }
+        self.ready.extend(self.bookmark());
         self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
     }
 }

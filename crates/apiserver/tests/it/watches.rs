@@ -197,3 +197,19 @@ async fn a_watcher_that_does_not_read_is_let_go() {
     }
     crate::customs::until_that(&c, "/metrics", |_, metrics| !is_watched(metrics)).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_brief_watch_says_when_it_has_caught_up() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let first = c.post(MAPS, &config_map("a", json!({}))).await.1;
+    c.post(MAPS, &config_map("b", json!({}))).await;
+    c.get(MAPS).await;
+    let from = api::meta::resource_version(&first);
+    let brief = format!("{MAPS}?watch=1&allowWatchBookmarks=true&timeoutSeconds=2&resourceVersion={from}");
+    let mut events = Events::open(&c, &brief).await;
+    assert_eq!(events.text().await, "ADDED b");
+    for when in ["at once", "at its end"] {
+        assert_eq!(events.next().await.expect(when)["type"], "BOOKMARK");
+    }
+}

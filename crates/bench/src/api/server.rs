@@ -128,10 +128,11 @@ impl Server {
         Ok(text)
     }
 
-    /// Starts a daemon that may do everything, with `--kubeconfig` before its other flags.
+    /// Starts a daemon with the rights that it has in a cluster, and with `--kubeconfig` before its other flags.
     pub fn start_daemon(&self, binary: &Path, flags: &[String]) -> Result<Process> {
         let name = binary.file_name().context("a binary has a name")?.to_string_lossy();
-        let leaf = Leaf::client(&name, Some("system:masters"));
+        // That one speaks for all nodes.
+        let leaf = Leaf::client(&format!("system:{name}"), (name == "hollow").then_some("system:masters"));
         let identity = Authority::load(&self.ca)?.issue(&leaf, Timestamp::now())?;
         let server = format!("https://{}", self.address);
         let config = pki::kubeconfig::render("bench", &server, &self.ca.cert_pem, &name, &identity);

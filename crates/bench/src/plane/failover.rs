@@ -1,14 +1,15 @@
 //! How long a cluster is without its scheduler or its controllers when their leader ends: until the standby has done what was
-//! asked for right after.
+//! asked for right after. The cluster is that of the row `deployments`.
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, pod, post, workload};
+use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, QUIET, post, workload};
+use crate::process::Process;
 
 /// As kubeadm gives it.
 const ELECTION: [&str; 4] = [
@@ -17,34 +18,62 @@ const ELECTION: [&str; 4] = [
     "--leader-elect-renew-deadline=1500ms",
     "--leader-elect-retry-period=500ms",
 ];
-/// For a standby to start; nothing shows from outside that it has.
-const STARTING: Duration = Duration::from_secs(3);
+const DAEMONS: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
+const ROUNDS: usize = 3;
 
 pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
-    let mut line = json!({"unit": "ms"});
-    for name in ["kube-scheduler", "kube-controller-manager"] {
-        let plane = Plane::start(flags, nodes).await?;
-        let mut leader = plane.daemon_with(name, &ELECTION)?;
-        served(&plane, name, 0).await?;
-        for (nth, (how, signal)) in (1..).zip([("stopped", Signal::SIGTERM), ("killed", Signal::SIGKILL)]) {
-            let standby = plane.daemon_with(name, &ELECTION)?;
-            sleep(STARTING).await;
-            let ended = Instant::now();
-            leader.end(signal)?;
-            served(&plane, name, nth).await?;
-            line[name][how] = json!(ended.elapsed().as_millis());
-            leader = standby;
+    let plane = Plane::start(flags, nodes).await?;
+    let mut leaders = [plane.daemon_with(DAEMONS[0], &ELECTION)?, plane.daemon_with(DAEMONS[1], &ELECTION)?];
+    plane.deploy().await?;
+    let (mut line, mut nth) = (json!({"unit": "ms", "pods": flags.deployments * flags.replicas}), flags.deployments);
+    for (name, leader) in DAEMONS.into_iter().zip(&mut leaders) {
+        for (how, signal) in [("stopped", Signal::SIGTERM), ("killed", Signal::SIGKILL)] {
+            let mut times = Vec::new();
+            for _ in 0..ROUNDS {
+                let standby = plane.daemon_with(name, &ELECTION)?;
+                has_listed(flags, &standby).await?;
+                times.push(replaced(&plane, name, (leader, signal), nth).await?.as_millis());
+                (*leader, nth) = (standby, nth + 1);
+            }
+            line[name][how] = json!(times);
         }
     }
     Ok(line)
 }
 
-/// Asks for one more pod to be bound, or made, and waits for it.
-async fn served(plane: &Plane<'_>, daemon: &str, nth: usize) -> Result<()> {
+/// Nothing shows that from outside but that it has little to do.
+async fn has_listed(flags: &Flags, standby: &Process) -> Result<()> {
+    let (begun, mut calm) = (Instant::now(), 0);
+    while calm < 3 {
+        ensure!(begun.elapsed().as_secs() < flags.seconds, "the standby does not come to rest");
+        let before = standby.usage()?.cpu;
+        sleep(QUIET).await;
+        calm = if standby.usage()?.cpu - before < QUIET / 4 { calm + 1 } else { 0 };
+    }
+    Ok(())
+}
+
+/// Ends the leader, asks for one more pod to be bound, or made, and waits for it.
+async fn replaced(
+    plane: &Plane<'_>,
+    daemon: &str,
+    (leader, signal): (&mut Process, Signal),
+    nth: usize,
+) -> Result<Duration> {
+    let set = workload(nth, 1);
+    let mut pod = set["spec"]["template"].clone();
+    pod["metadata"]["name"] = set["metadata"]["name"].clone();
     let (path, object, watch) = match daemon {
-        "kube-scheduler" => (format!("{NAMESPACE}/pods"), pod(nth), BOUND),
-        _ => (format!("{APPS}/replicasets"), workload(nth, 1), MADE),
+        "kube-scheduler" => (format!("{NAMESPACE}/pods"), pod, BOUND),
+        _ => (format!("{APPS}/replicasets"), set, MADE),
     };
-    post(&plane.connections[0], &path, &object).await?;
-    plane.count(watch, nth + 1).await
+    let end = async {
+        // The watch has begun by then.
+        sleep(QUIET).await;
+        let ended = Instant::now();
+        leader.end(signal)?;
+        post(&plane.connections[0], &path, &object).await.map(|()| ended)
+    };
+    let watch = format!("{watch}&labelSelector=app%3Dweb-{nth}");
+    Ok(tokio::try_join!(end, plane.count(&watch, 1))?.0.elapsed())
 }

@@ -1,13 +1,14 @@
 //! A whole control plane with hollow nodes, on this machine alone: how many pods a second it makes, places and starts.
 //!
-//! `scheduling`: pods that wait already when the scheduler starts, until the last of them has a node; the nodes run them
-//! meanwhile. `binding`: the same with nodes that are only objects, as they are in upstream's `scheduler_perf`. `deployments`: from the
+//! `loads`: each of [`scheduling`]. `binding`: the basic one with nodes that are only objects, as they are in upstream's `scheduler_perf`.
+//! `deployments`: from the
 //! first request for a Deployment until all pods of all of them are available. `replicasets`: ReplicaSets that wait when the
 //! controller manager starts, until all of their pods are made. `failover`: from the end of a leader until the standby has acted.
 //! `flood`: what a user of the API server notices of strangers.
 
 mod failover;
 mod flood;
+mod scheduling;
 mod seen;
 
 use std::collections::BTreeMap;
@@ -23,12 +24,15 @@ use tokio::time::Instant;
 
 use crate::api::connection::{Ask, Connection};
 use crate::api::server::Server;
+use crate::growth::{self, Point};
 use crate::interrupts::unless_stopped;
 use crate::process::{Process, Usage};
+use crate::scheduler::loads::LOADS;
 
 const WRITERS: usize = 128;
 /// For how long the daemons are watched when all is done.
 const REST: Duration = Duration::from_secs(5);
+const QUIET: Duration = Duration::from_millis(500);
 const MADE: &str = "/api/v1/pods?watch=1";
 const BOUND: &str = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
@@ -47,16 +51,13 @@ pub struct Flags {
     /// How many nodes there are; each number is measured by itself
     #[arg(long, value_delimiter = ',', default_value = "100,1000,5000")]
     nodes: Vec<usize>,
-    /// Pods that wait for the scheduler
-    #[arg(long, default_value_t = 10_000)]
-    pods: usize,
     /// Deployments that are made at once
     #[arg(long, default_value_t = 1_000)]
     deployments: usize,
     /// Pods of each
     #[arg(long, default_value_t = 10)]
     replicas: usize,
-    /// Of `binding`, `scheduling`, `deployments`, `replicasets`, `failover` and `flood`; all unless it is given
+    /// Of `binding`, `loads` or the name of one, `deployments`, `replicasets`, `failover` and `flood`; all unless it is given
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// How long a row may take, in seconds
@@ -65,13 +66,15 @@ pub struct Flags {
     /// Fail unless a user's p99 under each flood is less than this many times that without
     #[arg(long, value_name = "RATIO")]
     max_slowdown: Option<f64>,
+    /// Writes a chart of how the time for a pod grows with the nodes here, as SVG
+    #[arg(long, value_name = "FILE")]
+    chart: Option<PathBuf>,
 }
 
 type Row = fn(&Flags, usize) -> futures::future::LocalBoxFuture<'_, Result<Value>>;
 
 const ROWS: &[(&str, Row)] = &[
-    ("binding", |flags, nodes| Box::pin(scheduling(flags, nodes, false))),
-    ("scheduling", |flags, nodes| Box::pin(scheduling(flags, nodes, true))),
+    ("binding", |flags, nodes| Box::pin(scheduling::measure(flags, nodes, &LOADS[0], false))),
     ("deployments", |flags, nodes| Box::pin(deployments(flags, nodes))),
     ("replicasets", |flags, nodes| Box::pin(replica_sets(flags, nodes))),
     ("failover", |flags, nodes| Box::pin(failover::measure(flags, nodes))),
@@ -82,19 +85,32 @@ const ROWS: &[(&str, Row)] = &[
 pub async fn run(flags: Flags) -> Result<()> {
     let wanted = |name: &str| flags.only.is_empty() || flags.only.iter().any(|only| only == name);
     for only in &flags.only {
-        ensure!(ROWS.iter().any(|(name, _)| name == only), "--only: there is no row {only:?}");
+        let mut known = ROWS.iter().map(|(name, _)| *name).chain(LOADS.iter().map(|load| load.name)).chain(["loads"]);
+        ensure!(known.any(|name| name == only), "--only: there is no row {only:?}");
     }
     unless_stopped(async {
-        for (name, row) in ROWS.iter().filter(|(name, _)| wanted(name)) {
-            for &nodes in &flags.nodes {
-                let mut line = row(&flags, nodes).await?;
-                (line["bench"], line["nodes"]) = (json!(name), json!(nodes));
-                println!("{line}");
+        let mut points = Vec::new();
+        for &nodes in &flags.nodes {
+            for (name, row) in ROWS.iter().filter(|(name, _)| wanted(name)) {
+                points.extend(report(name, nodes, row(&flags, nodes).await?));
+            }
+            for load in LOADS.iter().filter(|load| wanted("loads") || wanted(load.name)) {
+                points.extend(report(load.name, nodes, scheduling::measure(&flags, nodes, load, true).await?));
             }
         }
-        Ok(())
+        let Some(file) = &flags.chart else { return Ok(()) };
+        ensure!(!points.is_empty(), "--chart: none of these rows counts pods a second");
+        let chart = growth::svg("time of the whole control plane for one pod, in µs", "nodes", &points);
+        std::fs::write(file, chart).with_context(|| format!("cannot write {}", file.display()))
     })
     .await
+}
+
+fn report(name: &str, nodes: usize, mut line: Value) -> Option<Point<'_>> {
+    (line["bench"], line["nodes"]) = (json!(name), json!(nodes));
+    println!("{line}");
+    let rate = line["ours"].as_f64().filter(|_| line["unit"] == "pods/s")?;
+    Some(Point { name, size: nodes, figure: 1e6 / rate })
 }
 
 /// The API server, its store, and nodes.
@@ -111,7 +127,8 @@ impl<'a> Plane<'a> {
         let connections = server.connections(WRITERS).await?;
         let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
         post(&connections[0], &format!("{NAMESPACE}/serviceaccounts"), &account).await?;
-        let hollow = server.start_daemon(&flags.bin.join("hollow"), &[format!("--nodes={nodes}")])?;
+        let hollow = server
+            .start_daemon(&flags.bin.join("hollow"), &[format!("--nodes={nodes}"), "--prefix=node".to_owned()])?;
         let plane = Plane { flags, server, connections, hollow: Some(hollow) };
         let ready = |node: &Value| node["status"]["allocatable"]["pods"].is_string();
         plane.until("/api/v1/nodes", nodes, ready).await.context("the nodes do not register")?;
@@ -123,7 +140,9 @@ impl<'a> Plane<'a> {
     }
 
     fn daemon_with(&self, name: &str, flags: &[&str]) -> Result<Process> {
-        let flags: Vec<String> = flags.iter().chain(&["--secure-port=0"]).map(ToString::to_string).collect();
+        let accounts = (name == "kube-controller-manager").then_some("--use-service-account-credentials=true");
+        let flags: Vec<String> =
+            flags.iter().chain(&accounts).chain(&["--secure-port=0"]).map(ToString::to_string).collect();
         self.server.start_daemon(&self.flags.bin.join(name), &flags)
     }
 
@@ -149,11 +168,33 @@ impl<'a> Plane<'a> {
         stream::iter(posting).buffer_unordered(WRITERS).try_collect().await
     }
 
-    /// How many requests the API server has answered.
+    /// How many requests the API server has answered, apart from those for Leases.
     async fn requests(&self) -> Result<f64> {
         let text = self.connections[0].text(Ask::get("/metrics")).await?;
         let counted = text.lines().filter(|line| line.starts_with("apiserver_request_total"));
+        let counted = counted.filter(|line| !line.contains(r#"resource="leases""#) && !line.contains(r#"resource="""#));
         Ok(counted.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+    }
+
+    /// The same, once no more come: events are written long after what they tell of.
+    async fn requests_at_rest(&self) -> Result<f64> {
+        let (begun, mut before) = (Instant::now(), -1.0);
+        loop {
+            let now = self.requests().await?;
+            if now <= std::mem::replace(&mut before, now) {
+                return Ok(now);
+            }
+            ensure!(begun.elapsed().as_secs() < self.flags.seconds, "the daemons do not come to rest");
+            tokio::time::sleep(QUIET).await;
+        }
+    }
+
+    /// Until all of their pods are available.
+    async fn deploy(&self) -> Result<()> {
+        let (path, flags) = (format!("{APPS}/deployments"), self.flags);
+        self.post_all(&path, flags.deployments, |n| workload(n, flags.replicas)).await?;
+        let available = |found: &Value| found["status"]["availableReplicas"] == found["spec"]["replicas"];
+        self.until(&path, flags.deployments, available).await
     }
 
     /// What every process has used so far.
@@ -170,14 +211,14 @@ impl<'a> Plane<'a> {
     }
 
     async fn begin(&self) -> Result<Begun> {
-        Ok(Begun { requests: self.requests().await?, used: self.usage(&[])?, at: Instant::now() })
+        Ok(Begun { requests: self.requests_at_rest().await?, used: self.usage(&[])?, at: Instant::now() })
     }
 
     /// The line of a row that has ended just now.
     async fn line(&self, begun: Begun, pods: usize, daemons: &[(&'static str, &Process)]) -> Result<Value> {
         let (seconds, used) = (begun.at.elapsed().as_secs_f64(), self.usage(daemons)?);
         let round = |value: f64| (value * 100.0).round() / 100.0;
-        let requests = (self.requests().await? - begun.requests) / pods as f64;
+        let requests = (self.requests_at_rest().await? - begun.requests) / pods as f64;
         let memory: BTreeMap<_, _> = used.iter().map(|(name, used)| (name, used.peak_memory_bytes >> 20)).collect();
         Ok(json!({
             "pods": pods, "seconds": round(seconds), "ours": (pods as f64 / seconds).round(), "unit": "pods/s",
@@ -207,15 +248,12 @@ async fn post(connection: &Connection, path: &str, object: &Value) -> Result<()>
 fn template(app: &str) -> Value {
     let requests = json!({"cpu": "10m", "memory": "32Mi"});
     let container = json!({"name": "main", "image": "main", "resources": {"requests": requests}});
-    // New nodes are tainted until a controller has seen that they are ready, and for `scheduling` none runs.
-    let tolerations = json!([{"operator": "Exists"}]);
-    json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [container], "tolerations": tolerations}})
+    json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [container], "tolerations": tolerations()}})
 }
 
-fn pod(n: usize) -> Value {
-    let mut pod = template("load");
-    pod["metadata"]["name"] = format!("pod-{n}").into();
-    pod
+/// New nodes are tainted until a controller has seen that they are ready, and in most rows none runs.
+fn tolerations() -> Value {
+    json!([{"operator": "Exists"}])
 }
 
 /// A Deployment or a ReplicaSet.
@@ -225,30 +263,16 @@ fn workload(n: usize, replicas: usize) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-async fn scheduling(flags: &Flags, nodes: usize, nodes_live: bool) -> Result<Value> {
-    let mut plane = Plane::start(flags, nodes).await?;
-    plane.hollow.take_if(|_| !nodes_live);
-    plane.post_all(&format!("{NAMESPACE}/pods"), flags.pods, pod).await?;
-    let begun = plane.begin().await?;
-    let scheduler = plane.daemon("kube-scheduler")?;
-    plane.count(BOUND, flags.pods).await?;
-    plane.line(begun, flags.pods, &[("kube-scheduler", &scheduler)]).await
-}
-
 async fn deployments(flags: &Flags, nodes: usize) -> Result<Value> {
     let plane = Plane::start(flags, nodes).await?;
     let (scheduler, manager) = (plane.daemon("kube-scheduler")?, plane.daemon("kube-controller-manager")?);
     let daemons = [("kube-scheduler", &scheduler), ("kube-controller-manager", &manager)];
     // The controllers have their own to do about new nodes.
     plane.until("/api/v1/nodes", nodes, |node| node["spec"]["taints"].is_null()).await?;
-    let begun = Begun { used: plane.usage(&daemons)?, ..plane.begin().await? };
-    let path = format!("{APPS}/deployments");
-    plane.post_all(&path, flags.deployments, |n| workload(n, flags.replicas)).await?;
-    let available = |found: &Value| found["status"]["availableReplicas"] == found["spec"]["replicas"];
-    plane.until(&path, flags.deployments, available).await?;
+    let mut begun = plane.begin().await?;
+    begun.used = plane.usage(&daemons)?;
+    plane.deploy().await?;
     let mut line = plane.line(begun, flags.deployments * flags.replicas, &daemons).await?;
-    // Events are still being written.
-    tokio::time::sleep(REST).await;
     let before = plane.usage(&daemons)?;
     tokio::time::sleep(REST).await;
     line["cpu_us_per_second_at_rest"] = json!(spent(&before, &plane.usage(&daemons)?, REST.as_secs() as usize));

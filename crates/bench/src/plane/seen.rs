@@ -22,7 +22,8 @@ pub async fn until(connection: &Connection, path: &str, count: usize, holds: fn(
         };
         Ok(good.len())
     };
-    follow(connection, &format!("{path}?watch=1"), count, note).await
+    let and = if path.contains('?') { '&' } else { '?' };
+    follow(connection, &format!("{path}{and}watch=1"), count, note).await
 }
 
 /// Until so many objects have come into a watch.

@@ -17,6 +17,13 @@ pub struct Load {
 /// So many, each made from its number.
 pub type Pods = (usize, fn(usize) -> Value);
 
+pub fn scaled((count, make): Pods, nodes: usize) -> Pods {
+    ((count * nodes / NODES).max(1), make)
+}
+
+/// Of pods that may preempt.
+pub const HIGH: i32 = 10;
+
 const ZONE: &str = "topology.kubernetes.io/zone";
 const HOST: &str = "kubernetes.io/hostname";
 
@@ -41,7 +48,7 @@ pub const LOADS: &[Load] = &[
 fn sized(cpu: &str, priority: i32) -> Value {
     let requests = json!({"cpu": cpu, "memory": "500Mi"});
     json!({"metadata": {"labels": {"app": "load"}}, "spec": {"priority": priority,
-        "containers": [{"name": "main", "resources": {"requests": requests}}]}})
+        "containers": [{"name": "main", "image": "main", "resources": {"requests": requests}}]}})
 }
 
 fn plain(_: usize) -> Value {
@@ -53,7 +60,7 @@ fn low(_: usize) -> Value {
 }
 
 fn high(_: usize) -> Value {
-    sized("3000m", 10)
+    sized("3000m", HIGH)
 }
 
 pub fn too_large(_: usize) -> Value {

@@ -3,7 +3,7 @@
 //! The loads are those of Kubernetes' `scheduler_perf`, and so are the thresholds beside them: the pods a second below which
 //! upstream takes its own scheduler, with an API server and etcd behind it, to have become slow.
 
-mod loads;
+pub(crate) mod loads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use scheduling::{NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
 use crate::growth::{self, Point};
-use loads::{LOADS, Load, Pods};
+use loads::{LOADS, Load, Pods, scaled};
 
 /// Measures how many pods a second the scheduler decides about
 #[derive(Debug, Parser)]
@@ -28,9 +28,9 @@ pub struct Flags {
     /// How many nodes there are
     #[arg(long, value_delimiter = ',', default_value = "100,1000,5000")]
     pub nodes: Vec<usize>,
-    /// Only loads whose name contains this
-    #[arg(long, default_value = "")]
-    pub only: String,
+    /// Only the loads of these names
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<String>,
     /// Seed of the choice among equal nodes
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -59,7 +59,7 @@ impl Measured {
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
     println!("load                nodes    pods     pods/s  threshold   ratio    max ms");
     let (mut lines, mut points) = (Vec::new(), Vec::new());
-    for load in LOADS.iter().filter(|load| load.name.contains(&flags.only)) {
+    for load in LOADS.iter().filter(|load| flags.only.is_empty() || flags.only.iter().any(|only| only == load.name)) {
         for nodes in &flags.nodes {
             let measured = measure(load, *nodes, flags.seed)?;
             lines.push(report(load, *nodes, &measured));
@@ -94,11 +94,10 @@ fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
         core.node_changed(&node(index)?, now);
     }
     // What is there before goes the same way, unmeasured.
-    let scaled = |(count, make): Pods| ((count * nodes / loads::NODES).max(1), make);
-    place(&mut core, pods("before", scaled(load.before))?, None, now)?;
-    let stranger = PodInfo { priority: 10, ..pods("stranger", (1, loads::too_large))?.remove(0) };
+    place(&mut core, pods("before", scaled(load.before, nodes))?, None, now)?;
+    let stranger = PodInfo { priority: loads::HIGH, ..pods("stranger", (1, loads::too_large))?.remove(0) };
     let churn = load.churns.then_some((node(nodes)?, Arc::new(stranger)));
-    place(&mut core, pods("pod", scaled(load.measured))?, churn, now)
+    place(&mut core, pods("pod", scaled(load.measured, nodes))?, churn, now)
 }
 
 /// Decides until nobody is left whom anything could help. Time stands still: an idle scheduler waits for no back-off.

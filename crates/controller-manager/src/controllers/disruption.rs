@@ -23,7 +23,7 @@ use crate::work::Controller;
 struct Shell {
     caches: Caches,
     /// For the next plan of a budget: the sizes of owners of other kinds, by their uids.
-    looked_up: Mutex<HashMap<Key, HashMap<String, i32>>>,
+    looked_up: Mutex<HashMap<Key, HashMap<String, disruption::Scale>>>,
 }
 
 /// Before the name in the key of a pod; no budget has such a name.
@@ -37,10 +37,16 @@ fn is_cached(owner: &OwnerReference) -> bool {
     CACHED.contains(&(owner.api_version.split_once('/').map_or("", |(group, _)| group), &owner.kind))
 }
 
-async fn size(client: &Client, namespace: &str, owner: &OwnerReference) -> Option<i32> {
-    let (_, scale) = scale::read(client, namespace, &owner.api_version, &owner.kind, &owner.name).await.ok()?;
+async fn size(client: &Client, namespace: &str, owner: &OwnerReference) -> Option<disruption::Scale> {
+    let scale = match scale::read(client, namespace, &owner.api_version, &owner.kind, &owner.name).await {
+        Ok((_, scale)) => scale,
+        Err(why) => return scale::obstacle(client, &owner.api_version, &owner.kind, why).await.map(Err),
+    };
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or_default();
-    i32::try_from(replicas).ok().filter(|_| scale["metadata"]["uid"] == *owner.uid)
+    i32::try_from(replicas)
+        .ok()
+        .filter(|_| scale["metadata"]["uid"] == *owner.uid)
+        .map(|size| Ok((owner.uid.clone(), size)))
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -97,8 +103,11 @@ impl Controller for Shell {
         let pods = self.caches.pods.list_in(&key.namespace);
         let scale = |owner: &OwnerReference| {
             let owner = self.owner(owner, key)?;
-            let size = if is_cached(&owner) { self.size(&owner, key) } else { looked_up.get(&owner.uid).copied() };
-            Some((owner.uid, size?))
+            if is_cached(&owner) {
+                self.size(&owner, key).map(|size| Ok((owner.uid, size)))
+            } else {
+                looked_up.get(&owner.uid).cloned()
+            }
         };
         disruption::plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, now)
     }

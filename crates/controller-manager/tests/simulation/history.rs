@@ -14,7 +14,7 @@ use crate::store::Change;
 /// What is known of an owner of pods.
 #[derive(Default)]
 struct Owner {
-    /// The most replicas it ever wanted.
+    /// The most replicas that it has wanted since the controller last saw how many.
     most: i64,
     made: usize,
     succeeded: i64,
@@ -60,7 +60,8 @@ impl Owner {
     fn follow(&mut self, object: &Value, over: &Over) -> Result<(), String> {
         let spec = &object["spec"];
         let wanted = spec["replicas"].as_i64().or_else(|| spec["parallelism"].as_i64()).unwrap_or(1);
-        self.most = self.most.max(wanted);
+        let is_seen = object["status"]["observedGeneration"] == meta::generation(object);
+        self.most = if is_seen { wanted } else { self.most.max(wanted) };
         for (field, before, well) in [("succeeded", &mut self.succeeded, true), ("failed", &mut self.failed, false)] {
             let now = object["status"][field].as_i64().unwrap_or(0);
             let ended = match condition(object, "FailureTarget", "True") {
@@ -120,7 +121,7 @@ fn pod(
         owners.entry(owner.clone()).and_modify(|owner| owner.made += 1);
         let most = owners.get(&owner).map(|owner| owner.most);
         if most.is_some_and(|most| i64::try_from(here.len()).is_ok_and(|count| count > most)) {
-            return Err(format!("{} is one more than was ever wanted", meta::name(new)));
+            return Err(format!("{} is one more than was wanted", meta::name(new)));
         }
     }
     if ends(new) || meta::is_deleting(new) {
@@ -179,7 +180,9 @@ fn index(pod: &Value) -> String {
 fn slot(pod: &Value) -> String {
     const NODE: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/0/\
                         matchFields/0/values/0";
-    let node = pod.pointer(NODE).and_then(Value::as_str).map(|node| format!("node {node}"));
+    // With a surge, a node has a pod of each template.
+    let template = meta::label(pod, "surges").and(meta::label(pod, "controller-revision-hash")).unwrap_or_default();
+    let node = pod.pointer(NODE).and_then(Value::as_str).map(|node| format!("node {node} {template}"));
     let index = Some(index(pod)).filter(|index| !index.is_empty()).map(|index| format!("index {index}"));
     index.or(node).unwrap_or_default()
 }

@@ -47,7 +47,9 @@ const TO_REST: Duration = Duration::from_secs(30 * 60);
 const AT_REST: Duration = Duration::from_secs(60);
 
 /// What a run of this many seeds must have seen, else it shows nothing.
-const MUST_HAPPEN: [&str; 16] = [
+const MUST_HAPPEN: [&str; 18] = [
+    "conflicts",
+    "leaders killed beside a standby",
     "leaders that handed over",
     "writes done, but said to have failed",
     "answers lost",

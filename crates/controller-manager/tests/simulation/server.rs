@@ -48,6 +48,8 @@ struct Asked {
     selection: Selection,
     from: u64,
     watch: bool,
+    /// A brief watch is told when it has caught up.
+    owes_bookmark: bool,
     metadata_only: bool,
 }
 
@@ -86,6 +88,9 @@ impl Line {
         }
         let body = std::str::from_utf8(&body).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
         let written = self.write(&parts, &asked, body);
+        if written.as_ref().is_err_and(|error| error.code() == 409) {
+            self.world.count("conflicts");
+        }
         self.return_from_write().await?;
         if self.world.is_rough() && self.world.dice.percent(1) {
             self.world.count("writes done, but said to have failed");
@@ -202,6 +207,7 @@ impl Asked {
             },
             from: said("resourceVersion").parse().unwrap_or_default(),
             watch: matches!(said("watch"), "true" | "1"),
+            owes_bookmark: said("timeoutSeconds") == "2",
             metadata_only: accept.is_some_and(|accept| accept.contains("PartialObjectMetadata")),
         })
     }
@@ -313,7 +319,11 @@ impl Watch {
             };
             return Some(format!(r#"{{"type":"{word}","object":{}}}"#, self.asked.shown(&object)));
         }
-        None
+        std::mem::take(&mut self.asked.owes_bookmark).then(|| {
+            let metadata = json!({"resourceVersion": api.store.revision().to_string()});
+            let object = json!({"apiVersion": kind.row.api_version(), "kind": kind.row.kind, "metadata": metadata});
+            json!({"type": "BOOKMARK", "object": object}).to_string()
+        })
     }
 
     async fn deliver(&mut self, event: String) -> Option<String> {

@@ -151,29 +151,29 @@ fn flags(scene: &Scene) -> Arc<Flags> {
     Arc::new(flags)
 }
 
-/// Now and then two of them: one is stopped, and the other, who has stood by, takes over.
+/// Now and then two of them: one is stopped or killed, and the other, who has stood by, takes over.
 pub async fn controllers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
     static FLAGS: OnceLock<Arc<Flags>> = OnceLock::new();
     let flags = FLAGS.get_or_init(|| flags(world.scene));
-    let manager = || {
-        let (own, line) = (line.client("kube-controller-manager"), line.clone());
+    let manager = |line: Arc<Line>| {
+        let own = line.client("kube-controller-manager");
         let accounts = Some(move |account: &str| line.client(account));
         Manager::new(own, flags.clone(), &Health::new()).with_clock(clock::now).with_accounts(accounts)
     };
-    if !(world.is_rough() && world.dice.percent(10)) {
-        return manager().run(token).await;
+    if !(world.is_rough() && world.dice.percent(15)) {
+        return manager(line).run(token).await;
     }
-    let (first, second, stop) = (manager(), manager(), token.child_token());
-    let (Some(leader), Some(standby)) = tokio::join!(first.stand_by(&token), second.stand_by(&token)) else { return };
+    let (killed, stop) = (token.child_token(), token.child_token());
+    let (first, second) = (manager(Line::new(&world, &killed, world.dice.within(1..40))), manager(line));
+    let Some(standby) = second.stand_by(&token).await else { return };
     let stopping = async {
-        stop.run_until_cancelled(sleep(world.dice.millis(2_000..15_000))).await;
+        sleep(world.dice.millis(2_000..15_000)).await;
         stop.cancel();
     };
-    let (note, ()) = tokio::join!(first.take_over(leader, None, stop.clone()), stopping);
-    if !token.is_cancelled() {
-        world.count("leaders that handed over");
-        second.take_over(standby, note, token).await;
-    }
+    let stopped = killed.run_until_cancelled(futures::future::join(first.run(stop.clone()), stopping)).await;
+    world.count(if stopped.is_some() { "leaders that handed over" } else { "leaders killed beside a standby" });
+    killed.cancel();
+    standby.take_over(token).await;
 }
 
 pub async fn schedulers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {

@@ -259,11 +259,13 @@ impl<'a> View<'a> {
             let pod = identity::pod_name(self.set.name(), ordinal);
             let (what, whose) =
                 (format!("create Claim {}", claim.name()), format!("Pod {pod} in StatefulSet {}", self.set.name()));
+            let held_up = format!("create {whose} failed error: failed to create PVC {}: {{error}}", claim.name());
             plan.push(
                 Op::create(&claim)
                     .or_exists()
                     .on_success(normal(&about, "SuccessfulCreate", format!("{what} {whose} success")))
-                    .on_failure(warning(&about, "FailedCreate", format!("{what} for {whose} failed error: {{error}}"))),
+                    .on_failure(warning(&about, "FailedCreate", format!("{what} for {whose} failed error: {{error}}")))
+                    .on_failure(warning(&about, "FailedCreate", held_up)),
             );
         }
     }

@@ -12,4 +12,4 @@ pub mod tally;
 
 use api::volumes::BY_CONTROLLER;
 
-pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+pub use api::volumes::PROVISIONED_BY;

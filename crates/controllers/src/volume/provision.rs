@@ -15,8 +15,8 @@ use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
-/// The provisioner that is built in.
-pub const LOCAL: &str = "coxswain.io/local";
+pub use api::volumes::LOCAL;
+
 /// Where its volumes are, unless the class has a parameter `path`.
 const DIRECTORY: &str = "/var/lib/coxswain/volumes";
 pub(super) const ASKED: [&str; 2] =

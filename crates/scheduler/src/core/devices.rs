@@ -31,6 +31,10 @@ pub struct Claimed {
 impl Core {
     pub(super) fn claim(&mut self, pod: Arc<PodInfo>, node: &str, steps: Vec<Step>, now: Instant) -> Claiming {
         self.hold(node, &pod, now);
+        let devices =
+            steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
+        let drivers = devices.filter(|device| device.binding_conditions.is_some()).map(|device| device.driver.clone());
+        self.holds.entry(pod.uid.clone()).and_modify(|hold| hold.drivers.extend(drivers));
         for step in &steps {
             // Who shares the claim waits for this write, which its own would only conflict with.
             let assumed = match step {
@@ -64,7 +68,10 @@ impl Core {
             }
             false => self.queue.resume(uid, now),
         }
-        for (step, Claimed { claim, .. }) in claiming.steps.iter().zip(outcomes) {
+        for (step, Claimed { claim, error }) in claiming.steps.iter().zip(outcomes) {
+            if step.claim().metadata.uid.is_none() {
+                self.metrics.claim_made(error.is_none());
+            }
             let (key, devices) = (key(step.claim()), &mut self.snapshot.devices);
             let freed = match (step, claim) {
                 (Step::Allocate(of, _) | Step::Reserve(of), claim) => {

@@ -162,7 +162,8 @@ impl Core {
         }
         members.sort_by_key(|taken| (std::cmp::Reverse(taken.pod.priority), taken.pod.created, taken.pod.name.clone()));
         let (effects, refusal) = self.seat(members, lacking, started, now);
-        self.metrics.group_attempt(if refusal.is_none() { "scheduled" } else { "unschedulable" }, &pod.scheduler_name);
+        let result = if refusal.is_none() { "scheduled" } else { "unschedulable" };
+        self.metrics.group_attempt(result, &pod.scheduler_name, started.elapsed());
         self.metrics.queue(&mut self.queue);
         Grouping { group: object, effects, refusal: refusal.map(str::to_owned) }
     }
@@ -175,6 +176,7 @@ impl Core {
         now: Instant,
     ) -> (Vec<Effect>, Option<&'static str>) {
         let seats = self.trial(&members, lacking);
+        self.metrics.group_algorithm(started.elapsed());
         let free = || members.iter().zip(&seats).filter_map(|(taken, seat)| Some((&taken.pod, seat.free()?)));
         if free().filter(|(pod, node)| self.is_ready(pod, node)).count() >= lacking {
             return (self.admit(members, seats, started, now), None);
@@ -220,6 +222,7 @@ impl Core {
                 continue;
             };
             self.set_admitted(&pod, true);
+            self.metrics.permit("Success", self.held_for(&pod, now));
             if self.is_shared(&pod) {
                 self.lift(&pod.uid);
                 self.snapshot.nominate(&node, pod.clone());
@@ -254,6 +257,7 @@ impl Core {
     fn put_off(&mut self, pod: &Arc<PodInfo>, seat: Seat, why: &str, will_do: bool, now: Instant) -> Report {
         self.set_admitted(pod, false);
         if self.holds.contains_key(&pod.uid) {
+            self.metrics.permit("Unschedulable", self.held_for(pod, now));
             self.let_go(pod, now);
         }
         let message = seat.outcome().and_then(Outcome::message).unwrap_or_else(|| why.to_owned());

@@ -3,9 +3,11 @@
 //! Meanwhile they count as if they ran there, for all that other pods ask of their neighbours: a volume that is being made in a zone
 //! cannot follow its pod to another. For the same reason such a pod is not decided on again, unless it has to let go of the node.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use scheduling::devices::BINDING_TIMEOUT;
 use scheduling::schedule::{Nomination, keeps};
 use scheduling::storage::Claims;
 use scheduling::{Event, PodInfo};
@@ -18,6 +20,8 @@ pub(super) struct Hold {
     since: Instant,
     /// The claim whose provisioner has given the node back.
     refused: Option<Box<str>>,
+    /// The drivers whose binding conditions it waits for.
+    pub drivers: BTreeSet<String>,
 }
 
 impl Core {
@@ -26,13 +30,25 @@ impl Core {
         let since = self.lift(&pod.uid).filter(|before| *before.node == *node).map_or(now, |before| before.since);
         self.snapshot.remove_nomination(&pod.uid);
         self.snapshot.add_pod(node, pod.clone());
-        self.holds.insert(pod.uid.clone(), Hold { node: node.into(), since, refused: None });
+        self.holds.insert(pod.uid.clone(), Hold { node: node.into(), since, refused: None, drivers: BTreeSet::new() });
+    }
+
+    pub(super) fn held_for(&self, pod: &PodInfo, now: Instant) -> Duration {
+        self.holds.get(&pod.uid).map(|hold| now - hold.since).unwrap_or_default()
     }
 
     /// Waiting for volumes and devices is what upstream's plugins do at PreBind.
     pub(super) fn end_wait(&self, pod: &PodInfo, status: &str, now: Instant) {
         if let Some(hold) = self.holds.get(&pod.uid) {
             self.metrics.point("PreBind", status, &pod.scheduler_name, now - hold.since);
+            let outcome = match status {
+                "Success" => "success",
+                _ if now - hold.since >= BINDING_TIMEOUT.unsigned_abs() => "timeout",
+                _ => "failure",
+            };
+            hold.drivers
+                .iter()
+                .for_each(|driver| self.metrics.prepared(&pod.scheduler_name, driver, outcome, now - hold.since));
         }
     }
 
@@ -57,6 +73,7 @@ impl Core {
         if keeps(self.profile(pod)?, &self.snapshot, pod, &hold.node) {
             return Some(hold.node.clone());
         }
+        self.end_wait(pod, "Error", now);
         self.let_go(pod, now);
         None
     }
@@ -95,8 +112,7 @@ impl Core {
 
     /// Of a pod in flight: it begins anew after a while.
     pub(super) fn volumes_failed(&mut self, pod: Arc<PodInfo>, why: &str, now: Instant) -> Report {
-        let waited = self.holds.get(&pod.uid).map(|hold| now - hold.since).unwrap_or_default();
-        self.metrics.attempt("error", &pod.scheduler_name, waited);
+        self.metrics.attempt("error", &pod.scheduler_name, self.held_for(&pod, now));
         self.end_wait(&pod, "Error", now);
         self.metrics.volumes_failed();
         self.let_go(&pod, now);

@@ -272,7 +272,7 @@ fn pods_that_are_with_extenders_together_still_spread() {
         rig.core.chosen(asked, all, rig.now);
     }
     assert_eq!(["a", "b", "c"].map(|node| rig.milli_cpu(node)), [300; 3]);
-    rig.core.chosen(refused, Choice::Unfit([("a".into(), "no".into())].into()), rig.now);
+    rig.core.chosen(refused, Choice::Unfit([].into()), rig.now);
     assert!(rig.step().is_some(), "the cluster has changed while they were asked");
 }
 
@@ -306,4 +306,17 @@ fn a_pod_that_is_told_to_go_while_it_is_being_bound_is_not_tried_again() {
     rig.pod(&Arc::new(PodInfo { terminating: true, ..(*binding.pod).clone() }));
     rig.core.not_bound(&binding, false, rig.now);
     assert_eq!((rig.milli_cpu("n"), rig.core.deadline()), (0, None));
+}
+
+#[test]
+fn room_is_made_elsewhere_when_extenders_refuse_the_free_nodes() {
+    let mut rig = Rig::new(&["free", "full"]);
+    rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
+    rig.pod(&on(&pod("small", 100, 0), "free"));
+    rig.pod(&on(&pod("low", 800, 1), "full"));
+    rig.pod(&pod("high", 800, 9));
+    let Some(Effect::Consult(asked)) = rig.step() else { panic!("extenders are asked") };
+    let no = Choice::Unfit([("free".into(), scheduling::framework::Rejection::unschedulable("no"))].into());
+    let Some(Effect::Report(report)) = rig.core.chosen(asked, no, rig.now) else { panic!("it has no node yet") };
+    assert_eq!(Vec::from_iter(report.victims.iter().map(|victim| &*victim.name)), ["low"]);
 }

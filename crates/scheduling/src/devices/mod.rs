@@ -31,8 +31,8 @@ pub(crate) use extended::counted;
 pub use extended::{Counted, extended_status};
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
+pub use steps::{BINDING_TIMEOUT, Step, steps};
 pub(crate) use steps::{Needs, release_deleted};
-pub use steps::{Step, steps};
 
 /// Under this name are the pools that are not of one node.
 const ANYWHERE: &str = "";

@@ -18,7 +18,7 @@ use crate::pod::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerm;
 
 /// How long a driver may take to prepare devices; upstream's default. It is looked at whenever the pod is tried.
-const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+pub const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 /// Every init container may share with every other container, for each node that is looked at.
 const MAX_EXTENDED: usize = 128;
 

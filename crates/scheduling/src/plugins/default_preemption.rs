@@ -123,6 +123,8 @@ impl DefaultPreemption {
         let (mut candidates, mut harmless) = (Vec::new(), false);
         for at in nodes[start..].iter().chain(&nodes[..start]) {
             match attempt.room(*at as usize, select_victims) {
+                // Only an extender is against it.
+                Ok(room) if room.victims.is_empty() => {}
                 Ok(room) => {
                     harmless |= room.violations() == 0;
                     candidates.push(room);

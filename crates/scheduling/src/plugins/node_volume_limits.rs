@@ -6,6 +6,7 @@ use api::volumes::{class_of, is_bound, volume_name};
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::migration;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::storage::Storage;
@@ -27,16 +28,17 @@ fn volume_of<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'a
         return source(storage, volume_name(claim));
     }
     let class = storage.classes.get(class_of(claim))?;
-    Some((&class.provisioner, format!("{}/{name}", pod.namespace)))
+    Some((migration::driver(&class.provisioner), format!("{}/{name}", pod.namespace)))
 }
 
 fn source<'a>(storage: &'a Storage, volume: &str) -> Option<(&'a str, String)> {
-    let source = storage.volumes.get(volume)?.spec.as_ref()?.csi.as_ref()?;
-    Some((&source.driver, source.volume_handle.clone()))
+    let (driver, handle) = migration::persistent(storage.volumes.get(volume)?.spec.as_ref()?)?;
+    Some((driver, handle.to_owned()))
 }
 
-fn collect<'a>(storage: &'a Storage, pod: &PodInfo, into: &mut Attached<'a>) {
-    for (driver, handle) in pod.claims.iter().filter_map(|name| volume_of(storage, pod, name)) {
+fn collect<'a>(storage: &'a Storage, pod: &'a PodInfo, into: &mut Attached<'a>) {
+    let own = pod.migrated.iter().map(|(driver, handle)| (&**driver, handle.to_string()));
+    for (driver, handle) in pod.claims.iter().filter_map(|name| volume_of(storage, pod, name)).chain(own) {
         into.entry(driver).or_default().insert(handle);
     }
 }
@@ -57,7 +59,7 @@ impl Plugin for NodeVolumeLimits {
     }
 
     fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
-        let freed = event.freed().is_some_and(|gone| !gone.claims.is_empty());
+        let freed = event.freed().is_some_and(|gone| !gone.claims.is_empty() || !gone.migrated.is_empty());
         freed || matches!(event, Event::NodeAdded(_) | Event::ClaimChanged { .. } | Event::VolumesChanged)
     }
 }
@@ -119,5 +121,16 @@ mod tests {
         check(2, &["x"], true);
         check(2, &[], true);
         check(0, &["x"], true);
+    }
+
+    #[test]
+    fn a_disk_of_an_old_type_takes_a_slot_of_its_driver() {
+        let with = |name, id| {
+            pod(name, json!({"spec": {"volumes": [{"name": "v", "awsElasticBlockStore": {"volumeID": id}}]}}))
+        };
+        let mut snapshot = cluster([node("a", json!({}))], [("a", with("other", "aws://east/vol-1"))]);
+        snapshot.storage.limits.insert("a".into(), [("ebs.csi.aws.com".into(), 1)].into());
+        let fits = |id| verdicts("NodeVolumeLimits", Value::Null, &snapshot, &with("p", id))[0].is_none();
+        assert_eq!(["vol-1", "vol-2"].map(fits), [true, false]);
     }
 }

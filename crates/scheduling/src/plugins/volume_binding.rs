@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::volumes::{NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
+use api::volumes::{
+    LOCAL, NO_PROVISIONER, PROVISIONED_BY, candidates, claim_ref, class_of, is_bound, selected_node, volume_name,
+};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde::Deserialize;
@@ -63,7 +65,7 @@ impl<'a> Needs<'a> {
         // That one is missing is told before what another waits for.
         pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
-            need(storage, name, usable(storage, pod, name)?, &mut needs)?;
+            need(storage, usable(storage, pod, name)?, &mut needs)?;
         }
         // Each takes the smallest that will do, which leaves the most for those after it.
         needs.waiting.sort_by_key(|waiting| bytes(waiting.claim));
@@ -126,9 +128,13 @@ fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolume
     Some(storage.capacities.values().filter(enough).map(|capacity| &capacity.nodes).collect())
 }
 
+/// As upstream, only labels count. Volumes of our own provisioner name their node, since a label need not be one node's alone.
 fn places(volume: &PersistentVolume) -> Places {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    Some(affinity.node_selector_terms.iter().map(NodeTerm::new).collect())
+    let is_ours =
+        volume.metadata.annotations.as_ref().and_then(|all| all.get(PROVISIONED_BY)).is_some_and(|by| by == LOCAL);
+    let terms = affinity.node_selector_terms.iter().map(NodeTerm::new);
+    terms.map(|term| if is_ours { Some(term) } else { term.without_fields() }).collect()
 }
 
 fn reaches(places: &Places, node: &NodeInfo) -> bool {
@@ -171,7 +177,7 @@ fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc
     })?;
     let mut owners = claim.metadata.owner_references.iter().flatten();
     if claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost")) {
-        Err(without_volume(name, claim))
+        Err(format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {:?}", volume_name(claim)))
     } else if claim.metadata.deletion_timestamp.is_some() {
         Err(format!("persistentvolumeclaim {name:?} is being deleted"))
     } else if is_ephemeral && !owners.any(|owner| owner.controller == Some(true) && *owner.uid == *pod.uid) {
@@ -181,18 +187,12 @@ fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc
     }
 }
 
-fn without_volume(name: &str, claim: &PersistentVolumeClaim) -> String {
-    format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {:?}", volume_name(claim))
-}
-
-fn need<'a>(
-    storage: &'a Storage,
-    name: &str,
-    claim: &'a Arc<PersistentVolumeClaim>,
-    needs: &mut Needs<'a>,
-) -> Result<(), String> {
+fn need<'a>(storage: &'a Storage, claim: &'a Arc<PersistentVolumeClaim>, needs: &mut Needs<'a>) -> Result<(), String> {
     if is_bound(claim) {
-        let found = storage.volumes.get(volume_name(claim)).ok_or_else(|| without_volume(name, claim))?;
+        let found = storage
+            .volumes
+            .get(volume_name(claim))
+            .ok_or_else(|| format!("persistentvolume {:?} not found", volume_name(claim)))?;
         needs.bound.push(places(found));
         return Ok(());
     }
@@ -216,10 +216,11 @@ fn need<'a>(
 
 impl Filter for Needs<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if !self.bound.iter().all(|places| reaches(places, node)) {
-            return Err(Rejection::unresolvable("node(s) didn't match PersistentVolume's node affinity"));
-        }
-        self.matches(node).map(drop).map_err(Rejection::unresolvable)
+        let is_far = !self.bound.iter().all(|places| reaches(places, node));
+        let both =
+            [is_far.then_some("node(s) didn't match PersistentVolume's node affinity"), self.matches(node).err()];
+        let reasons = Vec::from_iter(both.into_iter().flatten().map(Into::into));
+        if reasons.is_empty() { Ok(()) } else { Err(Rejection { reasons, resolvable: false }) }
     }
 }
 
@@ -241,7 +242,8 @@ mod tests {
         let of = |value: Value| Arc::new(serde_json::from_value(value).expect("a claim"));
         storage.claims.insert(("default".into(), "x".into()), of(claim));
         let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["a"]}]}]);
-        let volume = json!({"metadata": {"name": "v"}, "spec": {"capacity": {"storage": "1Gi"}, "storageClassName": "c",
+        let metadata = json!({"name": "v", "annotations": {super::PROVISIONED_BY: super::LOCAL}});
+        let volume = json!({"metadata": metadata, "spec": {"capacity": {"storage": "1Gi"}, "storageClassName": "c",
             "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}});
         storage.volumes.insert("v".into(), Arc::new(serde_json::from_value(volume).expect("a volume")));
         let class = json!({"metadata": {"name": "c"}, "provisioner": provisioner, "volumeBindingMode": mode});
@@ -264,14 +266,14 @@ mod tests {
         let claim = |annotations: Value, volume: Value| json!({"metadata": {"annotations": annotations}, "spec": {"storageClassName": "c", "volumeName": volume}});
         let bound = || json!({"pv.kubernetes.io/bind-completed": "yes"});
         check(claim(bound(), json!("v")), "p", "Immediate", [None, Some(CONFLICT)]);
-        let missing = "persistentvolumeclaim \"x\" bound to non-existent persistentvolume \"w\"";
-        check(claim(bound(), json!("w")), "p", "Immediate", [Some(missing); 2]);
+        let missing = "persistentvolumeclaim \"x\" bound to non-existent persistentvolume \"v\"";
+        check(claim(bound(), json!("w")), "p", "Immediate", [Some("persistentvolume \"w\" not found"); 2]);
         let immediate = "pod has unbound immediate PersistentVolumeClaims";
         check(claim(json!({}), Value::Null), "p", "Immediate", [Some(immediate); 2]);
         check(claim(json!({}), json!("v")), "p", waits, [Some(immediate); 2]);
         let mut lost = claim(bound(), json!("v"));
         lost["status"] = json!({"phase": "Lost"});
-        check(lost, "p", waits, [Some(&missing.replace("\"w\"", "\"v\"")); 2]);
+        check(lost, "p", waits, [Some(missing); 2]);
         check(claim(json!({}), Value::Null), "p", waits, [None, None]);
         check(claim(json!({}), Value::Null), by_hand, waits, [None, Some(NONE)]);
         let selected = json!({"volume.kubernetes.io/selected-node": "b"});

@@ -21,15 +21,15 @@ const SEPARATOR: &str = "__";
 
 pub struct VolumeZone;
 
-/// What the pod's volumes ask of a node: one of the values, by either name of the label.
+/// What the pod's volumes ask of a node: one of the values, by the label's name there or else by its present one.
 struct Places<'a>(Vec<((&'static str, &'static str), &'a str)>);
 
 fn places(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'static str), &str)> {
     let labels = volume.metadata.labels.as_ref();
-    LABELS.into_iter().filter_map(move |names| {
-        let found = labels?.get(names.0).or_else(|| labels?.get(names.1))?;
-        Some((names, found.as_str()))
-    })
+    let asked = LABELS.into_iter().flat_map(|(present, old)| [(present, present), (old, present)]);
+    asked
+        .filter_map(move |names| Some((names, labels?.get(names.0)?.as_str())))
+        .filter(|(_, values)| !values.split(SEPARATOR).any(str::is_empty))
 }
 
 impl Plugin for VolumeZone {
@@ -89,6 +89,9 @@ mod tests {
             assert_eq!(got.iter().map(Option::as_deref).collect::<Vec<_>>(), expected, "{labels}");
         };
         check(json!({}), [None; 3]);
+        check(json!({"topology.kubernetes.io/zone": ""}), [None; 3]);
+        let both = json!({"topology.kubernetes.io/zone": "east", "failure-domain.beta.kubernetes.io/zone": "west"});
+        check(both, [Some(CONFLICT), Some(CONFLICT), None]);
         check(json!({"topology.kubernetes.io/zone": "east"}), [None, Some(CONFLICT), None]);
         check(json!({"failure-domain.beta.kubernetes.io/zone": "west"}), [Some(CONFLICT), None, None]);
         check(json!({"topology.kubernetes.io/zone": "west__east"}), [None; 3]);

@@ -30,7 +30,7 @@ type Make = fn(&World) -> Value;
 const WORKLOADS: [(&str, Make); 7] = [
     ("deployments", deployment),
     ("statefulsets", stateful_set),
-    ("daemonsets", |_| replicated("agent", 0)),
+    ("daemonsets", daemon_set),
     ("jobs", job),
     ("jobs", indexed_job),
     ("replicasets", |world| replicated("set", world.dice.within(1..5))),
@@ -98,7 +98,20 @@ fn delete_workload(world: &World) {
 fn deployment(world: &World) -> Value {
     let mut object = replicated("web", world.dice.within(1..5));
     object["spec"]["strategy"]["type"] = if world.dice.percent(25) { "Recreate" } else { "RollingUpdate" }.into();
+    if object["spec"]["strategy"]["type"] == "RollingUpdate" {
+        let (surge, unavailable) = world.dice.one([(0, 1), (1, 0), (2, 1)]);
+        object["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": surge, "maxUnavailable": unavailable});
+    }
     object["spec"]["minReadySeconds"] = world.dice.within(0..3).into();
+    object
+}
+
+fn daemon_set(world: &World) -> Value {
+    let mut object = replicated("agent", 0);
+    if world.dice.percent(50) {
+        object["spec"]["template"]["metadata"]["labels"]["surges"] = "yes".into();
+        object["spec"]["updateStrategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
+    }
     object
 }
 

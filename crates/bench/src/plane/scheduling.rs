@@ -1,0 +1,76 @@
+//! The loads of [`crate::scheduler`] through the API server: pods that wait when the scheduler starts, until it has decided about the last.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::{BOUND, Flags, NAMESPACE, Plane, post, tolerations};
+use crate::api::connection::Ask;
+use crate::scheduler::loads::{HIGH, Load, Pods, scaled, too_large};
+
+const SCHEDULER: &str = "kube-scheduler";
+/// With churn, a node and a pod that fits nowhere come or go this often.
+const CHURN: Duration = Duration::from_millis(100);
+
+/// Nodes that live renew their Leases, and run and report their pods meanwhile.
+pub async fn measure(flags: &Flags, nodes: usize, load: &Load, nodes_live: bool) -> Result<Value> {
+    let mut plane = Plane::start(flags, nodes).await?;
+    plane.hollow.take_if(|_| !nodes_live);
+    let class = json!({"metadata": {"name": "high"}, "value": HIGH});
+    post(&plane.connections[0], "/apis/scheduling.k8s.io/v1/priorityclasses", &class).await?;
+    let [before, measured] = [load.before, load.measured].map(|pods| scaled(pods, nodes));
+    let scheduler = plane.daemon(SCHEDULER)?;
+    create(&plane, "before", before).await?;
+    decided(&plane, "before", before).await?;
+    drop(scheduler);
+    create(&plane, "measured", measured).await?;
+    let begun = plane.begin().await?;
+    let scheduler = plane.daemon(SCHEDULER)?;
+    tokio::select! {
+        done = decided(&plane, "measured", measured) => done?,
+        failed = churn(&plane), if load.churns => failed?,
+    }
+    plane.line(begun, measured.0, &[(SCHEDULER, &scheduler)]).await
+}
+
+fn named(mut pod: Value, stage: &str, n: usize) -> Value {
+    pod["metadata"]["name"] = format!("{stage}-{n}").into();
+    pod["metadata"]["labels"]["stage"] = stage.into();
+    pod["spec"]["tolerations"] = tolerations();
+    if pod["spec"]["priority"] == HIGH {
+        pod["spec"]["priorityClassName"] = "high".into();
+    }
+    pod
+}
+
+async fn create(plane: &Plane<'_>, stage: &str, (count, make): Pods) -> Result<()> {
+    plane.post_all(&format!("{NAMESPACE}/pods"), count, |n| named(make(n), stage, n)).await
+}
+
+async fn decided(plane: &Plane<'_>, stage: &str, (count, make): Pods) -> Result<()> {
+    let these = format!("labelSelector=stage%3D{stage}");
+    if make(0) != too_large(0) {
+        return plane.count(&format!("{BOUND}&{these}"), count).await;
+    }
+    let is_refused = |pod: &Value| pod["status"]["conditions"][0]["reason"] == "Unschedulable";
+    plane.until(&format!("/api/v1/pods?{these}"), count, is_refused).await
+}
+
+async fn churn(plane: &Plane<'_>) -> Result<()> {
+    let mut pod = too_large(0);
+    pod["spec"]["priority"] = HIGH.into();
+    let node = json!({"metadata": {"name": "stranger-0"}});
+    let both = [("/api/v1/nodes".to_owned(), node), (format!("{NAMESPACE}/pods"), named(pod, "stranger", 0))];
+    loop {
+        for (path, object) in &both {
+            post(&plane.connections[0], path, object).await?;
+        }
+        tokio::time::sleep(CHURN).await;
+        for (path, _) in &both {
+            plane.connections[0].ask(Ask::json(Method::DELETE, format!("{path}/stranger-0"), "{}")).await?;
+        }
+        tokio::time::sleep(CHURN).await;
+    }
+}

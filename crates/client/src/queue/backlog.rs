@@ -1,0 +1,52 @@
+//! Keys that came before anybody worked. To a standby that is every object there is, and the leader has seen to all but the last few.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+
+use tokio::time::Instant;
+
+use super::lanes::Lanes;
+
+pub(super) struct Backlog<T> {
+    /// With the number of its last arrival.
+    keys: HashMap<T, u64>,
+    arrivals: u64,
+    /// Once it is closed; also keys that have been removed since.
+    order: Lanes<T>,
+}
+
+impl<T: Clone + Eq + Hash> Backlog<T> {
+    pub fn new(lane_of: fn(&T) -> &str) -> Self {
+        Self { keys: HashMap::new(), arrivals: 0, order: Lanes::new(lane_of) }
+    }
+
+    pub fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub fn add(&mut self, key: T) {
+        self.arrivals += 1;
+        self.keys.insert(key, self.arrivals);
+    }
+
+    pub fn remove(&mut self, key: &T) {
+        if !self.keys.is_empty() {
+            self.keys.remove(key);
+        }
+    }
+
+    /// No more are added. The latest are handed out first.
+    pub fn close(&mut self) {
+        let mut keys = Vec::from_iter(self.keys.iter().map(|(key, arrival)| (*arrival, key)));
+        keys.sort_unstable_by_key(|(arrival, _)| *arrival);
+        keys.into_iter().rev().for_each(|(_, key)| self.order.push(key.clone()));
+    }
+
+    pub fn pop(&mut self) -> Option<(T, Instant)> {
+        let next = std::iter::from_fn(|| self.order.pop()).find(|(key, _)| self.keys.remove(key).is_some());
+        if next.is_none() {
+            self.keys.shrink_to_fit();
+        }
+        next
+    }
+}
