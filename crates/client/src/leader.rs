@@ -16,6 +16,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::api::{Api, PostParams, WatchEvent, WatchParams};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::metrics;
@@ -41,6 +42,19 @@ pub struct Election {
     pub retry_period: Duration,
     /// How often lease and deadline have been doubled; clones share it.
     pub doublings: Arc<AtomicU32>,
+    pub tenure: Tenure,
+}
+
+/// Until when a leader may write; clones share it. A process that was frozen wakes with writes to make before it has noticed
+/// that it leads no more.
+#[derive(Clone, Debug, Default)]
+pub struct Tenure(Arc<Mutex<Option<Instant>>>);
+
+impl Tenure {
+    /// Never without an election.
+    pub fn has_lapsed(&self) -> bool {
+        self.0.lock().is_some_and(|until| Instant::now() >= until)
+    }
 }
 
 impl Election {
@@ -53,7 +67,12 @@ impl Election {
             renew_deadline: RENEW_DEADLINE,
             retry_period: RETRY_PERIOD,
             doublings: Arc::default(),
+            tenure: Tenure::default(),
         }
+    }
+
+    fn extend_tenure(&self, observed: &Observed) {
+        *self.tenure.0.lock() = observed.sent.map(|sent| sent + self.stretched(self.renew_deadline));
     }
 
     fn stretched(&self, configured: Duration) -> Duration {
@@ -120,6 +139,7 @@ where
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     announce(&client, &election, true);
+    election.extend_tenure(&observed);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone()));
     // Who is told to stop goes on renewing until its work has ended.
@@ -128,13 +148,15 @@ where
         () = &mut work => true,
     };
     leading.cancel();
-    if is_done {
+    if is_done && !election.tenure.has_lapsed() {
         release(&api, &election).await;
         return false;
     }
     announce(&client, &election, false);
     // What is under way when the lease runs out is dropped: another may have begun.
-    drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
+    if !is_done {
+        drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
+    }
     election.stretch();
     !token.is_cancelled()
 }
@@ -195,6 +217,7 @@ async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
                 if prompt == CALM {
                     election.doublings.store(0, Ordering::Relaxed);
                 }
+                election.extend_tenure(observed);
             }
             Ok(Ok(false)) => {
                 why = "somebody else holds it".to_owned();
@@ -267,7 +290,6 @@ mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::AtomicUsize;
 
-    use parking_lot::Mutex;
     use serde_json::json;
 
     use super::*;
@@ -342,5 +364,15 @@ mod tests {
             let lost = run(client.clone(), election.clone(), CancellationToken::new(), work).await;
             assert_eq!((lost, seconds()), (is_lost, Some(next)));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clock_tells_a_frozen_leader_before_its_token_does() {
+        let ((client, _), election) = (server(|_| false), Election::new("x", "me".into()));
+        let (tenure, token) = (election.tenure.clone(), CancellationToken::new());
+        let mut leader = std::pin::pin!(run(client, election, token, |_| std::future::pending()));
+        assert!(tokio::time::timeout(10 * LEASE_DURATION, &mut leader).await.is_err() && !tenure.has_lapsed());
+        tokio::time::sleep(RENEW_DEADLINE).await;
+        assert!(tenure.has_lapsed());
     }
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::kube::{self, Client};
+use client::leader::Tenure;
 use client::rate::Rate;
 use client::{Key, Recorder, recorder};
 use controllers::metrics::Sample;
@@ -133,17 +134,18 @@ pub struct Executor {
     recorder: Recorder,
     rate: Option<Arc<Rate>>,
     term: CancellationToken,
+    tenure: Tenure,
 }
 
 impl Executor {
     pub fn new(client: Client, lister: Client, recorder: Recorder) -> Self {
-        Self { client, lister, recorder, rate: None, term: CancellationToken::new() }
+        Self { client, lister, recorder, rate: None, term: CancellationToken::new(), tenure: Tenure::default() }
     }
 
-    /// No write begins after that, however much is left of a plan.
+    /// No write begins after either has ended, however much is left of a plan.
     #[must_use]
-    pub fn until(self, term: CancellationToken) -> Self {
-        Self { term, ..self }
+    pub fn until(self, term: CancellationToken, tenure: Tenure) -> Self {
+        Self { term, tenure, ..self }
     }
 
     #[must_use]
@@ -309,6 +311,11 @@ impl Executor {
             create: op.is_create(),
             delete: op.is_delete(),
         })?;
+        if self.tenure.has_lapsed() {
+            // Should a renewal still come through, nobody would take this plan up again.
+            self.term.cancel();
+            return Err(Error::Resigned);
+        }
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request::<Value>(request)).await;
         match answer {
             Err(_) => Err(Error::Timeout { what }),
@@ -552,7 +559,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_plan_ends_with_the_term() {
         let ((executor, log), term) = (executor(usize::MAX, 403), CancellationToken::new());
-        let (executor, plan) = (executor.with_rate(Some(Rate::new(1.0, 1))).until(term.clone()), creates(100));
+        let (executor, plan) =
+            (executor.with_rate(Some(Rate::new(1.0, 1))).until(term.clone(), Tenure::default()), creates(100));
         let resign = async {
             tokio::time::sleep(Duration::from_millis(2_500)).await;
             term.cancel();

@@ -52,7 +52,7 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
         manager.run(token).await;
         return Ok(());
     }
-    let election = election(&flags);
+    let election = Election { tenure: manager.tenure.clone(), ..election(&flags) };
     while let Some(Some(standby)) = token.run_until_cancelled(manager.stand_by(&token)).await {
         leader::run(client.clone(), election.clone(), standby.term(), |leading| standby.take_over(leading)).await;
         if token.is_cancelled() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::informer::revision;
 use client::kube::Client;
+use client::leader::Tenure;
 use client::queue::Outcome;
 use client::{Key, Recorder};
 use controllers::autoscaler::replicas::WarmUp;
@@ -48,6 +49,8 @@ pub struct Manager {
     clock: Clock,
     /// Whom the controllers write as, if not as the manager itself.
     accounts: Option<Accounts>,
+    /// For its election to extend.
+    pub tenure: Tenure,
 }
 
 /// Controllers that are ready to begin. Their caches are kept current until this is dropped.
@@ -73,7 +76,16 @@ impl Manager {
         let metrics = Metrics::register(health.metrics());
         let samples = Samples::register(health.metrics());
         let gauges = Gauges::register(health.metrics(), flags.clone());
-        Self { client, flags, metrics, samples, gauges, clock: Timestamp::now, accounts: None }
+        Self {
+            client,
+            flags,
+            metrics,
+            samples,
+            gauges,
+            clock: Timestamp::now,
+            accounts: None,
+            tenure: Tenure::default(),
+        }
     }
 
     /// Has each controller write as a service account of its own.
@@ -157,7 +169,7 @@ impl Standby<'_> {
         let client = accounts.map_or_else(|| own.clone(), |accounts| accounts(account));
         Executor::new(client.clone(), own.clone(), Recorder::new(client, component, None))
             .with_rate(flags.writes.rate())
-            .until(self.term())
+            .until(self.term(), self.manager.tenure.clone())
     }
 
     fn crew<T, Fut>(&self, work: Work, workers: usize, controller: Arc<T>, sync: fn(Arc<T>, Key) -> Fut) -> Crew

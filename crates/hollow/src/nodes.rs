@@ -20,6 +20,12 @@ use crate::Flags;
 const AT_ONCE: usize = 64;
 const LEASES: &str = "kube-node-lease";
 const ZONES: usize = 3;
+const CONDITIONS: [[&str; 3]; 4] = [
+    ["MemoryPressure", "False", "KubeletHasSufficientMemory"],
+    ["DiskPressure", "False", "KubeletHasNoDiskPressure"],
+    ["PIDPressure", "False", "KubeletHasSufficientPID"],
+    ["Ready", "True", "KubeletReady"],
+];
 
 pub struct Nodes {
     pub client: Client,
@@ -47,9 +53,11 @@ impl Nodes {
         make(&leases, json!({"metadata": {"name": name}, "spec": self.lease(&name)})).await?;
         let now = Time(Timestamp::now());
         let room = json!({"cpu": self.flags.cpu, "memory": self.flags.memory, "pods": self.flags.pods.to_string()});
-        let ready = json!({"type": "Ready", "status": "True", "reason": "KubeletReady", "message": "hollow",
-            "lastHeartbeatTime": now, "lastTransitionTime": now});
-        let status = json!({"status": {"capacity": room, "allocatable": room, "conditions": [ready]}});
+        let conditions = CONDITIONS.map(|[kind, status, reason]| {
+            json!({"type": kind, "status": status, "reason": reason, "message": "hollow",
+                "lastHeartbeatTime": now, "lastTransitionTime": now})
+        });
+        let status = json!({"status": {"capacity": room, "allocatable": room, "conditions": conditions}});
         let patched = nodes.patch_status(&name, &PatchParams::default(), &Patch::Strategic(status)).await;
         patched.with_context(|| format!("cannot tell the status of {name}"))?;
         Ok(())
@@ -81,9 +89,14 @@ impl Nodes {
     /// A node that was last `heard` long ago may have been given up, and says again that it is ready.
     async fn renew(&self, index: usize, heard: &AtomicI64) -> anyhow::Result<()> {
         let (leases, name) = (Api::<Lease>::namespaced(self.client.clone(), LEASES), self.name(index));
-        leases.patch(&name, &PatchParams::default(), &Patch::Merge(json!({"spec": self.lease(&name)}))).await?;
+        let renewed =
+            leases.patch(&name, &PatchParams::default(), &Patch::Merge(json!({"spec": self.lease(&name)}))).await;
+        let is_gone = match renewed {
+            Err(kube::Error::Api(status)) if status.code == 404 => true,
+            other => other.map(|_| false)?,
+        };
         let now = Timestamp::now().as_second();
-        if now.abs_diff(heard.load(Ordering::Relaxed)) > 3 * self.flags.renew_seconds {
+        if is_gone || now.abs_diff(heard.load(Ordering::Relaxed)) > 3 * self.flags.renew_seconds {
             Box::pin(self.register_one(index)).await?;
         }
         heard.store(now, Ordering::Relaxed);

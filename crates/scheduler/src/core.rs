@@ -7,6 +7,7 @@
 mod consultation;
 mod devices;
 mod groups;
+mod hearing;
 mod holds;
 mod plea;
 mod trial;
@@ -32,6 +33,7 @@ use crate::records::Records;
 pub use consultation::{Choice, Consultation};
 pub use devices::{Claimed, Claiming};
 pub use groups::{Grouping, Groups};
+pub use hearing::Hearing;
 pub use plea::{Plea, Victims};
 pub use volumes::Selection;
 
@@ -45,6 +47,7 @@ pub enum Effect {
     Consult(Consultation),
     Plead(Plea),
     Group(Grouping),
+    Hear(Hearing),
 }
 
 #[derive(Clone, Debug)]
@@ -146,7 +149,7 @@ impl Core {
         let effect = if let Some(why) = self.waits_in_vain(&taken.pod, now) {
             Effect::Report(self.volumes_failed(taken.pod, &why, now))
         } else if self.goes_with_group(&taken.pod) {
-            Effect::Group(self.try_group(taken, now))
+            self.try_group(taken, now)
         } else if let Some(node) = self.kept_node(&taken.pod, now) {
             self.place(node, taken, Instant::now(), now)
         } else {
@@ -334,11 +337,11 @@ impl Core {
         self.metrics.queue(&mut self.queue);
     }
 
-    /// A victim could not be deleted: nothing will come of waiting for it.
-    pub fn not_evicted(&mut self, preemptor: &PodInfo, now: Instant) {
-        if self.queue.place(&preemptor.uid) == Some(Place::Unschedulable) {
-            self.queue.take(&preemptor.uid, now);
-            self.queue.fail(&preemptor.uid, Failure::Error, now);
+    /// No hint will come for this pod: a victim could not be deleted, or an extender has failed.
+    pub fn back_off(&mut self, pod: &PodInfo, now: Instant) {
+        if self.queue.place(&pod.uid) == Some(Place::Unschedulable) {
+            self.queue.take(&pod.uid, now);
+            self.queue.fail(&pod.uid, Failure::Error, now);
         }
     }
 
@@ -406,14 +409,24 @@ impl Core {
             return;
         }
         let gated = self.is_gated(&pod);
-        if !gated && !assumed && !pod.nominated_node.is_empty() && !self.is_promised_a_node(&pod.uid) {
-            self.snapshot.nominate(&pod.nominated_node, pod.clone());
+        if !gated {
+            self.recall_nomination(&pod);
         }
         let event = if self.queue.get(&pod.uid).is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {
             self.metrics.woken(event, &[place]);
         }
         self.metrics.queue(&mut self.queue);
+    }
+
+    /// An earlier scheduler may have made room for it.
+    fn recall_nomination(&mut self, pod: &Arc<PodInfo>) {
+        if !pod.nominated_node.is_empty()
+            && !self.placements.contains_key(&pod.uid)
+            && !self.is_promised_a_node(&pod.uid)
+        {
+            self.snapshot.nominate(&pod.nominated_node, pod.clone());
+        }
     }
 
     fn is_promised_a_node(&self, uid: &str) -> bool {

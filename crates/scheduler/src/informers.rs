@@ -88,11 +88,7 @@ impl Starter<'_> {
 pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationToken) -> Informers {
     let starter = Starter { client, shared, token };
     let plain = watcher::Config::default;
-    // Pods wait for their group anyway.
-    if shared.core.lock().heeds_groups() {
-        drop(starter.start::<PodGroup>(plain(), group));
-    }
-    Informers(vec![
+    let mut all = vec![
         starter.start::<DisruptionBudget>(plain(), budget),
         starter.start::<CSINode>(plain(), volume_limits),
         starter.start::<VolumeAttachment>(plain(), attachment),
@@ -111,7 +107,11 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
         starter.start::<ResourceClaim>(plain(), device_claim),
         starter.start::<ResourceSlice>(plain(), slice),
         starter.start::<DeviceClass>(plain(), device_class),
-    ])
+    ];
+    if shared.core.lock().heeds_groups() {
+        all.push(starter.start::<PodGroup>(plain(), group));
+    }
+    Informers(all)
 }
 
 fn key<T: Reduced>(change: &Change<Watched<T>>) -> (Box<str>, Box<str>) {

@@ -82,6 +82,7 @@ async fn contend(worker: &Arc<Worker>, config: &LeaderElection, token: &Cancella
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,
         doublings: Arc::default(),
+        tenure: leader::Tenure::default(),
     };
     while !token.is_cancelled() {
         let (client, worker) = (worker.client.clone(), worker.clone());

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::core::{Binding, Claiming, Core, Effect, Grouping};
+use crate::core::{Binding, Claiming, Core, Effect, Grouping, Hearing};
 use crate::writer::{Bound, MAX_WRITES, Writer};
 
 /// Pods of one group that are written for at a time.
@@ -109,7 +109,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 shared.core.lock().metrics.evicted(evicted, begun.elapsed());
             }
             if !evicted {
-                shared.core.lock().not_evicted(&report.pod, now());
+                shared.core.lock().back_off(&report.pod, now());
                 shared.wake.notify_one();
             }
             if let Some(release) = report.release {
@@ -157,6 +157,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 carry_out_boxed(shared, writer, effect).await;
             }
         }
+        Effect::Hear(hearing) => hear(shared, writer, hearing).await,
         Effect::Bind(binding) => {
             let begun = Instant::now();
             let outcome = writer.bind(&binding).await;
@@ -164,6 +165,15 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             shared.wake.notify_one();
         }
     }
+}
+
+async fn hear(shared: &Shared, writer: &Writer, hearing: Hearing) {
+    let mut choices = Vec::new();
+    for some in hearing.questions.chunks(MEMBERS_AT_ONCE) {
+        choices.extend(futures::future::join_all(some.iter().map(|asked| writer.extenders.choose(asked))).await);
+    }
+    shared.core.lock().heard(hearing, choices, now());
+    shared.wake.notify_one();
 }
 
 fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, begun: Instant) {

@@ -172,7 +172,8 @@ impl<'a> Plane<'a> {
     async fn requests(&self) -> Result<f64> {
         let text = self.connections[0].text(Ask::get("/metrics")).await?;
         let counted = text.lines().filter(|line| line.starts_with("apiserver_request_total"));
-        let counted = counted.filter(|line| !line.contains(r#"resource="leases""#) && !line.contains(r#"resource="""#));
+        let counted =
+            counted.filter(|line| !line.contains(r#"resource="leases""#) && !line.contains(r#",resource="""#));
         Ok(counted.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     }
 

@@ -138,7 +138,9 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
         let kind = std::any::type_name::<K>();
         match &error {
             kube::Error::Api(status) if status.code == 410 => self.version = None,
-            kube::Error::Api(status) if status.code == 403 => tracing::warn!(%error, kind, "cannot list or watch"),
+            kube::Error::Api(status) if status.code == 403 || (status.code == 404 && self.errors == 0) => {
+                tracing::warn!(%error, kind, "cannot list or watch")
+            }
             _ => tracing::debug!(%error, kind, "watch interrupted"),
         }
         self.errors = self.errors.saturating_add(1);

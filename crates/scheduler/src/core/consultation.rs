@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use scheduling::framework::{Cycle, Rejection};
-use scheduling::schedule::{Nomination, overruled, select};
+use scheduling::framework::Rejection;
+use scheduling::schedule::{Nomination, select};
 use scheduling::{Outcome, PodInfo, candidates};
 
 use super::{Core, Effect, Report};
@@ -34,6 +34,16 @@ pub enum Choice {
     Failed(String),
 }
 
+impl Choice {
+    /// Of the nodes that fit, each with the profile's score.
+    pub(super) fn best(&self, fitting: Vec<(Arc<str>, i64)>, seed: u64) -> Option<Arc<str>> {
+        let Self::Nodes(left) = self else { return None };
+        let total = |(node, score): (Arc<str>, i64)| Some((score.saturating_add(*left.get(&node)?), node));
+        let (totals, nodes): (Vec<i64>, Vec<Arc<str>>) = fitting.into_iter().filter_map(total).unzip();
+        (!nodes.is_empty()).then(|| select(&nodes, &totals, seed).clone())
+    }
+}
+
 impl Core {
     /// What follows from what extenders said; `None` if the pod has gone, or its place, and it is tried again.
     pub fn chosen(&mut self, asked: Consultation, choice: Choice, now: Instant) -> Option<Effect> {
@@ -42,14 +52,14 @@ impl Core {
             return None;
         }
         let (result, effect) = match choice {
-            Choice::Nodes(left) => {
-                let Some(node) = self.best_of(&asked, &left) else {
+            Choice::Nodes(_) => {
+                let Some(node) = self.best_of(&asked, &choice) else {
                     self.queue.fail(&pod.uid, Failure::Error, now);
                     return None;
                 };
                 return Some(self.place(node, asked.taken, asked.started, now));
             }
-            Choice::Unfit(reasons) => ("unschedulable", self.refused(asked, reasons, now)),
+            Choice::Unfit(_) => ("unschedulable", self.refused(&asked, &choice, now)),
             Choice::Failed(why) => {
                 self.queue.fail(&pod.uid, Failure::Error, now);
                 ("error", Effect::Report(Report::new(pod.clone(), "SchedulerError", why)))
@@ -59,19 +69,17 @@ impl Core {
         Some(effect)
     }
 
-    fn best_of(&mut self, asked: &Consultation, left: &BTreeMap<Arc<str>, i64>) -> Option<Arc<str>> {
+    fn best_of(&mut self, asked: &Consultation, choice: &Choice) -> Option<Arc<str>> {
         let profile = self.profiles.iter().find(|profile| profile.scheduler_name == asked.pod.scheduler_name)?;
         let decision = candidates(profile, &self.snapshot, &asked.pod, asked.seed, &mut self.memory);
         let Outcome::Candidates(fitting) = decision.outcome else { return None };
-        let total = |(node, score): (Arc<str>, i64)| Some((score.saturating_add(*left.get(&node)?), node));
-        let (totals, nodes): (Vec<i64>, Vec<Arc<str>>) = fitting.into_iter().filter_map(total).unzip();
-        (!nodes.is_empty()).then(|| select(&nodes, &totals, asked.seed).clone())
+        choice.best(fitting, asked.seed)
     }
 
-    fn refused(&mut self, asked: Consultation, reasons: BTreeMap<String, Rejection>, now: Instant) -> Effect {
-        let Consultation { pod, candidates, seed, clock, .. } = asked;
+    fn refused(&mut self, asked: &Consultation, choice: &Choice, now: Instant) -> Effect {
+        let pod = asked.pod.clone();
         // They were shown the promised node alone.
-        if self.snapshot.nomination(&pod.uid).is_some_and(|kept| candidates.iter().any(|shown| **shown == *kept)) {
+        if self.snapshot.nomination(&pod.uid).is_some_and(|kept| asked.candidates.contains(&kept.into())) {
             self.give_up_node(&pod, "", now);
             self.queue.fail(&pod.uid, Failure::Error, now);
             let message = "an extender refuses the node that was kept for the pod".to_owned();
@@ -80,19 +88,9 @@ impl Core {
                 ..Report::new(pod, "Unschedulable", message)
             });
         }
-        let refused = |node: &str| {
-            let left_out = || {
-                candidates
-                    .iter()
-                    .find(|shown| ***shown == *node)
-                    .map(|_| Rejection { reasons: Vec::new(), resolvable: false })
-            };
-            reasons.get(node).cloned().or_else(left_out)
-        };
-        let profile = self.profile(&pod).expect("only pods with a profile are queued");
-        let outcome = overruled(profile, Cycle { snapshot: &self.snapshot, pod: &pod }, seed, refused);
+        let outcome = self.overruled(&pod, asked, choice);
         // What happened while they were asked has not woken it.
-        if clock != self.snapshot.clock() {
+        if asked.clock != self.snapshot.clock() {
             self.queue.nudge(&pod.uid, now);
         }
         self.without_node(pod, outcome, now)

@@ -4,7 +4,7 @@
 //! Members are held back until the group is there and they are enough. Then all who wait are tried at once ([`super::trial`]).
 //! Once enough have a node, the others are scheduled one by one. A group that is no gang asks for one pod.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ use scheduling::storage::Claims;
 use scheduling::{Outcome, PodInfo};
 
 use super::trial::Seat;
-use super::{Core, Effect, Report};
+use super::{Choice, Core, Effect, Hearing, Report};
 use crate::queue::{Failure, Place, Taken};
 
 const AWAITS_CLAIMS: &str = "pod group is waiting for its claims";
@@ -34,8 +34,8 @@ struct Group {
     object: Option<Arc<PodGroup>>,
     /// The uids of the pods that name it, but those that end.
     members: BTreeSet<Box<str>>,
-    /// Those who were let in with the rest and have steps of their own to take first. It holds while their node is kept for them.
-    admitted: HashSet<Box<str>>,
+    /// For its next trial.
+    heard: Hearing,
 }
 
 /// What is to be done for the members of a group, and what the group is to say afterwards.
@@ -87,7 +87,6 @@ impl Core {
                 group.members.insert(pod.uid.clone());
             } else {
                 group.members.remove(&pod.uid);
-                group.admitted.remove(&pod.uid);
             }
         };
         self.change_group(key.clone(), change, now);
@@ -114,6 +113,8 @@ impl Core {
             let gated = self.is_gated(&pod);
             if gated {
                 self.let_go(&pod, now);
+            } else {
+                self.recall_nomination(&pod);
             }
             self.queue.put(pod, gated, now);
         }
@@ -131,29 +132,32 @@ impl Core {
         Some((group, groups.quorum(&key).unwrap_or(usize::MAX)))
     }
 
-    fn has_seat(&self, group: &Group, uid: &str) -> bool {
-        self.placements.contains_key(uid) || (group.admitted.contains(uid) && self.is_promised_a_node(uid))
+    fn has_seat(&self, uid: &str) -> bool {
+        self.placements.contains_key(uid)
     }
 
     /// How many more must find a node at once.
     fn lacking(&self, group: &Group, quorum: usize) -> usize {
-        quorum - group.members.iter().filter(|uid| self.has_seat(group, uid)).take(quorum).count()
+        quorum - group.members.iter().filter(|uid| self.has_seat(uid)).take(quorum).count()
     }
 
     pub(super) fn goes_with_group(&self, pod: &PodInfo) -> bool {
-        self.group_of(pod)
-            .is_some_and(|(group, quorum)| !self.has_seat(group, &pod.uid) && self.lacking(group, quorum) > 0)
+        self.group_of(pod).is_some_and(|(group, quorum)| !self.has_seat(&pod.uid) && self.lacking(group, quorum) > 0)
     }
 
-    pub(super) fn try_group(&mut self, first: Taken, now: Instant) -> Grouping {
+    pub(super) fn try_group(&mut self, first: Taken, now: Instant) -> Effect {
         let (pod, started) = (first.pod.clone(), Instant::now());
         let (group, quorum) = self.group_of(&pod).expect("the pod goes with its group");
         let (object, lacking) = (group.object.clone().expect("it is there"), self.lacking(group, quorum));
-        let others: Vec<_> = group.members.iter().filter(|uid| !self.has_seat(group, uid)).cloned().collect();
+        let others: Vec<_> = group.members.iter().filter(|uid| !self.has_seat(uid)).cloned().collect();
         if others.iter().any(|uid| *uid != pod.uid && (self.queue.is_detained(uid) || self.is_refused(uid))) {
             // Its claims are being written, or could not be; when it is back it brings the others along.
             self.queue.fail(&pod.uid, Failure::Unschedulable(FOR_CLAIMS.into()), now);
-            return Grouping { group: object, effects: Vec::new(), refusal: Some(AWAITS_CLAIMS.to_owned()) };
+            return Effect::Group(Grouping {
+                group: object,
+                effects: Vec::new(),
+                refusal: Some(AWAITS_CLAIMS.to_owned()),
+            });
         }
         let mut members: Vec<Taken> =
             others.iter().filter_map(|uid| self.queue.take(uid, now)).chain([first]).collect();
@@ -161,22 +165,45 @@ impl Core {
             self.kept_node(&member.pod, now);
         }
         members.sort_by_key(|taken| (std::cmp::Reverse(taken.pod.priority), taken.pod.created, taken.pod.name.clone()));
-        let (effects, refusal) = self.seat(members, lacking, started, now);
+        let mut hearing = self.group_mut(&pod).map(|group| std::mem::take(&mut group.heard)).unwrap_or_default();
+        let seats = self.trial(&members, lacking, &mut hearing);
+        self.metrics.group_algorithm(started.elapsed());
+        if !hearing.questions.is_empty() {
+            hearing.members = members;
+            return Effect::Hear(hearing);
+        }
+        let (effects, refusal) = self.seat(members, seats, lacking, started, now);
+        if hearing.is_in_doubt && refusal.is_some() {
+            self.back_off(&pod, now);
+        }
         let result = if refusal.is_none() { "scheduled" } else { "unschedulable" };
         self.metrics.group_attempt(result, &pod.scheduler_name, started.elapsed());
         self.metrics.queue(&mut self.queue);
-        Grouping { group: object, effects, refusal: refusal.map(str::to_owned) }
+        Effect::Group(Grouping { group: object, effects, refusal: refusal.map(str::to_owned) })
+    }
+
+    /// Extenders have answered each question; the members are tried again.
+    pub fn heard(&mut self, mut hearing: Hearing, choices: Vec<Choice>, now: Instant) {
+        hearing.answer(choices);
+        let members = std::mem::take(&mut hearing.members);
+        members.iter().for_each(|taken| self.queue.resume(&taken.pod.uid, now));
+        if let Some(group) = members.first().and_then(|taken| self.group_mut(&taken.pod)) {
+            group.heard = hearing;
+        }
+    }
+
+    fn group_mut(&mut self, pod: &PodInfo) -> Option<&mut Group> {
+        self.groups.as_mut()?.by_name.get_mut(&key_of(pod)?)
     }
 
     fn seat(
         &mut self,
         members: Vec<Taken>,
+        seats: Vec<Seat>,
         lacking: usize,
         started: Instant,
         now: Instant,
     ) -> (Vec<Effect>, Option<&'static str>) {
-        let seats = self.trial(&members, lacking);
-        self.metrics.group_algorithm(started.elapsed());
         let free = || members.iter().zip(&seats).filter_map(|(taken, seat)| Some((&taken.pod, seat.free()?)));
         if free().filter(|(pod, node)| self.is_ready(pod, node)).count() >= lacking {
             return (self.admit(members, seats, started, now), None);
@@ -199,7 +226,6 @@ impl Core {
         let mut effects = Vec::new();
         for (taken, seat) in members.into_iter().zip(seats) {
             let pod = taken.pod.clone();
-            self.set_admitted(&pod, false);
             match seat.free() {
                 Some(node) if !self.is_ready(&pod, node) => effects.push(self.place(node.clone(), taken, started, now)),
                 node => {
@@ -221,26 +247,10 @@ impl Core {
                 self.queue.resume(&pod.uid, now);
                 continue;
             };
-            self.set_admitted(&pod, true);
             self.metrics.permit("Success", self.held_for(&pod, now));
-            if self.is_shared(&pod) {
-                self.lift(&pod.uid);
-                self.snapshot.nominate(&node, pod.clone());
-                self.queue.resume(&pod.uid, now);
-            } else {
-                effects.push(self.place(node, taken, started, now));
-            }
+            effects.push(self.place(node, taken, started, now));
         }
         effects
-    }
-
-    fn set_admitted(&mut self, pod: &PodInfo, is_admitted: bool) {
-        let group = self.groups.as_mut().zip(key_of(pod)).and_then(|(groups, key)| groups.by_name.get_mut(&key));
-        match group {
-            Some(group) if is_admitted => drop(group.admitted.insert(pod.uid.clone())),
-            Some(group) => drop(group.admitted.remove(&pod.uid)),
-            None => {}
-        }
     }
 
     /// All wait for whatever may help any of them. Pods are evicted, and nodes kept, only if that `will_do`.
@@ -255,7 +265,6 @@ impl Core {
     }
 
     fn put_off(&mut self, pod: &Arc<PodInfo>, seat: Seat, why: &str, will_do: bool, now: Instant) -> Report {
-        self.set_admitted(pod, false);
         if self.holds.contains_key(&pod.uid) {
             self.metrics.permit("Unschedulable", self.held_for(pod, now));
             self.let_go(pod, now);

@@ -282,7 +282,7 @@ fn a_victim_that_lives_on_is_evicted_again() {
     rig.pod(&on(&pod("low", 800, 1), "n"));
     rig.pod(&pod("high", 800, 9));
     let report = rig.report();
-    rig.core.not_evicted(&report.pod, rig.now);
+    rig.core.back_off(&report.pod, rig.now);
     assert!(rig.step().is_none());
     rig.now += 2 * SECOND;
     assert_eq!(rig.report().victims.len(), 1);

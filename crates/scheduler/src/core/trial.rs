@@ -7,7 +7,7 @@ use scheduling::schedule::Nomination;
 use scheduling::{Outcome, PodInfo};
 
 use super::volumes::{self, Promises};
-use super::{Core, devices};
+use super::{Core, Hearing, devices};
 use crate::queue::Taken;
 
 /// What a pod has found.
@@ -53,15 +53,15 @@ struct Supposed {
 
 impl Core {
     /// One seat for each member; who holds a node has that. Room is made for as few as it takes to seat `enough`.
-    pub(super) fn trial(&mut self, members: &[Taken], enough: usize) -> Vec<Seat> {
+    pub(super) fn trial(&mut self, members: &[Taken], enough: usize, hearing: &mut Hearing) -> Vec<Seat> {
         let mut supposed = Vec::new();
         let mut seats = Vec::new();
-        for Taken { pod, .. } in members {
+        for taken @ Taken { pod, .. } in members {
             if let Some(hold) = self.holds.get(&pod.uid) {
                 seats.push(Seat::Free(hold.node.clone()));
                 continue;
             }
-            seats.push(match self.decide(pod, false) {
+            seats.push(match self.decide_with(hearing, taken) {
                 Outcome::Bind(node) => {
                     supposed.push(self.suppose(pod, &node, &[]));
                     Seat::Free(node)
@@ -70,9 +70,10 @@ impl Core {
             });
         }
         let mut seated = seats.iter().filter_map(Seat::free).count();
-        for (Taken { pod, .. }, seat) in members.iter().zip(&mut seats) {
+        for (taken, seat) in members.iter().zip(&mut seats) {
             if seated < enough && matches!(seat, Seat::None(_)) {
-                *seat = self.make_room(pod, &mut supposed);
+                let outcome = self.decide_with(hearing, taken);
+                *seat = self.make_room(&taken.pod, outcome, &mut supposed);
                 seated += usize::from(!matches!(seat, Seat::None(_)));
             }
         }
@@ -80,8 +81,7 @@ impl Core {
         seats
     }
 
-    fn make_room(&mut self, pod: &Arc<PodInfo>, supposed: &mut Vec<Supposed>) -> Seat {
-        let outcome = self.decide(pod, false);
+    fn make_room(&mut self, pod: &Arc<PodInfo>, outcome: Outcome, supposed: &mut Vec<Supposed>) -> Seat {
         match &outcome {
             Outcome::Bind(node) => {
                 supposed.push(self.suppose(pod, node, &[]));

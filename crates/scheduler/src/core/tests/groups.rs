@@ -166,3 +166,28 @@ fn a_member_that_backs_off_is_not_dragged_along() {
     rig.now += 2 * SECOND;
     assert_eq!(grouping(&mut rig).0.len(), 3);
 }
+
+#[test]
+fn nobody_is_bound_unless_extenders_take_enough() {
+    let only = |node: &str| Choice::Nodes([(node.into(), 0)].into());
+    let bound_after = |second: Choice| {
+        let mut rig = rig(&["a", "b", "c"], 2);
+        rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
+        ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 100)));
+        let Some(Effect::Hear(hearing)) = rig.step() else { panic!("extenders are asked") };
+        rig.core.heard(hearing, vec![only("c"), second], rig.now);
+        (String::from_iter(grouping(&mut rig).0.iter().map(|binding| &*binding.node)), rig.core.waiting(Place::Backoff))
+    };
+    assert_eq!(bound_after(only("c")), ("cc".into(), 0));
+    assert_eq!(bound_after(Choice::Unfit([].into())), (String::new(), 0));
+    assert_eq!(bound_after(Choice::Failed("down".into())), (String::new(), 1));
+}
+
+#[test]
+fn the_nodes_that_an_earlier_scheduler_has_promised_are_kept() {
+    let mut rig = rig(&["a", "b"], 2);
+    for (name, node) in [("x", "a"), ("y", "b")] {
+        rig.pod(&Arc::new(PodInfo { nominated_node: node.into(), ..(*member(name, 600)).clone() }));
+    }
+    assert_eq!(["x", "y"].map(|uid| rig.core.snapshot.nomination(uid)), [Some("a"), Some("b")]);
+}
