@@ -89,11 +89,8 @@ impl Process {
         std::fs::write(&path, "5").with_context(|| format!("cannot write {path}"))
     }
 
-    /// Returns when it has gone.
-    pub fn end(&mut self, signal: Signal) -> Result<()> {
-        kill(Pid::from_raw(self.child.id().cast_signed()), signal)?;
-        self.child.wait()?;
-        Ok(())
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill(Pid::from_raw(self.child.id().cast_signed()), signal)?)
     }
 
     /// Fails if it has ended, with its last words.

@@ -164,7 +164,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
                     }
                     return key;
                 }
-                inner.delayed.keys().next().map(|(at, _)| *at)
+                inner.delayed.keys().next().map(|(at, _)| *at).into_iter().chain(inner.backlog.resumes()).min()
             };
             match deadline {
                 Some(at) => tokio::select! { () = notified => {}, () = tokio::time::sleep_until(at) => {} },
@@ -395,5 +395,16 @@ mod tests {
         [6, 2].into_iter().for_each(|key| queue.add(key));
         assert_eq!(queue.depth(), 6);
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().take())), [1, 6, 5, 2, 4, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn most_of_a_backlog_waits_a_moment() {
+        let (queue, begun) = (Queue::new().held(), Instant::now());
+        (0..100).for_each(|key| queue.add(key));
+        queue.inner.lock().release();
+        for nth in 0..100 {
+            tokio::time::timeout(RETRY_MOST, queue.next()).await.expect("a key");
+            assert_eq!(begun.elapsed() < backlog::HEAD_START, nth < backlog::LATEST);
+        }
     }
 }

@@ -12,5 +12,7 @@ async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     daemon::telemetry::init(&args.log);
     let token = daemon::shutdown::token()?;
-    Box::pin(controller_manager::run(args, token)).await
+    Box::pin(controller_manager::run(args, token)).await?;
+    // The runtime would first free what every task holds.
+    std::process::exit(0)
 }

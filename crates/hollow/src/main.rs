@@ -14,6 +14,9 @@ use std::time::Duration;
 use clap::Parser;
 use daemon::{CancellationToken, LogArgs};
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Thousands of nodes in one process, without containers
 #[derive(Debug, Parser)]
 #[command(name = "hollow", version = daemon::VERSION, args_override_self = true)]

@@ -69,6 +69,8 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
         worker.work(0, token).await;
     }
     daemon::notify::stopping();
+    // To free all that it knows would take the processors from a successor on the same host.
+    std::mem::forget(worker);
     Ok(())
 }
 

@@ -140,7 +140,7 @@ impl Writer {
         let pod = &binding.pod;
         let note = format!("Successfully assigned {} to {}", pod.key(), binding.node);
         self.event(pod, pod, Type::Normal, "Scheduled", note);
-        tracing::info!(pod = pod.key(), node = %binding.node, "bound");
+        tracing::debug!(pod = pod.key(), node = %binding.node, "bound");
         Bound::Yes
     }
 

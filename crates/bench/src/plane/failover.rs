@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, QUIET, post, workload};
+use crate::api::connection::Ask;
 use crate::process::Process;
 
 /// As kubeadm gives it.
@@ -19,6 +20,7 @@ const ELECTION: [&str; 4] = [
     "--leader-elect-retry-period=500ms",
 ];
 const DAEMONS: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
+const ASK_AGAIN: Duration = Duration::from_millis(5);
 const ROUNDS: usize = 3;
 
 pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
@@ -57,7 +59,7 @@ async fn has_listed(flags: &Flags, standby: &Process) -> Result<()> {
 async fn replaced(
     plane: &Plane<'_>,
     daemon: &str,
-    (leader, signal): (&mut Process, Signal),
+    (leader, signal): (&Process, Signal),
     nth: usize,
 ) -> Result<Duration> {
     let set = workload(nth, 1);
@@ -70,10 +72,20 @@ async fn replaced(
     let end = async {
         // The watch has begun by then.
         sleep(QUIET).await;
+        let before = holder(plane, daemon).await?;
         let ended = Instant::now();
-        leader.end(signal)?;
+        leader.signal(signal)?;
+        // Until then the leader might do it itself.
+        while holder(plane, daemon).await? == before {
+            sleep(ASK_AGAIN).await;
+        }
         post(&plane.connections[0], &path, &object).await.map(|()| ended)
     };
     let watch = format!("{watch}&labelSelector=app%3Dweb-{nth}");
     Ok(tokio::try_join!(end, plane.count(&watch, 1))?.0.elapsed())
+}
+
+async fn holder(plane: &Plane<'_>, daemon: &str) -> Result<Value> {
+    let lease = Ask::get(format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}"));
+    Ok(plane.connections[0].read(lease).await?["spec"]["holderIdentity"].take())
 }
