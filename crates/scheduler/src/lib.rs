@@ -20,7 +20,7 @@ pub mod writer;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
-use client::leader::{self, Election};
+use client::leader::{self, Election, Tenure};
 use client::rate::Rate;
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -46,7 +46,8 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let names = config.profiles.iter().map(|p| &*p.scheduler_name);
     let rate = flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
     let extenders = Extenders::connect(&config.extenders, client.clone()).context("extenders")?;
-    let writer = Arc::new(Writer::new(client.clone(), names, rate).with_extenders(extenders));
+    let tenure = Tenure::default();
+    let writer = Arc::new(Writer::new(fenced(client.clone(), tenure.clone()), names, rate).with_extenders(extenders));
     let metrics = Metrics::new(health.metrics());
     let core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
@@ -64,7 +65,7 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
         worker.watch();
     }
     if elect {
-        contend(&worker, &config.leader_election, &token).await;
+        contend(&worker, &config.leader_election, tenure, &token).await;
     } else {
         worker.work(0, token).await;
     }
@@ -74,8 +75,22 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     Ok(())
 }
 
+/// Decisions that still wait for their turn when the lease has run out are not written: the next leader gives the same room away.
+fn fenced(client: kube::Client, tenure: Tenure) -> kube::Client {
+    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let (client, tenure) = (client.clone(), tenure.clone());
+        async move {
+            if request.method() != http::Method::GET && tenure.has_lapsed() {
+                return Err(kube::Error::Service("this scheduler leads no more".into()));
+            }
+            client.send(request).await
+        }
+    });
+    kube::Client::new(service, "default")
+}
+
 /// Works whenever it holds the lease. Losing it stops the work, not the process: what the informers know stays.
-async fn contend(worker: &Arc<Worker>, config: &LeaderElection, token: &CancellationToken) {
+async fn contend(worker: &Arc<Worker>, config: &LeaderElection, tenure: Tenure, token: &CancellationToken) {
     let election = Election {
         namespace: config.resource_namespace.clone(),
         name: config.resource_name.clone(),
@@ -84,7 +99,7 @@ async fn contend(worker: &Arc<Worker>, config: &LeaderElection, token: &Cancella
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,
         doublings: Arc::default(),
-        tenure: leader::Tenure::default(),
+        tenure,
     };
     while !token.is_cancelled() {
         let (client, worker) = (worker.client.clone(), worker.clone());

@@ -172,7 +172,11 @@ async fn hear(shared: &Shared, writer: &Writer, hearing: Hearing) {
     for some in hearing.questions.chunks(MEMBERS_AT_ONCE) {
         choices.extend(futures::future::join_all(some.iter().map(|asked| writer.extenders.choose(asked))).await);
     }
-    shared.core.lock().heard(hearing, choices, now());
+    let mut grants = Vec::new();
+    for plea in &hearing.pleas {
+        grants.push(writer.extenders.plead(plea).await.map_err(|error| format!("{error:#}")));
+    }
+    shared.core.lock().heard(hearing, choices, grants, now());
     shared.wake.notify_one();
 }
 

@@ -14,6 +14,7 @@ use scheduling::snapshot::Key;
 use scheduling::storage::Claims;
 use scheduling::{Outcome, PodInfo};
 
+use super::hearing::Grant;
 use super::trial::Seat;
 use super::{Choice, Core, Effect, Hearing, Report};
 use crate::queue::{Failure, Place, Taken};
@@ -168,7 +169,7 @@ impl Core {
         let mut hearing = self.group_mut(&pod).map(|group| std::mem::take(&mut group.heard)).unwrap_or_default();
         let seats = self.trial(&members, lacking, &mut hearing);
         self.metrics.group_algorithm(started.elapsed());
-        if !hearing.questions.is_empty() {
+        if !hearing.questions.is_empty() || !hearing.pleas.is_empty() {
             hearing.members = members;
             return Effect::Hear(hearing);
         }
@@ -183,8 +184,8 @@ impl Core {
     }
 
     /// Extenders have answered each question; the members are tried again.
-    pub fn heard(&mut self, mut hearing: Hearing, choices: Vec<Choice>, now: Instant) {
-        hearing.answer(choices);
+    pub fn heard(&mut self, mut hearing: Hearing, choices: Vec<Choice>, grants: Vec<Grant>, now: Instant) {
+        hearing.answer(choices, grants);
         let members = std::mem::take(&mut hearing.members);
         members.iter().for_each(|taken| self.queue.resume(&taken.pod.uid, now));
         if let Some(group) = members.first().and_then(|taken| self.group_mut(&taken.pod)) {

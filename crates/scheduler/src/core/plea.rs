@@ -30,18 +30,13 @@ impl Core {
         if self.queue.place(&pod.uid) != Some(Place::InFlight) {
             return None;
         }
-        let rooms: Vec<_> = match granted {
-            Ok(granted) => granted.iter().filter_map(|(node, victims)| self.room(node, victims)).collect(),
+        let post = match granted {
+            Ok(granted) => self.preemption(&granted),
             Err(why) => {
                 self.queue.fail(&pod.uid, Failure::Error, now);
                 return Some(Report::new(pod, "SchedulerError", why));
             }
         };
-        let mut post = PostFilter { attempted: true, nomination: Nomination::Clear, ..PostFilter::default() };
-        match best(&rooms) {
-            Some(room) => (post.nomination, post.victims) = (Nomination::Set(room.node.clone()), room.victims.clone()),
-            None => post.message = "preemption: no candidate node for preemption".into(),
-        }
         let uid = pod.uid.clone();
         // What happened while the extenders were asked has not woken it.
         let has_missed = clock != self.snapshot.clock();
@@ -50,6 +45,16 @@ impl Core {
             self.queue.retry(&uid, now);
         }
         Some(report)
+    }
+
+    pub(super) fn preemption(&self, granted: &Victims) -> PostFilter {
+        let rooms = Vec::from_iter(granted.iter().filter_map(|(node, victims)| self.room(node, victims)));
+        let mut post = PostFilter { attempted: true, nomination: Nomination::Clear, ..PostFilter::default() };
+        match best(&rooms) {
+            Some(room) => (post.nomination, post.victims) = (Nomination::Set(room.node.clone()), room.victims.clone()),
+            None => post.message = "preemption: no candidate node for preemption".into(),
+        }
+        post
     }
 
     fn room(&self, node: &str, (uids, violations): &(Vec<String>, usize)) -> Option<Arc<Room>> {

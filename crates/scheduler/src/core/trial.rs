@@ -72,7 +72,8 @@ impl Core {
         let mut seated = seats.iter().filter_map(Seat::free).count();
         for (taken, seat) in members.iter().zip(&mut seats) {
             if seated < enough && matches!(seat, Seat::None(_)) {
-                let outcome = self.decide_with(hearing, taken);
+                let mut outcome = self.decide_with(hearing, taken);
+                self.plead_with(hearing, &taken.pod, &mut outcome);
                 *seat = self.make_room(&taken.pod, outcome, &mut supposed);
                 seated += usize::from(!matches!(seat, Seat::None(_)));
             }

@@ -175,7 +175,7 @@ fn nobody_is_bound_unless_extenders_take_enough() {
         rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 100)));
         let Some(Effect::Hear(hearing)) = rig.step() else { panic!("extenders are asked") };
-        rig.core.heard(hearing, vec![only("c"), second], rig.now);
+        rig.core.heard(hearing, vec![only("c"), second], Vec::new(), rig.now);
         (String::from_iter(grouping(&mut rig).0.iter().map(|binding| &*binding.node)), rig.core.waiting(Place::Backoff))
     };
     assert_eq!(bound_after(only("c")), ("cc".into(), 0));
@@ -190,4 +190,34 @@ fn the_nodes_that_an_earlier_scheduler_has_promised_are_kept() {
         rig.pod(&Arc::new(PodInfo { nominated_node: node.into(), ..(*member(name, 600)).clone() }));
     }
     assert_eq!(["x", "y"].map(|uid| rig.core.snapshot.nomination(uid)), [Some("a"), Some("b")]);
+}
+
+#[test]
+fn extenders_are_shown_the_node_that_another_member_has_left_free() {
+    for wanted in [["a", "b"], ["b", "a"]] {
+        let mut rig = rig(&["a", "b"], 2);
+        rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
+        ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
+        let pin = |asked: &Consultation| {
+            let own = asked.candidates.iter().filter(|node| ***node == *wanted[usize::from(&*asked.pod.name == "y")]);
+            Choice::Nodes(own.map(|node| (node.clone(), 0)).collect())
+        };
+        while let Some(Effect::Hear(hearing)) = rig.step() {
+            let choices = hearing.questions.iter().map(pin).collect();
+            rig.core.heard(hearing, choices, Vec::new(), rig.now);
+        }
+        assert_eq!(wanted.map(|node| rig.milli_cpu(node)), [600; 2]);
+    }
+}
+
+#[test]
+fn an_extender_may_spare_the_victims_of_a_gang() {
+    for granted in [Victims::new(), [("a".into(), (vec!["low".into()], 0))].into()] {
+        let mut rig = rig(&["a"], 1);
+        rig.core.extenders = vec![serde_json::from_value(json!({"preemptVerb": "preempt"})).expect("an extender")];
+        [on(&pod("low", 900, 0), "a"), member("x", 600)].iter().for_each(|pod| rig.pod(pod));
+        let Some(Effect::Hear(hearing)) = rig.step() else { panic!("extenders are asked") };
+        rig.core.heard(hearing, Vec::new(), vec![Ok(granted.clone())], rig.now);
+        assert_eq!(grouping(&mut rig).1[0].victims.len(), granted.len());
+    }
 }
