@@ -121,7 +121,9 @@ impl Manager {
         let collector = standby.add_collector(&rediscover, emptied);
         let (pending, samples) = (informers.into_pending(), self.samples.clone());
         token
-            .run_until_cancelled(Kinds { client, samples, pending, counted, collector, rediscover, watching }.start())
+            .run_until_cancelled(
+                Kinds { client, samples, pending, counted, collector, rediscover, watching }.start().boxed(),
+            )
             .await?;
         let (caches, wear) = (standby.caches.clone(), wear_out(self.metrics.clone(), standby.term()));
         let wear = async move { caches.catch_up(0).then(|()| wear).await };
