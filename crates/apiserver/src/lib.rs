@@ -14,6 +14,7 @@ pub mod cache;
 pub mod catalog;
 pub mod config;
 pub mod documents;
+mod excerpt;
 pub mod extensions;
 pub mod flow;
 mod followed;

@@ -7,9 +7,11 @@ mod flows;
 mod requests;
 mod standing;
 
+use std::hash::{Hash, Hasher};
 use std::time::Instant;
 
 use api::table::{Resource, Text};
+use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::{Family, MetricConstructor};
 use prometheus_client::metrics::gauge::Gauge;
@@ -82,7 +84,25 @@ impl Metrics {
 /// A metric with `N` labels. What is built in is named by constants, so most series are found without an allocation.
 struct Labelled<const N: usize, M, C = fn() -> M> {
     names: [&'static str; N],
-    family: Family<[(&'static str, Text); N], M, C>,
+    family: Family<Labels<N>, M, C>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Labels<const N: usize>([(&'static str, Text); N]);
+
+// A write counts into thirty series, and a family's own hasher is slow for many short texts.
+impl<const N: usize> Hash for Labels<N> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let mut values = ahash::AHasher::default();
+        self.0.iter().for_each(|(_, value)| values.write(value.as_bytes()));
+        state.write_u64(values.finish());
+    }
+}
+
+impl<const N: usize> EncodeLabelSet for Labels<N> {
+    fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> std::fmt::Result {
+        self.0.encode(encoder)
+    }
 }
 
 type Counters<const N: usize> = Labelled<N, Counter>;
@@ -92,7 +112,7 @@ type Histograms<const N: usize> = Labelled<N, Histogram, Buckets>;
 impl<const N: usize, M: Clone, C: MetricConstructor<M>> Labelled<N, M, C> {
     fn of(&self, values: [Text; N]) -> M {
         let mut names = self.names.into_iter();
-        self.family.get_or_create(&values.map(|value| (names.next().unwrap_or_default(), value))).clone()
+        self.family.get_or_create(&Labels(values.map(|value| (names.next().unwrap_or_default(), value)))).clone()
     }
 }
 

@@ -169,19 +169,24 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
         return Ok(Swapped::Done(if at == 0 { encoded.into() } else { object::with_revision(&encoded, at) }));
     }
     let key = store_key(api, kind, meta::namespace(object), meta::name(object));
-    let (ttl, begun) = (ttl(api, kind), Instant::now());
-    let (operation, written) = match at {
-        0 => ("create", api.store.create(&key, &encoded, ttl).await),
-        at => ("update", api.store.update(&key, at, &encoded, ttl).await),
-    };
-    api.metrics.stored(operation, &kind.row, begun);
-    match written? {
-        Written::At(revision) => {
-            api.caches.note_written(kind, revision);
-            Ok(Swapped::Done(object::with_revision(&encoded, revision)))
-        }
+    match put(api, kind, &key, &encoded, at).await? {
+        Written::At(revision) => Ok(Swapped::Done(object::with_revision(&encoded, revision))),
         Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
     }
+}
+
+/// The same of what is encoded already.
+pub async fn put(api: &Api, kind: &Kind, key: &str, encoded: &[u8], at: u64) -> Result<Written, ApiError> {
+    let (ttl, begun) = (ttl(api, kind), Instant::now());
+    let (operation, written) = match at {
+        0 => ("create", api.store.create(key, encoded, ttl).await),
+        at => ("update", api.store.update(key, at, encoded, ttl).await),
+    };
+    api.metrics.stored(operation, &kind.row, begun);
+    if let Ok(Written::At(revision)) = written {
+        api.caches.note_written(kind, revision);
+    }
+    Ok(written?)
 }
 
 /// A write that changes nothing must hold against the newest object, too.
@@ -216,7 +221,7 @@ async fn in_stored_version(api: &Api, kind: &Kind, object: &Value) -> Result<Opt
 }
 
 /// etcd's own bound on a request, less what surrounds the value.
-const MAX_OBJECT: usize = (3 << 20) / 2 - 1024;
+pub const MAX_OBJECT: usize = (3 << 20) / 2 - 1024;
 
 /// Lists and watches put an object some levels deeper, and readers take 127.
 pub const MAX_DEPTH: usize = 120;

@@ -8,12 +8,22 @@ use serde_json::{Value, json};
 
 use crate::admission::{self, Operation, dynamic};
 use crate::catalog::Kind;
+use crate::excerpt::{self, Fields};
 use crate::form::Form;
 use crate::http::reply::Reply;
 use crate::rest::options::WriteOptions;
-use crate::rest::update::{self, Owns, Rules, Target};
-use crate::rest::write::Writer;
+use crate::rest::update::{self, Mutation, Owns, Rules, Target};
+use crate::rest::write::{self, Writer};
 use crate::rest::{Call, decode};
+use crate::state::Api;
+use crate::store::Written;
+
+/// All of a pod that [`bound`] reads or changes.
+const FIELDS: Fields = [
+    &["name", "uid", "resourceVersion", "generation", "deletionTimestamp", "labels", "annotations"],
+    &["nodeName", "schedulingGates"],
+    &["conditions", "nominatedNodeName"],
+];
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = call;
@@ -57,9 +67,25 @@ async fn bind(
         conditional: false,
         owns: Owns::Settled,
     };
-    update::update(api, &writer, &target, &|pod| bound(pods, pod, binding, &now)).await?;
+    let change: Mutation<'_> = &|pod| bound(pods, pod, binding, &now);
+    // NodeRestriction is the one plugin that has a say on the pod's side of a binding.
+    let is_plain = !options.dry_run && !request.user.in_group("system:nodes");
+    if !(is_plain && bind_cached(api, &target, change).await?) {
+        Box::pin(update::update(api, &writer, &target, change)).await?;
+    }
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     Ok(Reply::json(StatusCode::CREATED, &status))
+}
+
+/// Binds the pod as the cache has it, without decoding it (docs/decisions/0215). False if nothing is written: a refusal, or a cache
+/// that is behind, is left to the way of all other updates.
+async fn bind_cached(api: &Api, target: &Target<'_>, change: Mutation<'_>) -> Result<bool, ApiError> {
+    let Target { kind, namespace, name, .. } = *target;
+    let Some(old) = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name))) else { return Ok(false) };
+    let new = excerpt::changed(&old.body, FIELDS, |pod| change(pod).ok());
+    let Some(new) = new.filter(|new| new.len() <= write::MAX_OBJECT) else { return Ok(false) };
+    let key = write::store_key(api, kind, namespace, name);
+    Ok(matches!(write::put(api, kind, &key, &new, old.revision).await?, Written::At(_)))
 }
 
 fn check_target(binding: &Value) -> Result<(), ApiError> {
@@ -151,6 +177,7 @@ fn set_scheduled(pod: &mut Value, now: &str) {
 mod tests {
     use super::*;
     use crate::catalog::Catalog;
+    use crate::object;
 
     #[test]
     fn a_pod_is_bound_once() {
@@ -169,5 +196,34 @@ mod tests {
             (409, r#"Operation cannot be fulfilled on pods/binding "a": pod a is already assigned to node "n1""#)
         );
         assert!(check_target(&json!({"target": {"kind": "Pod", "name": "x"}})).is_err());
+    }
+
+    #[test]
+    fn an_excerpt_is_bound_as_the_whole_pod_is() {
+        let catalog = Catalog::builtin();
+        let pods = catalog.find("", "v1", "pods").expect("built in");
+        let metadata = json!({"uid": "u", "resourceVersion": "7", "labels": {"l": "v"}, "annotations": {"a": "v"}});
+        let binding = json!({"metadata": metadata, "target": {"name": "n1"}});
+        for (patch, binds) in [
+            (json!({}), true),
+            (json!({"metadata": {"labels": {"own": ""}, "annotations": {"own": "\"}"}, "finalizers": ["f"]}}), true),
+            (
+                json!({"status": {"nominatedNodeName": "n2", "conditions": [{"type": "PodScheduled"}, {"type": "X"}]}}),
+                true,
+            ),
+            (json!({"metadata": {"uid": "other"}}), false),
+            (json!({"metadata": {"resourceVersion": "8"}}), false),
+            (json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}), false),
+            (json!({"spec": {"nodeName": "n2"}}), false),
+            (json!({"spec": {"schedulingGates": [{"name": "g"}]}}), false),
+        ] {
+            let mut pod = json!({"kind": "Pod", "apiVersion": "v1", "status": {"phase": "Pending"},
+                "metadata": {"name": "a", "uid": "u", "resourceVersion": "7", "generation": 3},
+                "spec": {"containers": [{"name": "c"}], "priority": 0}});
+            json_patch::merge(&mut pod, &patch);
+            let bind = |pod: &Value| bound(pods, pod, &binding, "now").ok();
+            let written = excerpt::changed(&object::served(&pod), FIELDS, bind);
+            assert_eq!((written.is_some(), written), (binds, bind(&pod).as_ref().map(object::encode)), "{patch}");
+        }
     }
 }
