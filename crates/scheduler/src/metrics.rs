@@ -53,6 +53,8 @@ pub struct Metrics {
     preparation_duration: Family<Labels<3>, Histogram>,
     tasks: Family<Labels<1>, Gauge>,
     pending: Family<Labels<1>, Gauge>,
+    /// Its series, which are set at every step.
+    places: [(Place, Gauge); 4],
     incoming: Family<Labels<2>, Counter>,
     cache_size: Family<Labels<1>, Gauge>,
     unschedulable: Family<Labels<2>, Gauge>,
@@ -77,6 +79,9 @@ fn sli_buckets() -> Histogram {
 impl Metrics {
     /// Registered without `_total`: the encoder adds it to counters.
     pub fn new(registry: &Registry) -> Self {
+        let pending = Family::<Labels<1>, Gauge>::default();
+        let places = [Place::Active, Place::Backoff, Place::Unschedulable, Place::Gated]
+            .map(|place| (place, pending.get_or_create_owned(&[("queue", queue_name(place).to_owned())])));
         let metrics = Metrics {
             attempts: Family::default(),
             group_attempts: Family::default(),
@@ -102,7 +107,8 @@ impl Metrics {
             preparations: Family::default(),
             preparation_duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.1, 2.0, 14))),
             tasks: Family::default(),
-            pending: Family::default(),
+            pending,
+            places,
             incoming: Family::default(),
             cache_size: Family::default(),
             unschedulable: Family::default(),
@@ -262,9 +268,8 @@ impl Metrics {
 
     pub fn queue(&self, queue: &mut Queue) {
         queue.uncounted.drain(..).for_each(|(event, place)| self.woken(event, &[place]));
-        for place in [Place::Active, Place::Backoff, Place::Unschedulable, Place::Gated] {
-            let gauge = self.pending.get_or_create(&[("queue", queue_name(place).to_owned())]);
-            gauge.set(queue.count(place) as i64);
+        for (place, gauge) in &self.places {
+            gauge.set(queue.count(*place) as i64);
         }
     }
 

@@ -66,7 +66,7 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
                 let (shared, writer, writing) = (shared.clone(), writer.clone(), writing.clone());
                 tasks.spawn(async move {
                     writing.inc();
-                    if AssertUnwindSafe(carry_out(&shared, &writer, effect)).catch_unwind().await.is_err() {
+                    if AssertUnwindSafe(carry_out_boxed(&shared, &writer, effect)).catch_unwind().await.is_err() {
                         tracing::error!("a write has panicked; its pod would stay in flight for ever");
                         std::process::exit(1);
                     }
@@ -97,7 +97,11 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
 }
 
 fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -> BoxFuture<'a, ()> {
-    Box::pin(carry_out(shared, writer, effect))
+    match effect {
+        // Most are these, and need a fraction of the room.
+        Effect::Bind(binding) => Box::pin(bind(shared, writer, binding)),
+        effect => Box::pin(carry_out(shared, writer, effect)),
+    }
 }
 
 async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
@@ -158,13 +162,15 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             }
         }
         Effect::Hear(hearing) => hear(shared, writer, hearing).await,
-        Effect::Bind(binding) => {
-            let begun = Instant::now();
-            let outcome = writer.bind(&binding).await;
-            conclude(&mut shared.core.lock(), &binding, &outcome, begun);
-            shared.wake.notify_one();
-        }
+        Effect::Bind(binding) => bind(shared, writer, binding).await,
     }
+}
+
+async fn bind(shared: &Shared, writer: &Writer, binding: Binding) {
+    let begun = Instant::now();
+    let outcome = writer.bind(&binding).await;
+    conclude(&mut shared.core.lock(), &binding, &outcome, begun);
+    shared.wake.notify_one();
 }
 
 async fn hear(shared: &Shared, writer: &Writer, hearing: Hearing) {

@@ -21,6 +21,7 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use scheduling::PodInfo;
 use scheduling::schedule::Nomination;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -101,17 +102,18 @@ impl Writer {
     }
 
     pub async fn bind(&self, binding: &Binding) -> Bound {
+        match self.try_bind(binding).await {
+            Ok(bound) => bound,
+            Err(why) => Box::pin(self.binding_failed(binding, &why)).await,
+        }
+    }
+
+    async fn try_bind(&self, binding: &Binding) -> Result<Bound, String> {
         let pod = &binding.pod;
-        if let Err(why) = self.check_claims(binding).await {
-            return self.binding_failed(binding, &why).await;
-        }
-        if let Err(error) = self.name_extended_claim(binding).await {
-            return self.binding_failed(binding, &words(&error)).await;
-        }
-        match self.extenders.bind(binding).await {
-            Some(Ok(())) => return self.is_bound(binding),
-            Some(Err(error)) => return self.binding_failed(binding, &error).await,
-            None => {}
+        self.check_claims(binding).await?;
+        self.name_extended_claim(binding).await.map_err(|error| words(&error))?;
+        if let Some(outcome) = self.extenders.bind(binding).await {
+            return outcome.map(|()| self.is_bound(binding));
         }
         self.turn().await;
         let body = core::Binding {
@@ -127,12 +129,12 @@ impl Writer {
                 ..core::ObjectReference::default()
             },
         };
-        let result: kube::Result<Value> =
+        let result: kube::Result<IgnoredAny> =
             self.pods(pod).create_subresource("binding", &pod.name, &PostParams::default(), &body).await;
         match result {
-            Ok(_) => self.is_bound(binding),
-            Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Bound::Gone,
-            Err(error) => self.binding_failed(binding, &words(&error)).await,
+            Ok(_) => Ok(self.is_bound(binding)),
+            Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Ok(Bound::Gone),
+            Err(error) => Err(words(&error)),
         }
     }
 

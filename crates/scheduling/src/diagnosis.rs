@@ -99,12 +99,19 @@ impl Diagnosis {
 
     #[inline]
     pub fn reject(&mut self, at: usize, plugin: &'static str, rejection: &Arc<Rejection>) {
-        self.nodes.push(at as u32);
+        self.reject_all(&[at as u32], plugin, rejection);
+    }
+
+    #[inline]
+    pub(crate) fn reject_all(&mut self, places: &[u32], plugin: &'static str, rejection: &Arc<Rejection>) {
+        self.nodes.extend_from_slice(places);
         match self.runs.last_mut() {
-            Some((by, last, count)) if Arc::ptr_eq(last, rejection) && std::ptr::eq(*by, plugin) => *count += 1,
+            Some((by, last, count)) if Arc::ptr_eq(last, rejection) && std::ptr::eq(*by, plugin) => {
+                *count += places.len()
+            }
             _ => {
                 self.plugins.insert(plugin);
-                self.runs.push((plugin, rejection.clone(), 1));
+                self.runs.push((plugin, rejection.clone(), places.len()));
             }
         }
     }

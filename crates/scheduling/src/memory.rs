@@ -129,6 +129,7 @@ impl<V: PartialEq, T> ByNode<V, T> {
 }
 
 impl ByNode<u64, i64> {
+    #[inline]
     pub fn get_or(&mut self, at: usize, version: u64, find: impl FnOnce() -> i64) -> i64 {
         self.get(at, version).copied().unwrap_or_else(|| {
             let found = find();

@@ -150,6 +150,20 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Turns down as many of these nodes, from the first on, as are known to have one and the same against the pod. In a full
+    /// cluster those are thousands.
+    fn pass_over(&mut self, places: &[u32]) -> usize {
+        let Some(class) = self.class.as_deref().filter(|_| self.local == self.filters.len()) else { return 0 };
+        let (snapshot, promised) = (self.cycle.snapshot, self.promised);
+        let others = places.iter().map(|at| *at as usize).take_while(|at| promised != Some(*at));
+        let mut objections = others.map_while(|at| class.verdicts.get(at, snapshot.version(at))?.as_ref().err());
+        let Some((plugin, why)) = objections.next() else { return 0 };
+        let count =
+            1 + objections.take_while(|next| std::ptr::eq(next.0, *plugin) && Arc::ptr_eq(&next.1, why)).count();
+        self.diagnosis.reject_all(&places[..count], plugin, why);
+        count
+    }
+
     /// Keeps what the local filters say of a node, and judges it by that.
     fn learn(&mut self, at: usize) -> bool {
         let (snapshot, local) = (self.cycle.snapshot, self.local);
@@ -405,13 +419,16 @@ fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32
     }
     let wanted = wanted_nodes(profile.percentage_of_nodes_to_score, candidates.len());
     let start = if candidates.is_empty() { 0 } else { mix(attempt.seed) as usize % candidates.len() };
-    let mut feasible = Vec::new();
-    for at in candidates[start..].iter().chain(&candidates[..start]) {
-        if attempt.judge(*at as usize) {
-            feasible.push(*at as usize);
-        }
-        if feasible.len() == wanted {
-            break;
+    let mut feasible = Vec::with_capacity(wanted);
+    for mut rest in [&candidates[start..], &candidates[..start]] {
+        while feasible.len() < wanted
+            && let Some(at) = rest.split_off_first()
+        {
+            if attempt.judge(*at as usize) {
+                feasible.push(*at as usize);
+            } else {
+                rest = &rest[attempt.pass_over(rest)..];
+            }
         }
     }
     feasible

@@ -36,6 +36,9 @@ impl Plugin for ImageLocality {
 
 impl Score for Images<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
+        if self.spread.is_empty() {
+            return 0;
+        }
         let weigh = |(image, share): &(&str, f64)| Some((*node.images.get(*image)? as f64 * share) as i64);
         let sum: i64 = self.spread.iter().filter_map(weigh).sum();
         MAX_NODE_SCORE * (sum.clamp(MIN_THRESHOLD, self.max) - MIN_THRESHOLD) / (self.max - MIN_THRESHOLD)
