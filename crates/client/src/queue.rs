@@ -257,7 +257,7 @@ impl<T: Clone + Eq + Hash> Inner<T> {
 
     fn add_at(&mut self, key: T, at: Instant) {
         if self.is_held {
-            return self.backlog.add(key);
+            return self.backlog.add_delayed(key);
         }
         if self.waiting.contains(&key) {
             return;
@@ -406,5 +406,15 @@ mod tests {
             tokio::time::timeout(RETRY_MOST, queue.next()).await.expect("a key");
             assert_eq!(begun.elapsed() < backlog::HEAD_START, nth < backlog::LATEST);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_was_delayed_gets_no_head_start() {
+        let (queue, begun) = (Queue::new().held(), Instant::now());
+        queue.add("urgent");
+        ["urgent", "delayed"].into_iter().for_each(|key| queue.add_after(key, RETRY_MOST));
+        queue.inner.lock().release();
+        assert_eq!((queue.next().await, begun.elapsed()), ("urgent", Duration::ZERO));
+        assert_eq!((queue.next().await, begun.elapsed()), ("delayed", backlog::HEAD_START));
     }
 }

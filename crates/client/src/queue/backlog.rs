@@ -1,5 +1,6 @@
 //! Keys that came before anybody worked. To a standby that is every object there is, and the leader has seen to all but the last few.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
@@ -8,23 +9,23 @@ use tokio::time::Instant;
 
 use super::lanes::Lanes;
 
-/// So many are handed out at once. The others would take all processors, and give what is urgent a head start.
+/// So many are handed out at once. The others give them a head start: only to put those in order holds up a thread.
 pub const LATEST: usize = 64;
 pub const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(super) struct Backlog<T> {
-    /// With the number of its last arrival.
+    /// With the number of its last arrival; 0 if it can wait.
     keys: HashMap<T, u64>,
     arrivals: u64,
     /// Once it is closed; also keys that have been removed since.
     order: Lanes<T>,
-    served: usize,
-    closed: Instant,
+    /// When the rest is put there.
+    resumes: Option<Instant>,
 }
 
 impl<T: Clone + Eq + Hash> Backlog<T> {
     pub fn new(lane_of: fn(&T) -> &str) -> Self {
-        Self { keys: HashMap::new(), arrivals: 0, order: Lanes::new(lane_of), served: 0, closed: Instant::now() }
+        Self { keys: HashMap::new(), arrivals: 0, order: Lanes::new(lane_of), resumes: None }
     }
 
     pub fn len(&self) -> usize {
@@ -36,6 +37,11 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         self.keys.insert(key, self.arrivals);
     }
 
+    /// One that would have waited anyway.
+    pub fn add_delayed(&mut self, key: T) {
+        self.keys.entry(key).or_insert(0);
+    }
+
     pub fn remove(&mut self, key: &T) {
         if !self.keys.is_empty() {
             self.keys.remove(key);
@@ -44,25 +50,34 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
 
     /// No more are added. The latest are handed out first.
     pub fn close(&mut self) {
-        self.closed = Instant::now();
-        let mut keys = Vec::from_iter(self.keys.iter().map(|(key, arrival)| (*arrival, key)));
+        self.line_up(1, LATEST);
+        self.resumes = (self.order.len() < self.len()).then(|| Instant::now() + HEAD_START);
+    }
+
+    /// The latest of those that have come since an arrival.
+    fn line_up(&mut self, since: u64, most: usize) {
+        let keys = self.keys.iter().filter(|(_, arrival)| **arrival >= since);
+        let mut keys = Vec::from_iter(keys.map(|(key, arrival)| (Reverse(*arrival), key)));
+        if keys.len() > most {
+            keys.select_nth_unstable_by_key(most, |(arrival, _)| *arrival);
+            keys.truncate(most);
+        }
         keys.sort_unstable_by_key(|(arrival, _)| *arrival);
-        keys.into_iter().rev().for_each(|(_, key)| self.order.push(key.clone()));
+        keys.into_iter().for_each(|(_, key)| self.order.push(key.clone()));
     }
 
     /// When it goes on, if it has more than the [`LATEST`].
     pub fn resumes(&self) -> Option<Instant> {
-        (self.served == LATEST && self.len() > 0).then(|| self.closed + HEAD_START)
+        self.resumes
     }
 
     pub fn pop(&mut self) -> Option<(T, Instant)> {
-        if self.resumes().is_some_and(|at| Instant::now() < at) {
-            return None;
+        if self.resumes.take_if(|at| *at <= Instant::now()).is_some() {
+            self.line_up(0, usize::MAX);
         }
         let next = std::iter::from_fn(|| self.order.pop()).find(|(key, _)| self.keys.remove(key).is_some());
-        match next {
-            Some(_) => self.served += 1,
-            None => self.keys.shrink_to_fit(),
+        if self.keys.is_empty() {
+            self.keys.shrink_to_fit();
         }
         next
     }
