@@ -24,6 +24,7 @@ use controllers::{Failure, Kind};
 use daemon::CancellationToken;
 use futures::stream::{self, StreamExt};
 use k8s_openapi::api::authorization::v1::{SubjectAccessReview, SubjectAccessReviewSpec};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -296,7 +297,7 @@ impl Executor {
         let all = request::path(&Target { name: String::new(), ..op.target.clone() }, None);
         let path = format!("{all}?fieldSelector=metadata.name%3D{}", op.target.name);
         match tokio::time::timeout(REQUEST_TIMEOUT, request::read(&self.lister, &path)).await {
-            Ok(Ok(list)) => Ok(written(op, &list["items"][0])),
+            Ok(Ok(list)) => Ok(written(op, Answer::deserialize(&list["items"][0]).unwrap_or_default())),
             Ok(Err(source)) => Err(Error::Transport { what: describe(op), source: Box::new(source) }),
             Err(_) => Err(Error::Timeout { what: describe(op) }),
         }
@@ -316,10 +317,10 @@ impl Executor {
             self.term.cancel();
             return Err(Error::Resigned);
         }
-        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request::<Value>(request)).await;
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request(request)).await;
         match answer {
             Err(_) => Err(Error::Timeout { what }),
-            Ok(Ok(object)) => Ok(written(op, &object)),
+            Ok(Ok(answer)) => Ok(written(op, answer)),
             Ok(Err(kube::Error::Api(status))) => refused(op, what, &status),
             Ok(Err(source)) => Err(Error::Transport { what, source: Box::new(source) }),
         }
@@ -395,14 +396,25 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
 }
 
 /// The answer to a write is the object, or a Status for a deletion that was carried out at once.
-fn written(op: &Op, object: &Value) -> Option<Written> {
-    let deleted = op.is_delete();
-    let meta = &object["metadata"];
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let name = meta["name"].as_str().unwrap_or(&op.target.name);
+#[derive(Default, Deserialize)]
+struct Answer {
+    metadata: Option<Identity>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Identity {
+    name: Option<String>,
+    uid: Option<String>,
+    resource_version: Option<String>,
+}
+
+fn written(op: &Op, answer: Answer) -> Option<Written> {
+    let (deleted, meta) = (op.is_delete(), answer.metadata.unwrap_or_default());
+    let name = meta.name.as_deref().unwrap_or(&op.target.name);
     let uid = match &op.verb {
         Verb::Delete { uid, .. } => uid.clone().unwrap_or_default(),
-        _ => text(&meta["uid"]),
+        _ => meta.uid.unwrap_or_default(),
     };
     if uid.is_empty() {
         return None;
@@ -411,7 +423,7 @@ fn written(op: &Op, object: &Value) -> Option<Written> {
         kind: op.target.kind.clone(),
         key: Key::new(op.target.namespace.as_deref().unwrap_or_default(), name),
         uid,
-        version: meta["resourceVersion"].as_str().and_then(|version| version.parse().ok()).unwrap_or_default(),
+        version: meta.resource_version.and_then(|version| version.parse().ok()).unwrap_or_default(),
         deleted,
     })
 }

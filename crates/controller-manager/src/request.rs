@@ -71,7 +71,7 @@ fn send(method: Method, path: &str, media: &str, body: &Value) -> Result<Request
         .uri(path)
         .header(http::header::CONTENT_TYPE, media)
         .header(http::header::ACCEPT, "application/json")
-        .body(body.to_string().into_bytes())
+        .body(serde_json::to_vec(body).expect("a JSON value always encodes into memory"))
 }
 
 /// Reads one object; `None` when it does not exist.

@@ -52,7 +52,8 @@ pub struct Flags {
 fn main() -> ExitCode {
     let flags = Flags::parse();
     daemon::telemetry::init(&flags.log);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    // It shares the processors with what is measured, and threads that wake each other take more of them.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {
             let token = daemon::shutdown::token()?;

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions, Request};
 use kube::runtime::watcher;
 use serde_json::{Value, json};
 
@@ -123,7 +123,13 @@ impl Pods {
     async fn tell(&self, pod: &Pod, status: &Value) -> kube::Result<()> {
         let (api, name) = self.api(pod);
         let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
-        api.patch_status(&name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
+        let request = Request::new(api.resource_url()).patch_subresource(
+            "status",
+            &name,
+            &PatchParams::default(),
+            &Patch::Strategic(patch),
+        );
+        self.client.request_text(request.map_err(kube::Error::BuildRequest)?).await.map(drop)
     }
 
     async fn remove(&self, pod: &Pod) -> kube::Result<()> {
