@@ -72,7 +72,7 @@ pub fn is_promised(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> 
     })
 }
 
-/// Why a volume cannot be a claim's.
+/// Why a volume cannot be a claim's. One that is promised to it may be of any class: the claim may have got the default unasked.
 pub fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return Some("it has no spec") };
     let class = annotation(&volume.metadata, OLD_CLASS).or(has.storage_class_name.as_deref()).unwrap_or_default();
@@ -82,7 +82,7 @@ pub fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Optio
     let requests = wants.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     if storage(has.capacity.as_ref()) < storage(requests) {
         Some("requested PV is too small")
-    } else if class != class_of(claim) {
+    } else if class != class_of(claim) && !is_promised(volume, claim) {
         Some("storageClassName does not match")
     } else if mode(&has.volume_mode) != mode(&wants.volume_mode) {
         Some("incompatible volumeMode")
@@ -148,7 +148,8 @@ mod tests {
             volume("large", "9Gi", json!({})),
             volume("small", "1Gi", json!({})),
             volume("fits", "3Gi", json!({})),
-            volume("promised", "10Gi", of("x")),
+            volume("promised", "10Gi", json!({"claimRef": of("x")["claimRef"], "storageClassName": "fast"})),
+            volume("promised-but-small", "1Gi", of("x")),
             volume("taken", "3Gi", of("y")),
             volume("classy", "3Gi", json!({"storageClassName": "fast"})),
             volume("raw", "3Gi", json!({"volumeMode": "Block"})),

@@ -105,7 +105,7 @@ pub fn scaled_value(value: &IntOrString, total: i32, round: Round) -> i32 {
             let Some(percent) = text.strip_suffix('%').and_then(|number| number.parse::<i64>().ok()) else {
                 return 0;
             };
-            let product = percent * i64::from(total);
+            let product = i128::from(percent) * i128::from(total);
             let whole = match round {
                 Round::Up => (product + 99).div_euclid(100),
                 Round::Down => product.div_euclid(100),

@@ -178,5 +178,5 @@ fn limits(deployment: &Deployment, replicas: i32) -> (i32, i32) {
     let rolling = strategy.and_then(|strategy| strategy.rolling_update.clone()).unwrap_or_default();
     let surge = rolling.max_surge.map_or(0, |value| scaled_value(&value, replicas, Round::Up));
     let unavailable = rolling.max_unavailable.map_or(0, |value| scaled_value(&value, replicas, Round::Down));
-    if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable.min(replicas)) }
+    if surge == 0 && unavailable == 0 { (0, 1) } else { (surge.min(i32::MAX - replicas), unavailable.min(replicas)) }
 }

@@ -147,3 +147,14 @@ fn a_rollout_that_stands_still_times_out() {
     stuck.spec.get_or_insert_default().progress_deadline_seconds = Some(2000);
     assert_eq!(run(&stuck, &sets).requeue_after.map(|after| after.as_secs()), Some(1001));
 }
+
+#[test]
+fn a_vast_surge_is_no_limit() {
+    for surge in [json!(i32::MAX), json!(format!("{}%", i64::MAX))] {
+        check(
+            &deployment(3, rolling(surge, json!(0))),
+            &[set("v1", 3, 3, 3), set("v2", 0, 0, 3)],
+            &["up replica set web-v2 from 0 to 3"],
+        );
+    }
+}

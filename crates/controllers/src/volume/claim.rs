@@ -96,7 +96,9 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
         Some(_) if !made_by_hand && !is_promised(volume, claim) => false,
         Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
     };
-    if let Some(volume) = candidates(claim, observed.volumes.iter()).into_iter().find(near) {
+    if let Some(volume) =
+        candidates(claim, observed.volumes.iter()).into_iter().filter(near).min_by_key(|volume| worth(volume))
+    {
         return bind(claim, volume, plan);
     }
     if let Some(classed) = with_default_class(claim, observed.classes) {
@@ -121,6 +123,12 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
         }
         (Some(class), selected) => provision::plan(claim, class, selected, plan),
     }
+}
+
+/// To other claims: one with more access modes is kept for those that need them, though it be the smaller.
+fn worth(volume: &PersistentVolume) -> usize {
+    let free = volume.spec.as_ref().filter(|spec| spec.claim_ref.is_none());
+    free.and_then(|spec| spec.access_modes.as_ref()).map_or(0, Vec::len)
 }
 
 fn awaited(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Event {
@@ -300,5 +308,21 @@ mod tests {
         let mut going = volume("v", "3Gi", Value::Null);
         Arc::make_mut(&mut going).metadata.deletion_timestamp = object(json!("2026-01-01T00:00:00Z"));
         check(&claim(json!({}), json!("v"), "Pending"), &[going], &[], &["VolumeMismatch"]);
+    }
+
+    #[test]
+    fn fewer_access_modes_count_more_than_size_and_less_than_a_promise() {
+        for (promise, taken) in [(Value::Null, "single"), (json!({"namespace": "ns", "name": "x"}), "shared")] {
+            let mut shared = volume("shared", "2Gi", promise);
+            Arc::make_mut(&mut shared).spec.get_or_insert_default().access_modes =
+                object(json!(["ReadWriteOnce", "ReadWriteMany"]));
+            let volumes = [shared, volume("single", "9Gi", Value::Null)];
+            check(
+                &claim(json!({}), Value::Null, "Pending"),
+                &volumes,
+                &[&format!("update persistentvolumes/{taken}")],
+                &[],
+            );
+        }
     }
 }
