@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use client::kube::Client;
-use client::kube::api::{Api, ApiResource, DynamicObject};
+use client::kube::api::DynamicObject;
 use client::kube::core::PartialObjectMeta;
 use client::kube::runtime::watcher;
 use client::{Change, Informer};
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::discovery::Discovered;
+use crate::request;
 
 type Meta = PartialObjectMeta<DynamicObject>;
 /// Told a resource, and the namespace in which fewer of its objects are left; all of them when it is empty.
@@ -40,6 +41,7 @@ struct State {
 }
 
 struct Watched {
+    kind: Kind,
     informer: Informer<Meta>,
     token: CancellationToken,
 }
@@ -80,6 +82,10 @@ impl Counted {
         for (resource, watched) in asked {
             match (served.get(resource), &watched) {
                 (Some(kind), None) => *watched = Some(self.watch(resource, kind)),
+                (Some(kind), Some(old)) if old.kind != *kind => {
+                    old.token.cancel();
+                    *watched = Some(self.watch(resource, kind));
+                }
                 // A group that did not answer may be back soon.
                 (None, Some(gone)) if discovered.errors.is_empty() => {
                     gone.token.cancel();
@@ -91,16 +97,9 @@ impl Counted {
     }
 
     fn watch(self: &Arc<Self>, resource: &str, kind: &Kind) -> Watched {
-        let described = ApiResource {
-            group: kind.group.to_string(),
-            version: kind.version.to_string(),
-            api_version: kind.api_version(),
-            kind: kind.kind.to_string(),
-            plural: kind.plural.to_string(),
-        };
         let token = self.token.child_token();
         let (this, name) = (self.clone(), resource.to_owned());
-        let informer = Informer::builder(Api::all_with(self.client.clone(), &described), watcher::Config::default())
+        let informer = Informer::builder(request::metadata(&self.client, kind), watcher::Config::default())
             .trim(|object: &mut Meta| {
                 let ObjectMeta { name, namespace, resource_version, .. } = std::mem::take(&mut object.metadata);
                 object.metadata = ObjectMeta { name, namespace, resource_version, ..ObjectMeta::default() };
@@ -116,7 +115,7 @@ impl Counted {
             listed.synced().await;
             this.tell(&name, "");
         });
-        Watched { informer, token }
+        Watched { kind: kind.clone(), informer, token }
     }
 
     fn tell(&self, resource: &str, namespace: &str) {

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::kube::api::{Api, ApiResource, DynamicObject};
+use client::kube::api::DynamicObject;
 use client::kube::core::PartialObjectMeta;
 use client::kube::runtime::watcher;
 use client::queue::Outcome;
@@ -37,10 +37,17 @@ pub struct Collector {
     work: Work,
     graph: Mutex<Graph>,
     discovered: RwLock<Discovered>,
-    watched: Mutex<HashMap<String, watch::Receiver<bool>>>,
+    watched: Mutex<HashMap<String, Watched>>,
     /// Rung when kinds may have come or gone.
     rediscover: Arc<Notify>,
     namespaces: Option<Wake>,
+}
+
+/// The watch ends with it.
+struct Watched {
+    /// In the version that is to be asked for: the first one may be retired some day.
+    kind: watch::Sender<Kind>,
+    synced: watch::Receiver<bool>,
 }
 
 impl Collector {
@@ -64,17 +71,14 @@ impl Collector {
             .filter(|(name, served)| served.can(&["list", "watch", "delete"]) && !IGNORED.contains(&name.as_str()))
             .collect();
         let mut watched = self.watched.lock();
-        // A watch ends when nobody waits for it any more.
         watched.retain(|name, _| collectable.iter().any(|(served, _)| *served == name));
         for (name, served) in collectable {
-            watched.entry(name.clone()).or_insert_with(|| {
-                let (sender, receiver) = watch::channel(false);
-                let (this, kind, token) = (self.clone(), served.kind.clone(), token.clone());
-                tokio::spawn(async move {
-                    tokio::select! { () = token.cancelled() => {}, () = this.watch(kind, &sender) => {} }
-                });
-                receiver
+            let Watched { kind, .. } = watched.entry(name.clone()).or_insert_with(|| {
+                let ((sender, synced), (kind, versions)) = (watch::channel(false), watch::channel(served.kind.clone()));
+                tokio::spawn(token.clone().run_until_cancelled_owned(self.clone().watch(versions, sender)));
+                Watched { kind, synced }
             });
+            kind.send_if_modified(|kind| std::mem::replace(kind, served.kind.clone()) != served.kind);
         }
         drop(watched);
         *self.discovered.write() = discovered;
@@ -82,7 +86,7 @@ impl Collector {
 
     /// Waits until every kind watched now has been listed, but not for ever: one may be broken.
     pub async fn synced(self: Arc<Self>) {
-        let receivers = self.watched.lock().clone();
+        let receivers = Vec::from_iter(self.watched.lock().iter().map(|(name, it)| (name.clone(), it.synced.clone())));
         let deadline = tokio::time::Instant::now() + PATIENCE;
         for (kind, mut receiver) in receivers {
             // An error of the receiver means that the watch ended: nothing more will come.
@@ -92,26 +96,28 @@ impl Collector {
         }
     }
 
-    async fn watch(&self, kind: Kind, synced: &watch::Sender<bool>) {
-        let resource = ApiResource {
-            group: kind.group.to_string(),
-            version: kind.version.to_string(),
-            api_version: kind.api_version(),
-            kind: kind.kind.to_string(),
-            plural: kind.plural.to_string(),
-        };
-        let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(self.executor.client().clone(), &resource);
-        let mut events = client::informer::events(api, watcher::Config::default()).boxed();
+    /// From one version to the next its objects stay in the graph: their owners would else be let go too soon.
+    async fn watch(self: Arc<Self>, mut versions: watch::Receiver<Kind>, synced: watch::Sender<bool>) {
         let mut seen = Seen::default();
         loop {
-            let event = tokio::select! {
-                event = events.next() => event,
-                () = synced.closed() => None,
+            let kind = versions.borrow_and_update().clone();
+            let goes_on = tokio::select! {
+                changed = versions.changed() => changed.is_ok(),
+                () = self.watch_version(&kind, &mut seen, &synced) => false,
             };
-            let Some(event) = event else { break };
+            if !goes_on {
+                return seen.all.iter().for_each(|uid| self.remove(&kind, uid, Graph::remove));
+            }
+        }
+    }
+
+    async fn watch_version(&self, kind: &Kind, seen: &mut Seen, synced: &watch::Sender<bool>) {
+        let api = request::metadata(self.executor.client(), kind);
+        let mut events = client::informer::events(api, watcher::Config::default()).boxed();
+        while let Some(event) = events.next().await {
             match event {
                 Ok(event) => {
-                    if self.step(&kind, event, &mut seen) {
+                    if self.step(kind, event, seen) {
                         synced.send_replace(true);
                     }
                 }
@@ -125,7 +131,6 @@ impl Collector {
                 }
             }
         }
-        seen.all.iter().for_each(|uid| self.remove(&kind, uid, Graph::remove));
     }
 
     fn step(&self, kind: &Kind, event: watcher::Event<PartialObjectMeta<DynamicObject>>, seen: &mut Seen) -> bool {

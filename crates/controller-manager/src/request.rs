@@ -1,6 +1,9 @@
 //! Operations of a plan as HTTP requests.
 
 use client::kube::Client;
+use client::kube::api::{Api, ApiResource, DynamicObject};
+use client::kube::core::PartialObjectMeta;
+use controllers::Kind;
 use controllers::plan::{PatchType, Target, Verb};
 use http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -86,6 +89,18 @@ pub async fn get(client: &Client, target: &Target) -> Result<Option<Value>, clie
 pub async fn read(client: &Client, path: &str) -> Result<Value, client::kube::Error> {
     let request = Request::get(path).header(http::header::ACCEPT, "application/json").body(Vec::new());
     client.request(request.map_err(client::kube::Error::HttpError)?).await
+}
+
+/// Of all objects of a kind.
+pub fn metadata(client: &Client, kind: &Kind) -> Api<PartialObjectMeta<DynamicObject>> {
+    let resource = ApiResource {
+        group: kind.group.to_string(),
+        version: kind.version.to_string(),
+        api_version: kind.api_version(),
+        kind: kind.kind.to_string(),
+        plural: kind.plural.to_string(),
+    };
+    Api::all_with(client.clone(), &resource)
 }
 
 /// For people.

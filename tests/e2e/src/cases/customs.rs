@@ -71,7 +71,28 @@ pub fn a_kind_of_ones_own(c: &Cluster) -> anyhow::Result<()> {
     let left = c.k("get tides -A -o name")?;
     ensure!(left.trim().is_empty(), "{left}");
 
+    outlives_its_first_version(c)?;
     c.k("delete crd tides.sea.example.com --timeout=30s")?;
     // kubectl still knows the kind from its cache, the server does not.
-    contains(&c.refused(&["get", "tides"])?, &["(NotFound)", "the server could not find the requested resource"])
+    contains(&c.refused(&["get", "tides"])?, &["(NotFound)", "the server could not find the requested resource"])?;
+    contains(
+        &c.refused(&["get", "--raw", "/apis/sea.example.com/v2/tides"])?,
+        &["(NotFound)", "the server could not find the requested resource"],
+    )
+}
+
+/// Garbage is collected and quotas are counted in the version that is left.
+fn outlives_its_first_version(c: &Cluster) -> anyhow::Result<()> {
+    c.k("create namespace cove")?;
+    c.k("-n cove create quota tides --hard=count/tides.sea.example.com=5")?;
+    let used = |count| c.await_json("-n cove quota tides", "{.status.used.*}", count);
+    used("0")?;
+    c.apply(&tide("neap", "cove", 1))?;
+    used("1")?;
+    let next = "  - {name: v2, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}\n";
+    c.apply(&(DEFINITION.replace(": true", ": false") + next))?;
+    let path = "/apis/sea.example.com/v2/namespaces/cove/tides/neap";
+    eventually(PATIENCE, || c.k(&format!("delete --raw {path}?propagationPolicy=Foreground")))?;
+    eventually(PATIENCE, || c.refused(&["get", "--raw", path]))?;
+    used("0")
 }
