@@ -26,6 +26,7 @@ use futures::stream::{self, StreamExt};
 use k8s_openapi::api::authorization::v1::{SubjectAccessReview, SubjectAccessReviewSpec};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::expectations::Written;
@@ -34,6 +35,8 @@ use crate::request;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests of one plan under way at a time.
 const PARALLEL: usize = 16;
+/// Of all plans of a controller. The queues of its default priority level hold 300 of one namespace, and refuse more.
+const MAX_WRITES: usize = 256;
 /// Tried for one object, as the API server would.
 const NAMES: usize = 8;
 const FIRST_BATCH: usize = 1;
@@ -134,13 +137,22 @@ pub struct Executor {
     lister: Client,
     recorder: Recorder,
     rate: Option<Arc<Rate>>,
+    slots: Arc<Semaphore>,
     term: CancellationToken,
     tenure: Tenure,
 }
 
 impl Executor {
     pub fn new(client: Client, lister: Client, recorder: Recorder) -> Self {
-        Self { client, lister, recorder, rate: None, term: CancellationToken::new(), tenure: Tenure::default() }
+        Self {
+            client,
+            lister,
+            recorder,
+            rate: None,
+            slots: Arc::new(Semaphore::new(MAX_WRITES)),
+            term: CancellationToken::new(),
+            tenure: Tenure::default(),
+        }
     }
 
     /// No write begins after either has ended, however much is left of a plan.
@@ -238,6 +250,7 @@ impl Executor {
         if let Some(rate) = &self.rate {
             self.term.run_until_cancelled(rate.turn()).await;
         }
+        let _slot = self.slots.acquire().await;
         if self.term.is_cancelled() {
             return Err(Error::Resigned);
         }
@@ -444,141 +457,4 @@ fn describe_target(target: &Target) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use controllers::plan::{reference, warning};
-    use http::{Method, Response};
-    use k8s_openapi::api::core::v1::Pod;
-    use kube::client::Body;
-    use parking_lot::Mutex;
-    use serde_json::json;
-    use std::convert::Infallible;
-    use std::sync::Arc;
-
-    type Log = Arc<Mutex<Vec<String>>>;
-
-    /// An API server that answers creates of pods with `code` from the `fails_from`th on, and everything else well.
-    fn executor(fails_from: usize, code: u16) -> (Executor, Log) {
-        let log = Log::default();
-        let seen = log.clone();
-        let service = tower::service_fn(move |request: http::Request<Body>| {
-            let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-            let event = path.ends_with("/events");
-            if !event {
-                seen.lock().push(format!("{method} {path}"));
-            }
-            let count = seen.lock().len();
-            let failing = !event && method == Method::POST && count >= fails_from;
-            let (status, body) = if failing {
-                (code, json!({"kind": "Status", "status": "Failure", "code": code, "reason": "X", "message": "no"}))
-            } else {
-                (200, json!({"metadata": {"name": format!("p{count}"), "uid": "u", "resourceVersion": "7"}}))
-            };
-            let response = Response::builder().status(status).body(Body::from(body.to_string().into_bytes()));
-            async move { Ok::<_, Infallible>(response.expect("a valid response")) }
-        });
-        let client = Client::new(service, "default");
-        (Executor::new(client.clone(), client.clone(), Recorder::new(client, "test", None)), log)
-    }
-
-    fn creates(count: usize) -> Plan {
-        let mut pod = Pod::default();
-        pod.metadata.generate_name = Some("p-".into());
-        pod.metadata.namespace = Some("ns".into());
-        let op = Op::create(&pod).on_failure(warning(&reference(&pod), "FailedCreate", "Error creating: {error}"));
-        Plan { ops: vec![op; count], ..Plan::default() }
-    }
-
-    async fn check(fails_from: usize, wanted: usize, sent: usize, created: usize) {
-        let (executor, log) = executor(fails_from, 403);
-        let done = executor.execute(&creates(wanted)).await;
-        assert_eq!((log.lock().len(), done.written.len()), (sent, created));
-        let failure = done.error.as_ref().and_then(Error::failure);
-        assert_eq!(failure.is_some(), created < wanted);
-    }
-
-    #[tokio::test]
-    async fn creates_start_slowly() {
-        check(usize::MAX, 20, 20, 20).await;
-        // The first one already fails: nothing else is tried.
-        check(1, 20, 1, 0).await;
-        // 1, then 2, then 4 of which the first two go through.
-        check(6, 20, 7, 5).await;
-    }
-
-    #[tokio::test]
-    async fn a_failure_ends_the_plan() {
-        let (executor, log) = executor(1, 403);
-        let mut plan = creates(1);
-        let target = Target { kind: controllers::Kind::of::<Pod>(), namespace: Some("ns".into()), name: "x".into() };
-        plan.push(Op::patch(target, controllers::plan::PatchType::Merge, json!({})));
-        assert!(executor.execute(&plan).await.error.is_some());
-        assert_eq!(log.lock().len(), 1);
-    }
-
-    #[tokio::test]
-    async fn a_stale_status_may_not_hold_up_the_rest() {
-        let sent_after = async |or_stale: fn(Op) -> Op| {
-            let (executor, log) = executor(1, 409);
-            let mut plan = creates(1);
-            plan.ops = plan.ops.into_iter().map(or_stale).collect();
-            let target =
-                Target { kind: controllers::Kind::of::<Pod>(), namespace: Some("ns".into()), name: "x".into() };
-            plan.push(Op::patch(target, controllers::plan::PatchType::Merge, json!({})));
-            let done = executor.execute(&plan).await;
-            assert!(matches!(done.error, Some(Error::Conflict { .. })), "it is planned again");
-            log.lock().len()
-        };
-        assert_eq!(sent_after(Op::or_stale).await, 2);
-        assert_eq!(sent_after(|op| op).await, 1);
-    }
-
-    #[tokio::test]
-    async fn what_exists_already_may_be_good_enough() {
-        let (executor, _) = executor(1, 409);
-        assert!(matches!(executor.execute(&creates(1)).await.error, Some(Error::Conflict { .. })));
-    }
-
-    #[test]
-    fn guards_look_at_what_is_there() {
-        let target = Target { kind: controllers::Kind::of::<Pod>(), namespace: None, name: "p".into() };
-        let alive = |uid: &str| Guard::Alive { target: target.clone(), uid: uid.to_owned() };
-        let absent = |uid: &str| Guard::Absent { target: target.clone(), uid: uid.to_owned() };
-        let there = json!({"metadata": {"uid": "u"}});
-        let check = |guard: Guard, found: Option<&Value>, expected: bool| {
-            assert_eq!(check_guard(&guard, found).is_ok(), expected, "{guard:?} {found:?}");
-        };
-        check(alive("u"), Some(&there), true);
-        check(alive("old"), Some(&there), false);
-        check(alive("u"), Some(&json!({"metadata": {"uid": "u", "deletionTimestamp": "2026-01-01T00:00:00Z"}})), false);
-        check(alive("u"), None, false);
-        check(absent(""), None, true);
-        check(absent(""), Some(&there), false);
-        check(absent("u"), Some(&there), false);
-        check(absent("old"), Some(&there), true);
-    }
-
-    #[tokio::test]
-    async fn a_refusal_aside_spares_only_its_own_object() {
-        let (executor, log) = executor(1, 403);
-        let target = |name: &str| Target { kind: controllers::Kind::of::<Pod>(), namespace: None, name: name.into() };
-        let patch = |name| Op::patch(target(name), controllers::plan::PatchType::Merge, json!({}));
-        let ops = vec![Op { target: target("a"), ..Op::create(&Pod::default()) }, patch("a"), patch("b")];
-        assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_aside()).await.error.is_some());
-        assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_plan_ends_with_the_term() {
-        let ((executor, log), term) = (executor(usize::MAX, 403), CancellationToken::new());
-        let (executor, plan) =
-            (executor.with_rate(Some(Rate::new(1.0, 1))).until(term.clone(), Tenure::default()), creates(100));
-        let resign = async {
-            tokio::time::sleep(Duration::from_millis(2_500)).await;
-            term.cancel();
-        };
-        let (done, ()) = tokio::join!(executor.execute(&plan), resign);
-        assert!(matches!(done.error, Some(Error::Resigned)));
-        assert_eq!(log.lock().len(), 3);
-    }
-}
+mod tests;

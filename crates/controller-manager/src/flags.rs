@@ -160,7 +160,7 @@ pub struct Args {
     #[arg(long, default_value_t = 5)]
     pub concurrent_deployment_syncs: usize,
     /// More than upstream's 5: each set starts slowly, and few writes at a time share few syncs of the store
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = 64)]
     pub concurrent_replicaset_syncs: usize,
     #[arg(long, default_value_t = 5)]
     pub concurrent_rc_syncs: usize,
