@@ -130,6 +130,11 @@ pub fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
+/// As [`time`]. People write the last day of 9999 for "never", which is a day beyond the last `Timestamp`.
+pub fn deadline(text: &str) -> Option<Timestamp> {
+    time(text).or_else(|| time(&format!("9998{}", text.strip_prefix("9999")?)))
+}
+
 fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
     let entries = value.and_then(Value::as_object).into_iter().flatten();
     entries.filter_map(|(k, v)| Some((k.clone(), v.as_str()?.to_owned()))).collect()

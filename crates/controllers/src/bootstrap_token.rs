@@ -26,7 +26,7 @@ fn text<'a>(secret: &'a Secret, key: &str) -> &'a str {
 /// When it ends; what cannot be read has ended.
 fn ends(secret: &Secret) -> Option<Timestamp> {
     let given = text(secret, "expiration");
-    (!given.is_empty()).then(|| given.parse().unwrap_or(Timestamp::UNIX_EPOCH))
+    (!given.is_empty()).then(|| api::meta::deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
 /// Deletes a token that has expired.

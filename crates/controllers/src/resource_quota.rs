@@ -29,6 +29,8 @@ pub struct Observed<'a> {
     pub device_classes: &'a [Arc<DeviceClass>],
     /// How many objects there are of another resource; `None` while nobody knows.
     pub count: &'a dyn Fn(&str) -> Option<usize>,
+    /// Unless so, what is charged and not seen is about to be made, and must not be given away a second time.
+    pub may_have_shrunk: bool,
 }
 
 pub fn plan(quota: &ResourceQuota, observed: &Observed, sync_period: Duration, now: Timestamp) -> Plan {
@@ -88,6 +90,11 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
             add(Subject::DeviceClaim(Cow::Borrowed(claim), as_extended(claim, &classes, pod, now)));
         }
     }
+    for name in hard.names().filter(|_| !observed.may_have_shrunk) {
+        if let Some(charged) = said.get(name).filter(|charged| used.get(name) < Some(*charged)) {
+            used.set(name, charged);
+        }
+    }
     used
 }
 
@@ -113,7 +120,7 @@ mod tests {
     }
 
     /// Two pods, one of them done, a service, a claim for two GPUs and three secrets; how many Widgets there are is not known.
-    fn planned(quota: &ResourceQuota) -> Plan {
+    fn planned(quota: &ResourceQuota, may_have_shrunk: bool) -> Plan {
         let pod = |phase: &str, priority: &str| {
             let container = json!({"name": "c", "resources": {"requests": {"cpu": "500m"}}});
             let spec = json!({"containers": [container], "priorityClassName": priority});
@@ -129,13 +136,14 @@ mod tests {
             device_claims: &[gpus],
             device_classes: &[],
             count: &|resource| (resource == "secrets").then_some(3),
+            may_have_shrunk,
         };
         plan(quota, &observed, PERIOD, Timestamp::UNIX_EPOCH)
     }
 
     fn check(spec: Value, said: Value, expected: Value) {
         let hard = spec["hard"].clone();
-        let planned = planned(&quota(spec, json!({}), said));
+        let planned = planned(&quota(spec, json!({}), said), true);
         assert_eq!(status(&planned), Some(json!({"hard": hard, "used": expected})));
         assert_eq!(planned.requeue_after, Some(COUNTED_AGAIN));
     }
@@ -165,8 +173,15 @@ mod tests {
     fn a_status_that_is_right_is_left_alone() {
         let (hard, used) = (json!({"pods": "5"}), json!({"pods": "1"}));
         let right = quota(json!({"hard": hard}), hard, used);
-        let plan = planned(&right);
+        let plan = planned(&right, true);
         assert_eq!((writes(&plan), status(&plan), plan.requeue_after), (Vec::new(), None, Some(PERIOD)));
         assert!(!is_behind(&right));
+    }
+
+    #[test]
+    fn while_nothing_has_gone_a_count_takes_no_charge_back() {
+        let hard = json!({"pods": "5", "secrets": "5"});
+        let charged = quota(json!({"hard": hard}), hard, json!({"pods": "2", "secrets": "2"}));
+        assert_eq!(status(&planned(&charged, false)).expect("written")["used"], json!({"pods": "2", "secrets": "3"}));
     }
 }

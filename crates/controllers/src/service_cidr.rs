@@ -66,8 +66,13 @@ pub fn needing(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddr
     let own = nets(range);
     let others = all.iter().filter(|other| other.name() != range.name() && !other.deleting());
     let others: Vec<IpNet> = others.flat_map(|other| nets(other)).collect();
-    let within = |nets: &[IpNet], address: &IpAddr| nets.iter().any(|net| net.contains(address));
+    let within = |nets: &[IpNet], address: &IpAddr| nets.iter().any(|net| gives(net, address));
     move |object| object.name().parse().is_ok_and(|address| within(&own, &address) && !within(&others, &address))
+}
+
+/// Neither its first address nor, in IPv4, its last.
+fn gives(net: &IpNet, address: &IpAddr) -> bool {
+    net.contains(address) && *address != net.network() && (address.is_ipv6() || *address != net.broadcast())
 }
 
 fn show(range: &ServiceCIDR, (status, reason, message): (&str, &str, &str), now: Timestamp, plan: &mut Plan) {
@@ -137,6 +142,7 @@ mod tests {
         // Another range has the address, too; but not one that goes as well.
         let other = range("b", "10.0.0.0/25", json!({}), json!({}));
         check(&going, std::slice::from_ref(&other), &["10.0.0.7"], 60, &["update servicecidrs/a"]);
+        check(&going, std::slice::from_ref(&other), &["10.0.0.127"], 60, &["update servicecidrs/a/status"]);
         check(&going, &[other], &["10.0.0.200"], 60, &["update servicecidrs/a/status"]);
         let also = range("b", "10.0.0.0/25", metadata, json!({}));
         check(&going, &[also], &["10.0.0.7"], 60, &["update servicecidrs/a/status"]);

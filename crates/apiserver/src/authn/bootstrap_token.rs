@@ -51,7 +51,7 @@ impl Token<'_> {
             // How long it takes to compare digests tells nothing of the secret.
             && Sha256::digest(text("token-secret")) == Sha256::digest(self.secret)
             && text("usage-bootstrap-authentication") == "true"
-            && (end.is_empty() || end.parse::<Timestamp>().is_ok_and(|end| now < end))
+            && (end.is_empty() || api::meta::deadline(&end).is_some_and(|end| now < end))
             && groups.iter().all(|group| group.strip_prefix(GROUP).is_some_and(|rest| rest.len() > 1 && rest.starts_with(':')));
         groups.push(GROUP.to_owned());
         groups.sort();
@@ -85,6 +85,7 @@ mod tests {
         check("auth-extra-groups", "system:bootstrappers:a", Some("system:bootstrappers system:bootstrappers:a"));
         check("auth-extra-groups", "system:masters", None);
         check("expiration", "1969-01-01T00:00:00Z", None);
+        check("expiration", "9999-12-31T23:59:59Z", Some(GROUP));
         check("expiration", "soon", None);
         check("token-secret", "0123456789abcdeg", None);
         check("token-id", "other", None);

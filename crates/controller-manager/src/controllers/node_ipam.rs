@@ -21,7 +21,7 @@ struct Shell {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("node_ipam");
+    let work = setup.work("cidrallocator_node");
     let pools = setup.flags.pools.clone();
     if !pools.is_empty() {
         let (waker, waiting) =

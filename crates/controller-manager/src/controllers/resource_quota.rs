@@ -1,15 +1,19 @@
 //! Woken by ResourceQuotas whose limits change, by what they limit when there is less of it, and by the clock.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::meta::Meta as _;
+use controllers::metrics::Sample;
 use controllers::resource_quota::{self, DEVICE_CLAIMS, Observed, Subject};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ResourceQuota;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{Built, Setup, built};
 use crate::counted::Counted;
@@ -20,15 +24,41 @@ struct Shell {
     caches: Caches,
     counted: Arc<Counted>,
     sync_period: Duration,
+    waker: Waker,
+}
+
+/// Tells a count that has a cause from one that only follows a write.
+#[derive(Clone)]
+struct Waker {
+    work: Work,
+    /// When each was last counted for a cause, if there has been none since, and whether that count has been written.
+    settled: Arc<Mutex<HashMap<Key, (Instant, bool)>>>,
+}
+
+impl Waker {
+    fn add(&self, key: Key) {
+        self.settled.lock().remove(&key);
+        self.work.add(key);
+    }
+
+    /// The clock is a cause, too: what was charged may never have been made.
+    fn take_cause(&self, key: &Key, period: Duration) -> bool {
+        let mut settled = self.settled.lock();
+        let has_cause = settled.get(key).is_none_or(|(at, is_written)| !is_written || at.elapsed() >= period);
+        if has_cause {
+            settled.insert(key.clone(), (Instant::now(), false));
+        }
+        has_cause
+    }
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("resourcequota_primary");
+    let work = Waker { work: setup.work("resourcequota_primary"), settled: Arc::default() };
     let waker = work.clone();
     setup.informers.resource_quotas.on_change(move |change| {
         let quota = change.object();
         // The API server writes what is used all the time, and knows what it does.
-        if matches!(change, Change::Added(_)) || resource_quota::is_behind(quota) {
+        if !matches!(change, Change::Updated { .. }) || resource_quota::is_behind(quota) {
             waker.add(Key::of(quota.as_ref()));
         }
     });
@@ -50,8 +80,9 @@ pub fn build(setup: &mut Setup) -> Built {
         caches: setup.caches.clone(),
         counted: setup.counted.clone(),
         sync_period: setup.flags.resource_quota_sync_period,
+        waker: work.clone(),
     };
-    built(work, setup.flags.concurrent_resource_quota_syncs, shell)
+    built(work.work, setup.flags.concurrent_resource_quota_syncs, shell)
 }
 
 /// Wakes the quotas that limit a resource when an object has gone, or counts otherwise than before.
@@ -59,7 +90,7 @@ fn on_less<K: Object>(
     feed: &mut Feed<K>,
     resource: &'static str,
     quotas: &Cache<ResourceQuota>,
-    work: &Work,
+    work: &Waker,
     subject: fn(&K) -> Subject<'_>,
 ) {
     let (quotas, work) = (quotas.clone(), work.clone());
@@ -80,14 +111,18 @@ fn on_less<K: Object>(
     });
 }
 
-fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Work) {
+fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Waker) {
     let concerned = quotas.iter().filter(|quota| resource_quota::concerns(quota, resource));
     concerned.for_each(|quota| work.add(Key::of(quota.as_ref())));
 }
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(quota) = self.caches.resource_quotas.get(key) else { return Plan::default() };
+        let may_have_shrunk = self.waker.take_cause(key, self.sync_period);
+        let Some(quota) = self.caches.resource_quotas.get(key) else {
+            self.waker.settled.lock().remove(key);
+            return Plan::default();
+        };
         let namespace = &key.namespace;
         let observed = Observed {
             pods: &self.caches.pods.list_in(namespace),
@@ -96,7 +131,15 @@ impl Controller for Shell {
             device_claims: &self.caches.device_claims.list_in(namespace),
             device_classes: &self.caches.device_classes.list(),
             count: &|resource| self.counted.count(resource, namespace),
+            may_have_shrunk,
         };
         resource_quota::plan(&quota, &observed, self.sync_period, now)
+    }
+
+    fn tally(&self, key: &Key, _plan: &Plan, code: u16, _took: Duration) -> Vec<Sample> {
+        if let Some((_, is_written)) = self.waker.settled.lock().get_mut(key) {
+            *is_written |= code == 200;
+        }
+        Vec::new()
     }
 }

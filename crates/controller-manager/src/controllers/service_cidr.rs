@@ -20,7 +20,7 @@ struct Shell {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("servicecidrs");
+    let work = setup.work("ipaddresses");
     let going = |ranges: &Cache<ServiceCIDR>, work: &Work| {
         ranges.list().iter().filter(|range| range.deleting()).for_each(|range| work.add(Key::of(range.as_ref())));
     };
