@@ -391,7 +391,7 @@ fn check_guard(guard: &Guard, found: Option<&Value>) -> Result<(), Error> {
 }
 
 fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<Written>, Error> {
-    let gone = status.code == 404 && !op.is_create();
+    let gone = request::is_gone(status) && !op.is_create();
     let exists = status.code == 409 && status.reason == "AlreadyExists";
     match status.code {
         // What is gone need not be deleted or changed; a uid that does not fit means the same.

@@ -262,7 +262,10 @@ impl Collector {
             return Ok(OwnerState::Present);
         }
         let target = Target { kind, namespace, name: owner.name.clone() };
-        let Some(found) = request::get(self.executor.client(), &target).await? else { return Ok(OwnerState::Absent) };
+        let found = match request::read(self.executor.client(), &request::path(&target, None)).await {
+            Err(client::kube::Error::Api(status)) if request::is_gone(&status) => return Ok(OwnerState::Absent),
+            found => found?,
+        };
         let meta = &found["metadata"];
         if meta["uid"] != owner.uid {
             return Ok(OwnerState::Absent);

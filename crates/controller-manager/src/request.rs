@@ -91,6 +91,13 @@ pub async fn read(client: &Client, path: &str) -> Result<Value, client::kube::Er
     client.request(request.map_err(client::kube::Error::HttpError)?).await
 }
 
+/// Whether a refusal says that the object is not there. A version that is served no more is a 404, too, and says nothing of it.
+pub fn is_gone(status: &client::kube::core::Status) -> bool {
+    status.code == 404
+        && !status.message.starts_with("the server could not find the requested resource")
+        && !status.message.contains("page not found")
+}
+
 /// Of all objects of a kind.
 pub fn metadata(client: &Client, kind: &Kind) -> Api<PartialObjectMeta<DynamicObject>> {
     let resource = ApiResource {

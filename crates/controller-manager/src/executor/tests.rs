@@ -1,4 +1,3 @@
-
 use super::*;
 use controllers::plan::{reference, warning};
 use http::{Method, Response};
@@ -147,4 +146,15 @@ async fn all_plans_together_have_a_bound() {
     let all = futures::future::join_all((0..2 * MAX_WRITES).map(|_| executor.execute(&plan)));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 2, all).await.is_err());
     assert_eq!(*sent.lock(), MAX_WRITES);
+}
+
+#[test]
+fn a_write_to_a_retired_version_is_not_done() {
+    let op = Op::update(&Pod::default());
+    for (message, is_done) in
+        [(r#"pods "a" not found"#, true), ("the server could not find the requested resource", false)]
+    {
+        let status = kube::core::Status::failure(message, "NotFound").with_code(404);
+        assert_eq!(refused(&op, String::new(), &status).is_ok(), is_done, "{message}");
+    }
 }

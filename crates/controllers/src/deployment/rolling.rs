@@ -181,7 +181,9 @@ impl Rollout<'_> {
             members.push(Which::New);
         }
         let total: i32 = members.iter().map(|which| replicas(self.set(*which))).sum();
-        let allowed = if self.replicas > 0 { self.replicas + self.max_surge } else { 0 };
+        // All of a surge is used up here, and a vast one is only meant to be no limit.
+        let all_full = members.iter().fold(0_i32, |sum, _| sum.saturating_add(self.replicas));
+        let allowed = if self.replicas > 0 { (self.replicas + self.max_surge).min(all_full.max(total)) } else { 0 };
         let to_add = allowed - total;
         // Bigger sets first; among equals the newest grow first and the oldest shrink first.
         members.sort_by(|a, b| {

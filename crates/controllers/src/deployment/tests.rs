@@ -158,3 +158,12 @@ fn a_vast_surge_is_no_limit() {
         );
     }
 }
+
+#[test]
+fn a_vast_surge_is_not_filled_by_a_scaling() {
+    check(
+        &deployment(4, rolling(json!(i32::MAX), json!(0))),
+        &[set("v1", 3, 3, 3), set("v2", 3, 0, 3)],
+        &["up replica set web-v2 from 3 to 5"],
+    );
+}
