@@ -14,6 +14,7 @@ pub mod queue;
 pub mod rate;
 pub mod recorder;
 pub mod secure_port;
+pub mod sparing;
 
 pub use accounts::Accounts;
 pub use connect::{connect, connect_accounts, connect_anywhere};

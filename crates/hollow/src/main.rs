@@ -4,6 +4,7 @@
 //! deletion for each that goes. Only the watches are fewer: one for all nodes.
 
 mod nodes;
+mod pod;
 mod pods;
 
 use std::path::PathBuf;

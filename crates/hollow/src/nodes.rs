@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, Patch, PatchParams, PostParams, Request};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -89,9 +89,9 @@ impl Nodes {
     /// A node that was last `heard` long ago may have been given up, and says again that it is ready.
     async fn renew(&self, index: usize, heard: &AtomicI64) -> anyhow::Result<()> {
         let (leases, name) = (Api::<Lease>::namespaced(self.client.clone(), LEASES), self.name(index));
-        let renewed =
-            leases.patch(&name, &PatchParams::default(), &Patch::Merge(json!({"spec": self.lease(&name)}))).await;
-        let is_gone = match renewed {
+        let patch = Patch::Merge(json!({"spec": self.lease(&name)}));
+        let request = Request::new(leases.resource_url()).patch(&name, &PatchParams::default(), &patch)?;
+        let is_gone = match self.client.request_text(request).await {
             Err(kube::Error::Api(status)) if status.code == 404 => true,
             other => other.map(|_| false)?,
         };

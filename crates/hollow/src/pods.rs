@@ -8,12 +8,13 @@ use client::queue::Outcome;
 use client::{Informer, Key, Queue};
 use daemon::CancellationToken;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions, Request};
 use kube::runtime::watcher;
 use serde_json::{Value, json};
+
+use crate::pod::{Container, Pod};
 
 const WORKERS: usize = 64;
 
@@ -40,11 +41,9 @@ pub async fn run(client: Client, prefix: String, run_for: Duration, token: Cance
     let waker = queue.clone();
     let assigned = watcher::Config::default().fields("spec.nodeName!=");
     let informer = Informer::builder(Api::<Pod>::all(client.clone()), assigned)
-        .trim(trim)
         .on_change(move |change| {
             let pod = change.object();
-            let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
-            if node.starts_with(&prefix) {
+            if pod.spec.node_name.starts_with(&prefix) {
                 waker.add(Key::of(pod.as_ref()));
             }
         })
@@ -55,31 +54,18 @@ pub async fn run(client: Client, prefix: String, run_for: Duration, token: Cance
     queue.run(WORKERS, &token, move |key| pods.clone().sync(key)).await;
 }
 
-/// Tens of thousands are kept: only what is looked at.
-fn trim(pod: &mut Pod) {
-    pod.metadata.managed_fields = None;
-    pod.metadata.labels = None;
-    pod.metadata.annotations = None;
-    if let Some(spec) = &mut pod.spec {
-        (spec.volumes, spec.tolerations, spec.affinity) = (None, None, None);
-    }
-}
-
 fn next(pod: &Pod, run_for: Duration) -> Option<Step> {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
+    let phase = pod.status.phase.as_str();
     let over = matches!(phase, "Succeeded" | "Failed");
     if pod.metadata.deletion_timestamp.is_some() {
         let asked = pod.metadata.deletion_grace_period_seconds == Some(0);
         return if over { (!asked).then_some(Step::Go) } else { Some(Step::Kill) };
     }
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut conditions = pod.status.conditions.iter();
     match phase {
         _ if over => None,
-        "Running" if conditions.any(|it| it.type_ == "Ready" && it.status == "False") => Some(Step::Recover),
-        "Running" => {
-            let ends = pod.spec.as_ref().is_some_and(|spec| spec.restart_policy.as_deref() != Some("Always"));
-            ends.then_some(Step::End(run_for))
-        }
+        "Running" if conditions.any(|it| it.r#type == "Ready" && it.status == "False") => Some(Step::Recover),
+        "Running" => (pod.spec.restart_policy != "Always").then_some(Step::End(run_for)),
         _ => Some(Step::Start),
     }
 }
@@ -87,19 +73,19 @@ fn next(pod: &Pod, run_for: Duration) -> Option<Step> {
 impl Pods {
     async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         let Some(pod) = self.copy.get(&key) else { return Outcome::Done };
-        let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|at| at.0);
+        let started = pod.status.start_time.as_ref().map(|at| at.0);
         let done = match next(&pod, self.run_for) {
             None => return Outcome::Done,
-            Some(Step::Start) => self.tell(&pod, &self.running(&pod)).await,
+            Some(Step::Start) => self.tell(&pod, self.running(&pod)).await,
             Some(Step::End(run_for)) => {
                 let ran = started.map_or(Duration::ZERO, |at| Timestamp::now().duration_since(at).unsigned_abs());
                 if ran < run_for {
                     return Outcome::After(run_for - ran);
                 }
-                self.tell(&pod, &ended(&pod, 0)).await
+                self.tell(&pod, ended(&pod, 0)).await
             }
-            Some(Step::Recover) => self.tell(&pod, &json!({"conditions": [holds("Ready")]})).await,
-            Some(Step::Kill) => self.tell(&pod, &ended(&pod, 137)).await,
+            Some(Step::Recover) => self.tell(&pod, json!({"conditions": [holds("Ready")]})).await,
+            Some(Step::Kill) => self.tell(&pod, ended(&pod, 137)).await,
             Some(Step::Go) => self.remove(&pod).await,
         };
         match done {
@@ -120,9 +106,9 @@ impl Pods {
         (Api::namespaced(self.client.clone(), namespace), pod.metadata.name.clone().unwrap_or_default())
     }
 
-    async fn tell(&self, pod: &Pod, status: &Value) -> kube::Result<()> {
+    async fn tell(&self, pod: &Pod, status: Value) -> kube::Result<()> {
         let (api, name) = self.api(pod);
-        let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
+        let patch = Value::from_iter([("metadata", json!({"uid": pod.metadata.uid})), ("status", status)]);
         let request = Request::new(api.resource_url()).patch_subresource(
             "status",
             &name,
@@ -172,12 +158,11 @@ fn ended(pod: &Pod, code: i32) -> Value {
 }
 
 fn containers(pod: &Pod, state: &Value, ready: bool) -> Vec<Value> {
-    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    let status = |name: &str, image: &Option<String>| {
-        json!({"name": name, "image": image.as_deref().unwrap_or_default(), "imageID": "", "restartCount": 0,
+    let status = |Container { name, image }: &Container| {
+        json!({"name": name, "image": image, "imageID": "", "restartCount": 0,
             "ready": ready, "started": ready, "state": state})
     };
-    containers.map(|container| status(&container.name, &container.image)).collect()
+    pod.spec.containers.iter().map(status).collect()
 }
 
 #[cfg(test)]

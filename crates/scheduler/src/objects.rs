@@ -16,7 +16,7 @@ use scheduling::labels::Labels;
 use scheduling::selector::Selector;
 use scheduling::snapshot::Budget;
 use scheduling::{NodeInfo, PodInfo};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
 /// How a kind is read and what is kept of it.
@@ -40,7 +40,7 @@ pub struct Watched<T> {
 
 impl<'de, T: Reduced> Deserialize<'de> for Watched<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, object) = T::reduce(T::Source::deserialize(deserializer)?);
+        let (metadata, object) = T::reduce(client::sparing::decode(deserializer, unread)?);
         let metadata = ObjectMeta {
             name: metadata.name,
             namespace: metadata.namespace,
@@ -80,20 +80,16 @@ impl<T: Reduced> kube::Resource for Watched<T> {
     }
 }
 
-/// An object of which there are many, without the owners of its fields: they are a third of it.
-#[derive(Deserialize)]
-pub struct Unowned<Spec, Status> {
-    metadata: UnownedMetadata,
-    spec: Option<Spec>,
-    status: Option<Status>,
-}
-
-#[derive(Deserialize)]
-struct UnownedMetadata {
-    #[serde(rename = "managedFields")]
-    _owners: Option<IgnoredAny>,
-    #[serde(flatten)]
-    rest: ObjectMeta,
+/// The larger of the fields that no plugin reads. Extenders are sent objects from the API server.
+fn unread(of: &str) -> &'static [&'static str] {
+    match of {
+        "ObjectMeta" => &["managedFields"],
+        "Container" => &["args", "command", "env", "livenessProbe", "readinessProbe", "startupProbe", "volumeMounts"],
+        "ContainerStatus" => &["lastState", "state", "volumeMounts"],
+        "Volume" => &["configMap", "downwardAPI", "projected", "secret"],
+        "NodeStatus" => &["addresses", "nodeInfo"],
+        _ => &[],
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -101,13 +97,12 @@ pub struct Pod(pub Arc<PodInfo>);
 
 impl Reduced for Pod {
     type Scope = NamespaceResourceScope;
-    type Source = Unowned<core::PodSpec, core::PodStatus>;
+    type Source = core::Pod;
     const GROUP: &'static str = "";
     const KIND: &'static str = "Pod";
     const PLURAL: &'static str = "pods";
 
-    fn reduce(Unowned { metadata, spec, status }: Self::Source) -> (ObjectMeta, Self) {
-        let pod = core::Pod { metadata: metadata.rest, spec, status };
+    fn reduce(pod: core::Pod) -> (ObjectMeta, Self) {
         let info = Arc::new(PodInfo::new(&pod));
         (pod.metadata, Pod(info))
     }
@@ -118,13 +113,12 @@ pub struct Node(pub Arc<NodeInfo>);
 
 impl Reduced for Node {
     type Scope = ClusterResourceScope;
-    type Source = Unowned<core::NodeSpec, core::NodeStatus>;
+    type Source = core::Node;
     const GROUP: &'static str = "";
     const KIND: &'static str = "Node";
     const PLURAL: &'static str = "nodes";
 
-    fn reduce(Unowned { metadata, spec, status }: Self::Source) -> (ObjectMeta, Self) {
-        let node = core::Node { metadata: metadata.rest, spec, status };
+    fn reduce(node: core::Node) -> (ObjectMeta, Self) {
         let info = Arc::new(NodeInfo::new(&node));
         (node.metadata, Node(info))
     }
@@ -258,8 +252,7 @@ impl Reduced for PodGroup {
     const KIND: &'static str = "PodGroup";
     const PLURAL: &'static str = "podgroups";
 
-    fn reduce(mut source: Self::Source) -> (ObjectMeta, Self) {
-        source.metadata.managed_fields = None;
+    fn reduce(source: Self::Source) -> (ObjectMeta, Self) {
         (source.metadata.clone(), PodGroup(Arc::new(source)))
     }
 }
@@ -276,8 +269,7 @@ macro_rules! whole {
             const KIND: &'static str = stringify!($name);
             const PLURAL: &'static str = $plural;
 
-            fn reduce(mut source: $source) -> (ObjectMeta, Self) {
-                source.metadata.managed_fields = None;
+            fn reduce(source: $source) -> (ObjectMeta, Self) {
                 (source.metadata.clone(), $name(Arc::new(source)))
             }
         }

@@ -1,6 +1,7 @@
 //! Waiting for objects to become what they should be, by a watch.
 
 use std::collections::HashSet;
+use std::io::BufRead;
 
 use anyhow::{Result, bail};
 use http_body_util::BodyExt;
@@ -47,8 +48,8 @@ async fn follow(
     let (mut line, mut so_far) = (Vec::new(), 0);
     while let Some(frame) = watch.frame().await {
         let frame = frame?;
-        for part in frame.data_ref().into_iter().flat_map(|data| data.split_inclusive(|byte| *byte == b'\n')) {
-            line.extend_from_slice(part);
+        let mut rest = frame.data_ref().map_or(&[][..], |data| data);
+        while rest.read_until(b'\n', &mut line)? > 0 {
             if line.ends_with(b"\n") {
                 so_far = note(&line)?;
                 line.clear();
