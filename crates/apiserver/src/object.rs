@@ -42,6 +42,11 @@ fn kept_metadata(object: &Map<String, Value>) -> impl Iterator<Item = (&String, 
 
 /// A copy without the owners of its fields, which are a third of it.
 pub fn unowned(object: &Value) -> Value {
+    unowned_parts(object, |_| true)
+}
+
+/// The same of some of its members.
+pub fn unowned_parts(object: &Value, is_wanted: fn(&str) -> bool) -> Value {
     let copy = |(name, value): (&String, &Value)| match value {
         Value::Object(metadata) if name == "metadata" => {
             let others = metadata.iter().filter(|(name, _)| *name != "managedFields");
@@ -49,7 +54,7 @@ pub fn unowned(object: &Value) -> Value {
         }
         _ => (name.clone(), value.clone()),
     };
-    object.as_object().into_iter().flatten().map(copy).collect()
+    object.as_object().into_iter().flatten().filter(|(name, _)| is_wanted(name)).map(copy).collect()
 }
 
 /// Whether two objects are kept as the same.
@@ -90,6 +95,11 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
     // Only kind and apiVersion may come before it.
     let before = &stored[..at];
     (before.iter().filter(|b| **b == b':').count() == 2).then_some(at + METADATA.len())
+}
+
+/// A served object up to the comma before `metadata`, and from there on.
+pub fn split_type(served: &[u8]) -> Option<(&[u8], &[u8])> {
+    Some(served.split_at(splice_point(served)? - METADATA.len() - 1))
 }
 
 /// Where that part of a served object is.

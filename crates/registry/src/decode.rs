@@ -28,6 +28,11 @@ pub fn unowned<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     T::deserialize(Typed(object, Part::Object))
 }
 
+/// The same without its spec.
+pub(crate) fn without_spec<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
+    T::deserialize(Typed(object, Part::WithoutSpec))
+}
+
 /// The same of its metadata alone.
 pub fn unowned_metadata<T: DeserializeOwned>(metadata: &Value) -> Result<T, Error> {
     T::deserialize(Typed(metadata, Part::Metadata))
@@ -36,6 +41,7 @@ pub fn unowned_metadata<T: DeserializeOwned>(metadata: &Value) -> Result<T, Erro
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Object,
+    WithoutSpec,
     Metadata,
     Claim,
     Any,
@@ -147,12 +153,17 @@ impl<'de> MapAccess<'de> for Fields<'de> {
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
         let (of, lacks) = (self.of, self.lacks);
         let is_read = |key: &str| {
-            !matches!((of, key), (Part::Metadata, "managedFields") | (Part::Claim, "apiVersion" | "kind"))
-                && lacks.is_none_or(|(lacking, _)| lacking != key)
+            !matches!(
+                (of, key),
+                (Part::Metadata, "managedFields") | (Part::WithoutSpec, "spec") | (Part::Claim, "apiVersion" | "kind")
+            ) && lacks.is_none_or(|(lacking, _)| lacking != key)
         };
         let found = self.fields.by_ref().find(|(key, _)| is_read(key)).map(|(key, value)| (key.as_str(), value));
         let Some((key, value)) = found.or_else(|| self.lacks.take()) else { return Ok(None) };
-        let part = if of == Part::Object && key == "metadata" { Part::Metadata } else { Part::Any };
+        let part = match (of, key) {
+            (Part::Object | Part::WithoutSpec, "metadata") => Part::Metadata,
+            _ => Part::Any,
+        };
         self.value = Some((value, part));
         let key: StrDeserializer<'_, Error> = key.into_deserializer();
         seed.deserialize(key).map(Some)

@@ -15,6 +15,7 @@ impl<S: Strategy> Strategy for Ratchet<S> {
     type Object = S::Object;
 
     const FRACTIONS: bool = S::FRACTIONS;
+    const STATUS_APART: bool = S::STATUS_APART;
 
     fn validate_update(&self, new: &S::Object, old: &S::Object, ctx: &Context) -> ErrorList {
         if self.0.validate_update(new, old, ctx).is_empty() {

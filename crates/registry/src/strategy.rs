@@ -31,6 +31,10 @@ pub trait Strategy: Send + Sync + 'static {
     /// Whether fields of it have fractions.
     const FRACTIONS: bool = false;
 
+    /// Whether its status has its defaults whatever the spec is. In a write of the status `prepare_update` is then given no specs,
+    /// and `validate_update` only the old one, which stays (docs/decisions/0216).
+    const STATUS_APART: bool = false;
+
     /// Fills in what upstream's defaulting fills in. Must be idempotent.
     fn default(&self, object: &mut Self::Object);
 
@@ -97,6 +101,11 @@ pub trait Erased: Send + Sync {
     fn orphans_by_default(&self) -> bool;
     fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error>;
 
+    /// See [`Strategy::STATUS_APART`].
+    fn is_status_apart(&self) -> bool {
+        false
+    }
+
     /// The faults of a new or a changed object, and its warnings.
     fn check(
         &self,
@@ -120,8 +129,21 @@ impl<S: Strategy> Erased for S {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), serde_json::Error> {
-        let old = typed::<S>(old)?;
-        edit::<S>(new, |typed| Strategy::prepare_update(self, typed, &old, ctx))
+        let mut spec = None;
+        if S::STATUS_APART && ctx.status {
+            let sent = new.as_object_mut().and_then(|new| new.remove("spec"));
+            spec = sent.filter(|sent| *sent == old["spec"]).or_else(|| old.get("spec").cloned());
+        }
+        let old = writable::<S>(old, ctx)?;
+        edit::<S>(new, |typed| Strategy::prepare_update(self, typed, &old, ctx))?;
+        if let Some(spec) = spec {
+            new["spec"] = spec;
+        }
+        Ok(())
+    }
+
+    fn is_status_apart(&self) -> bool {
+        S::STATUS_APART
     }
 
     fn validate_create(&self, object: &Value, ctx: &Context) -> Result<ErrorList, serde_json::Error> {
@@ -142,7 +164,7 @@ impl<S: Strategy> Erased for S {
         old: Option<&Value>,
         ctx: &Context,
     ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        let new = typed::<S>(new)?;
+        let new = writable::<S>(new, ctx)?;
         let errors = match old {
             Some(old) => Strategy::validate_update(self, &new, &typed::<S>(old)?, ctx),
             None => Strategy::validate_create(self, &new, ctx),
@@ -192,6 +214,11 @@ fn parts(value: &Value) -> usize {
 
 fn typed<S: Strategy>(value: &Value) -> Result<S::Object, serde_json::Error> {
     crate::decode::unowned(value)
+}
+
+/// What of an object this write may be about.
+fn writable<S: Strategy>(value: &Value, ctx: &Context) -> Result<S::Object, serde_json::Error> {
+    if S::STATUS_APART && ctx.status { crate::decode::without_spec(value) } else { typed::<S>(value) }
 }
 
 fn edit<S: Strategy>(value: &mut Value, f: impl FnOnce(&mut S::Object)) -> Result<(), serde_json::Error> {
@@ -245,5 +272,22 @@ mod tests {
         let mut object = json!({"metadata": {"name": "a", "ownerReferences": [], "labels": {}, "finalizers": ["x"]}});
         omit_empty_metadata(&mut object);
         assert_eq!(object, json!({"metadata": {"name": "a", "finalizers": ["x"]}}));
+    }
+
+    #[test]
+    fn a_status_that_is_apart_keeps_the_old_spec_and_is_checked_against_it() {
+        let pods: &dyn Erased = &crate::ratchet::Ratchet(crate::kinds::pod::Rules);
+        assert!(pods.is_status_apart());
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
+        let spec = |claim: &str| json!({"containers": [{"name": "a"}], "resourceClaims": [{"name": claim}]});
+        let old = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec("old")});
+        for (claim, sent) in [("old", spec("old")), ("old", Value::Null), ("new", spec("new"))] {
+            let mut new = old.clone();
+            (new["spec"], new["status"]) = (sent, json!({"resourceClaimStatuses": [{"name": claim}]}));
+            pods.prepare_update(&mut new, &old, &ctx).expect("a pod");
+            assert_eq!(new["spec"], old["spec"]);
+            assert_eq!(pods.check(&new, Some(&old), &ctx).expect("a pod").0.is_empty(), claim == "old");
+        }
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::operations::{Refused, carry_out};
 use super::options::WriteOptions;
-use super::update::{self, Owns, Rules, Target};
+use super::update::{self, Mutation, Owns, Rules, Target};
 use super::write::{self, Writer};
 use super::{Call, create, decode, ownership, patch_errors, present, versions, yaml};
 use crate::authz::Attributes;
@@ -142,6 +142,12 @@ impl Patch {
         }
     }
 
+    /// Whether it has nothing but a status and metadata, as those of kubelets.
+    fn is_only_status(&self) -> bool {
+        let (Content::Merge(patch) | Content::Strategic(patch)) = &self.content else { return false };
+        patch.as_object().is_some_and(|parts| parts.keys().all(|part| part == "status" || part == "metadata"))
+    }
+
     /// Whether it says of which version the object must be.
     pub fn names_version(&self) -> bool {
         match &self.content {
@@ -251,13 +257,15 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
     };
     let writer = Writer::of(request, options.dry_run);
     let makes = patch.config().filter(|_| !status);
+    let whole = |old: &Value| {
+        let mut new = patched(call, &patch, old, &options)?;
+        kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
+        Ok(new)
+    };
+    let spares_spec = status && kind.strategy.is_status_apart() && patch.is_only_status();
+    let change = |old: &Value| if spares_spec { around_spec(old, &whole) } else { whole(old) };
     for _ in 0..MAX_TURNS {
-        let updated = update::update_served(api, &writer, &target, &|old| {
-            let mut new = patched(call, &patch, old, &options)?;
-            kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
-            Ok(new)
-        })
-        .await;
+        let updated = update::update_served(api, &writer, &target, &change).await;
         let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
             return present::object(call, StatusCode::OK, updated?.bytes);
         };
@@ -270,6 +278,14 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         }
     }
     Err(ApiError::conflict(kind.row.group_resource(), &info.name, "the object is made and deleted again and again"))
+}
+
+/// Makes a change that has nothing to do with the spec, which is then neither decoded nor given defaults.
+fn around_spec(old: &Value, change: Mutation<'_>) -> Result<Value, ApiError> {
+    // A refusal may quote the whole.
+    let Ok(mut new) = change(&object::unowned_parts(old, |part| part != "spec")) else { return change(old) };
+    new["spec"] = old["spec"].clone();
+    Ok(new)
 }
 
 /// Makes the object that a configuration describes.
@@ -378,5 +394,18 @@ mod tests {
         check(APPLY, "a: [", Err(400));
         check("application/apply-patch+cbor", "", Err(415));
         check("application/json", "{}", Err(415));
+    }
+
+    #[test]
+    fn what_may_reach_the_spec_is_more_than_a_status() {
+        for (media_type, body, expected) in [
+            (STRATEGIC, r#"{"metadata":{"uid":"a"},"status":{}}"#, true),
+            (STRATEGIC, r#"{"$patch":"replace","status":{}}"#, false),
+            (MERGE_PATCH, r#"{"spec":null,"status":{}}"#, false),
+            (JSON_PATCH, r#"[{"op":"copy","from":"/spec/nodeName","path":"/status/message"}]"#, false),
+            (APPLY, r#"{"status":{}}"#, false),
+        ] {
+            assert_eq!(Patch::parse(media_type, &body.into()).expect("a patch").is_only_status(), expected, "{body}");
+        }
     }
 }

@@ -18,6 +18,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Pod;
 
+    const STATUS_APART: bool = true;
+
     fn default(&self, object: &mut Pod) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);
         defaults::pod_spec(spec);

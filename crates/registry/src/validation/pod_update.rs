@@ -177,11 +177,11 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     {
         errs.push(Error::invalid(&path.child("qosClass"), class.as_str(), super::IMMUTABLE));
     }
-    let claims = new.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
+    let claims = old.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
     old.spec.iter().for_each(|spec| restarts(now, &before, spec, &path, errs));
     pod_status::reported(now, &path, errs);
-    new.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
+    old.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
 }
 
 /// A container that terminated for good cannot be reported as living again.
