@@ -17,18 +17,22 @@ type Members<'a> = BTreeMap<&'a str, Cow<'a, [u8]>>;
 /// What goes to the store when `change` has had its way with these fields of a served object. `None` if it declines, or the
 /// object is not written as [`crate::object::encode`] writes one with these three sections.
 pub fn changed(served: &[u8], fields: Fields, change: impl FnOnce(&Value) -> Option<Value>) -> Option<Vec<u8>> {
-    let whole = members(served).filter(|whole| whole.len() == 2 + SECTIONS.len())?;
+    let (head, mut rest) = crate::object::split_type(served)?;
     let (mut excerpt, mut sections) = (Map::new(), Vec::new());
     for (section, fields) in SECTIONS.into_iter().zip(fields) {
-        let mut others = members(whole.get(section)?)?;
+        name(&mut rest).filter(|name| *name == section)?;
+        let mut others = members(&mut rest)?;
         let wanted = fields.iter().filter_map(|name| others.remove_entry(name));
         let wanted = wanted.map(|(name, json)| Some((name, serde_json::from_slice::<Value>(&json).ok()?)));
         excerpt.insert(section.to_owned(), wanted.collect::<Option<_>>()?);
         sections.push((section, others));
     }
+    if rest != b"}" {
+        return None;
+    }
     let new = change(&excerpt.into())?;
-    let mut out = [&b"{\"kind\":"[..], whole.get("kind")?, b",\"apiVersion\":", whole.get("apiVersion")?].concat();
-    out.reserve(2 * served.len());
+    let mut out = Vec::with_capacity(2 * served.len());
+    out.extend_from_slice(head);
     for (section, mut all) in sections {
         for (name, value) in new[section].as_object()? {
             all.insert(name, serde_json::to_vec(value).ok()?.into());
@@ -44,16 +48,23 @@ pub fn changed(served: &[u8], fields: Fields, change: impl FnOnce(&Value) -> Opt
     Some(out)
 }
 
-/// `None` if a name has an escape in it.
-fn members(object: &[u8]) -> Option<Members<'_>> {
-    let (mut all, mut rest) = (Members::new(), object.strip_prefix(b"{")?);
-    while rest != b"}" {
-        let (name, _) = next::<&str>(&mut rest)?;
-        rest = rest.strip_prefix(b":")?;
-        all.insert(name, next::<IgnoredAny>(&mut rest)?.1.into());
-        rest = rest.strip_prefix(b",").unwrap_or(rest);
+/// Takes an object off the front.
+fn members<'a>(json: &mut &'a [u8]) -> Option<Members<'a>> {
+    let mut all = Members::new();
+    *json = json.strip_prefix(b"{")?;
+    while !json.starts_with(b"}") {
+        all.insert(name(json)?, next::<IgnoredAny>(json)?.1.into());
     }
+    *json = &json[1..];
     Some(all)
+}
+
+/// Takes all that comes before a member's value. `None` if the name has an escape in it.
+fn name<'a>(json: &mut &'a [u8]) -> Option<&'a str> {
+    *json = json.strip_prefix(b",").unwrap_or(json);
+    let (name, _) = next(json)?;
+    *json = json.strip_prefix(b":")?;
+    Some(name)
 }
 
 /// Takes a value, and its bytes, off the front.

@@ -46,8 +46,7 @@ use crate::rest::write::Writer;
 use crate::state::Api;
 use dynamic::Asking;
 use ledger::Charge;
-use switches::Plugin;
-pub use switches::Switches;
+pub use switches::{Plugin, Switches};
 
 type Check = fn(&Attributes<'_>, &Value) -> Result<(), ApiError>;
 
@@ -141,7 +140,7 @@ async fn run<T: Default>(
     if !api.config.admission.is_on(plugin) {
         return Ok(T::default());
     }
-    api.metrics.admission.timed(Some(plugin.name()), step, operation, work).await
+    api.metrics.admission.timed(Some(plugin), step, operation, work).await
 }
 
 /// Lets plugins and webhooks change the object, in upstream's order.

@@ -175,7 +175,7 @@ impl Entry {
 
     /// The object, decoded anew.
     pub fn value(&self) -> Value {
-        serde_json::from_slice(&self.body).expect(PARSED)
+        serde_json::from_str(std::str::from_utf8(&self.body).expect(PARSED)).expect(PARSED)
     }
 
     /// The same without its lists, for a fraction of the time.

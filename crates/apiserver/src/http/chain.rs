@@ -276,6 +276,8 @@ fn audit_id(request: &http::Request<Incoming>) -> HeaderValue {
     const MAX_AUDIT_ID: usize = 64;
     let given = request.headers().get("audit-id").filter(|v| !v.is_empty() && v.len() <= MAX_AUDIT_ID);
     given.cloned().unwrap_or_else(|| {
-        HeaderValue::from_str(&uuid::Uuid::new_v4().to_string()).expect("a uuid is a valid header value")
+        // `new_v4` would ask the kernel each time.
+        let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+        HeaderValue::from_str(&id.to_string()).expect("a uuid is a valid header value")
     })
 }

@@ -1,12 +1,15 @@
 //! Admission: its two steps, each plugin, each webhook and each policy.
 
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use api::table::Text;
+use clap::ValueEnum as _;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::{Counters, Gauges, Histograms, histograms, plain, truth};
-use crate::admission::Operation;
+use crate::admission::{Operation, Plugin};
 
 const PLUGINS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
 const WEBHOOKS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
@@ -33,6 +36,8 @@ pub enum Answered {
 pub struct Admission {
     steps: Histograms<3>,
     plugins: Histograms<4>,
+    /// Those of them that tell of no refusal, by plugin, step and operation: every write counts into twenty.
+    passed: Vec<[[OnceLock<Histogram>; 4]; 2]>,
     webhooks: Histograms<4>,
     // Upstream's names of these two do not end as a counter's must here.
     rejections: Gauges<5>,
@@ -53,6 +58,7 @@ impl Admission {
         Self {
             steps: histograms(r, &name("step"), "How long a step took", ["type", "operation", "rejected"], PLUGINS),
             plugins: histograms(r, &name("controller"), "How long a plugin took", named, PLUGINS),
+            passed: Plugin::value_variants().iter().map(|_| Default::default()).collect(),
             webhooks: histograms(r, &name("webhook"), "How long a webhook took to answer", named, WEBHOOKS),
             rejections: plain(r, "apiserver_admission_webhook_rejection_count", "Refusals by a webhook", refusal),
             passed_over: plain(r, "apiserver_admission_webhook_fail_open_count", "Failures that were ignored", failure),
@@ -64,21 +70,30 @@ impl Admission {
     /// Does a whole step, or what one plugin has of it.
     pub async fn timed<T, E>(
         &self,
-        plugin: Option<&'static str>,
+        plugin: Option<Plugin>,
         step: Step,
         operation: Operation,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let begun = Instant::now();
         let result = work.await;
-        let step = Text::from(if step == Step::Admit { "admit" } else { "validate" });
-        let (operation, rejected) = (operation.name().into(), truth(result.is_err()));
-        let series = match plugin {
-            Some(plugin) => self.plugins.of([plugin.into(), step, operation, rejected]),
-            None => self.steps.of([step, operation, rejected]),
-        };
-        series.observe(begun.elapsed().as_secs_f64());
+        let (took, find) = (begun.elapsed().as_secs_f64(), || self.series(plugin, step, operation, result.is_err()));
+        match plugin.filter(|_| result.is_ok()) {
+            Some(plugin) => {
+                self.passed[plugin as usize][step as usize][operation as usize].get_or_init(find).observe(took)
+            }
+            None => find().observe(took),
+        }
         result
+    }
+
+    fn series(&self, plugin: Option<Plugin>, step: Step, operation: Operation, is_refused: bool) -> Histogram {
+        let step = Text::from(if step == Step::Admit { "admit" } else { "validate" });
+        let (operation, rejected) = (operation.name().into(), truth(is_refused));
+        match plugin {
+            Some(plugin) => self.plugins.of([plugin.name().into(), step, operation, rejected]),
+            None => self.steps.of([step, operation, rejected]),
+        }
     }
 
     pub fn webhook(&self, name: &str, step: Step, operation: Operation, answered: Answered, begun: Instant) {
