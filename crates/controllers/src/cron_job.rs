@@ -61,9 +61,17 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     view.plan
 }
 
-/// One that somebody has started by hand neither holds a run back nor is replaced by it.
-fn is_active(job: &Job) -> bool {
-    finished_condition(job).is_none() && job.annotation("cronjob.kubernetes.io/instantiate") != Some("manual")
+/// One that somebody has started by hand neither holds a run back nor is replaced by it. One of the CronJob's own does,
+/// also before the status lists it.
+fn is_active(cron_job: &CronJob, job: &Job) -> bool {
+    let mut listed = cron_job.status.iter().flat_map(|status| status.active.iter().flatten());
+    finished_condition(job).is_none()
+        && (scheduled_for(cron_job, job).is_some() || listed.any(|entry| entry.uid.as_deref() == Some(job.uid())))
+}
+
+/// The time that a Job serves, if the CronJob has made it.
+fn scheduled_for(cron_job: &CronJob, job: &Job) -> Option<Timestamp> {
+    job.annotation(SCHEDULED_TIMESTAMP)?.parse().ok().filter(|due| job.name() == job_name(cron_job, *due))
 }
 
 /// A name per time: the minute it was scheduled for.
@@ -89,7 +97,7 @@ impl View<'_> {
                 Some((_, None)) => {}
             }
         }
-        let mut active: Vec<&Arc<Job>> = self.jobs.iter().filter(|job| is_active(job)).collect();
+        let mut active: Vec<&Arc<Job>> = self.jobs.iter().filter(|job| is_active(self.cron_job, job)).collect();
         active.sort_by_key(|job| (job.created(), job.name().to_owned()));
         let active: Vec<ObjectReference> = active
             .into_iter()
@@ -97,12 +105,8 @@ impl View<'_> {
             .map(|entry| ObjectReference { resource_version: None, ..entry })
             .collect();
         self.status.active = (!active.is_empty()).then_some(active);
-        let served = self.jobs.iter().filter_map(|job| {
-            job.annotation(SCHEDULED_TIMESTAMP)?
-                .parse()
-                .ok()
-                .filter(|due| *due <= self.now && job.name() == job_name(self.cron_job, *due))
-        });
+        let served =
+            self.jobs.iter().filter_map(|job| scheduled_for(self.cron_job, job)).filter(|due| *due <= self.now);
         self.status.last_schedule_time = served.map(Time).chain(self.status.last_schedule_time.take()).max();
         let complete = self.jobs.iter().filter(|job| finished_condition(job).is_some_and(|c| c.type_ == "Complete"));
         let finished = complete.filter_map(|job| job.status.as_ref()?.completion_time.clone()).max();
@@ -112,7 +116,8 @@ impl View<'_> {
     }
 
     fn warn(&mut self) {
-        let strangers = self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(job));
+        let strangers =
+            self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(self.cron_job, job));
         if let Some(job) = strangers.max_by_key(|job| (job.created(), job.name())) {
             let message = format!("Saw a job that the controller did not create or forgot: {}", job.name());
             self.plan.events.push(warning(&self.about, "UnexpectedJob", message));
@@ -243,7 +248,7 @@ impl View<'_> {
             return;
         }
         let policy = self.spec.concurrency_policy.as_deref().unwrap_or("Allow");
-        let running: Vec<Arc<Job>> = self.jobs.iter().filter(|job| is_active(job)).cloned().collect();
+        let running: Vec<Arc<Job>> = self.jobs.iter().filter(|job| is_active(self.cron_job, job)).cloned().collect();
         if policy == "Forbid" && !running.is_empty() {
             let message = "Not starting job because prior execution is running and concurrency policy is Forbid";
             self.plan.events.push(normal(&self.about, "JobAlreadyActive", message));
@@ -316,7 +321,7 @@ mod tests {
         full.as_object_mut().expect("an object").extend(spec.as_object().expect("an object").clone());
         object(json!({
             "metadata": {"name": "c", "namespace": "ns", "uid": "u", "creationTimestamp": "2026-01-01T00:05:00Z"},
-            "spec": full,
+            "spec": full, "status": {"active": [{"name": "old", "uid": "uid-old"}]},
         }))
     }
 
@@ -329,7 +334,9 @@ mod tests {
     }
 
     fn run(spec: Value, jobs: &[Arc<Job>], now: &str) -> Plan {
-        plan(&Observed { cron_job: &cron_job(spec), jobs }, now.parse().expect("a timestamp"))
+        let mut cron_job = cron_job(spec);
+        cron_job.status.take_if(|_| jobs.iter().all(|job| job.name() != "old"));
+        plan(&Observed { cron_job: &cron_job, jobs }, now.parse().expect("a timestamp"))
     }
 
     fn check(spec: Value, jobs: &[Arc<Job>], now: &str, expected: &[&str]) {
@@ -359,9 +366,6 @@ mod tests {
         check(json!({"concurrencyPolicy": "Allow"}), &running, now, &["create jobs/c-29453770"]);
         let expected = ["delete jobs/old", "create jobs/c-29453770"];
         check(json!({"concurrencyPolicy": "Replace"}), &running, now, &expected);
-        let mut by_hand = Job::clone(&running[0]);
-        by_hand.metadata.annotations = object(json!({"cronjob.kubernetes.io/instantiate": "manual"}));
-        check(json!({"concurrencyPolicy": "Replace"}), &[Arc::new(by_hand)], now, &expected[1..]);
     }
 
     #[test]
@@ -383,5 +387,19 @@ mod tests {
         let plan = run(json!({"schedule": "* * * * *"}), &[], "2027-06-01T00:00:00Z");
         assert_eq!(writes(&plan).len(), 1);
         assert!(said(&plan).iter().any(|line| line.starts_with("TooManyMissedTimes")));
+    }
+
+    #[test]
+    fn only_its_own_jobs_are_active() {
+        let now = "2026-01-01T00:10:00Z";
+        for policy in ["Forbid", "Replace"] {
+            let plan = run(json!({"concurrencyPolicy": policy}), &[job("by-hand", None)], now);
+            assert_eq!(writes(&plan), ["create jobs/c-29453770"]);
+            assert!(said(&plan)[0].starts_with("UnexpectedJob"));
+        }
+        let mut unlisted = job("c-29453770", None);
+        Arc::make_mut(&mut unlisted).metadata.annotations = object(json!({SCHEDULED_TIMESTAMP: now}));
+        let plan = run(json!({}), &[unlisted], now);
+        assert_eq!(status(&plan).expect("written")["active"][0]["name"], "c-29453770");
     }
 }
