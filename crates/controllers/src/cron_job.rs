@@ -184,10 +184,11 @@ impl View<'_> {
                 self.plan.events.push(warning(&self.about, "UnparseableSchedule", message));
             }
             Ok(schedule) => {
-                if let Some(due) = self.latest_due(&schedule, &zone) {
+                let due = self.latest_due(&schedule, &zone);
+                if let Some(due) = due {
                     self.start(due);
                 }
-                match schedule.next(self.now, &zone) {
+                match self.next_time(&schedule, &zone, due) {
                     Some(next) => self.plan.requeue_at(next, self.now),
                     None => {
                         let why = "time difference between two schedules is less than 1 second";
@@ -199,9 +200,19 @@ impl View<'_> {
         }
     }
 
+    fn last_start(&self) -> Timestamp {
+        self.status.last_schedule_time.as_ref().map_or(self.cron_job.created(), |time| time.0)
+    }
+
+    /// The period of `@every` runs from its last time, not from whenever somebody looks.
+    fn next_time(&self, schedule: &Schedule, zone: &TimeZone, due: Option<Timestamp>) -> Option<Timestamp> {
+        let last = due.unwrap_or_else(|| self.last_start());
+        [last, self.now].into_iter().filter_map(|from| schedule.next(from, zone)).find(|next| *next > self.now)
+    }
+
     /// The latest time that passed since the last start. A far past is skipped in one step: only the last matters.
     fn latest_due(&mut self, schedule: &Schedule, zone: &TimeZone) -> Option<Timestamp> {
-        let mut earliest = self.status.last_schedule_time.as_ref().map_or(self.cron_job.created(), |time| time.0);
+        let mut earliest = self.last_start();
         if let Some(deadline) = self.spec.starting_deadline_seconds {
             earliest = earliest.max(after_seconds(self.now, -deadline));
         }
@@ -401,5 +412,13 @@ mod tests {
         Arc::make_mut(&mut unlisted).metadata.annotations = object(json!({SCHEDULED_TIMESTAMP: now}));
         let plan = run(json!({}), &[unlisted], now);
         assert_eq!(status(&plan).expect("written")["active"][0]["name"], "c-29453770");
+    }
+
+    #[test]
+    fn a_period_does_not_begin_anew_with_a_look() {
+        for now in ["2026-01-01T01:04:00Z", "2026-01-01T02:04:00Z"] {
+            let plan = run(json!({"schedule": "@every 1h"}), &[], now);
+            assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(60));
+        }
     }
 }
