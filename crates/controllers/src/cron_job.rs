@@ -213,14 +213,16 @@ impl View<'_> {
     /// The latest time that passed since the last start. A far past is skipped in one step: only the last matters.
     fn latest_due(&mut self, schedule: &Schedule, zone: &TimeZone) -> Option<Timestamp> {
         let mut earliest = self.last_start();
-        if let Some(deadline) = self.spec.starting_deadline_seconds {
-            earliest = earliest.max(after_seconds(self.now, -deadline));
+        if let Some(deadline) = self.spec.starting_deadline_seconds
+            && after_seconds(earliest, deadline) < self.now
+        {
+            earliest = after_seconds(self.now, -deadline);
         }
         let (mut latest, mut missed) = (None, 0);
         let mut at = earliest;
         while let Some(next) = schedule.next(at, zone).filter(|next| *next <= self.now) {
             (latest, at, missed) = (Some(next), next, missed + 1);
-            if missed == TOO_MANY_MISSED {
+            if missed == TOO_MANY_MISSED + 1 {
                 let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check \
                                clock skew";
                 self.plan.events.push(warning(&self.about, "TooManyMissedTimes", message));
@@ -420,5 +422,11 @@ mod tests {
             let plan = run(json!({"schedule": "@every 1h"}), &[], now);
             assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(60));
         }
+    }
+
+    #[test]
+    fn a_vast_deadline_is_none_and_a_hundred_are_not_too_many() {
+        let spec = json!({"schedule": "* * * * *", "startingDeadlineSeconds": i64::MAX});
+        assert_eq!(said(&run(spec, &[], "2026-01-01T01:45:00Z")), ["SuccessfulCreate: Created job c-29453865"]);
     }
 }
