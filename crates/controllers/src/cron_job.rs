@@ -74,6 +74,15 @@ fn scheduled_for(cron_job: &CronJob, job: &Job) -> Option<Timestamp> {
     job.annotation(SCHEDULED_TIMESTAMP)?.parse().ok().filter(|due| job.name() == job_name(cron_job, *due))
 }
 
+/// Older releases have taken schedules that begin with their zone, and such CronJobs stay valid.
+fn zone_and_times(spec: &CronJobSpec) -> (Option<&str>, &str) {
+    let zoned = spec.schedule.strip_prefix("TZ=").or_else(|| spec.schedule.strip_prefix("CRON_TZ="));
+    match zoned.and_then(|rest| rest.split_once(' ')) {
+        Some((zone, times)) => (Some(zone), times),
+        None => (spec.time_zone.as_deref(), spec.schedule.as_str()),
+    }
+}
+
 /// A name per time: the minute it was scheduled for.
 pub fn job_name(cron_job: &CronJob, scheduled: Timestamp) -> String {
     format!("{}-{}", cron_job.name(), scheduled.as_second() / 60)
@@ -169,33 +178,36 @@ impl View<'_> {
         if self.spec.suspend == Some(true) {
             return;
         }
-        let zone = match self.spec.time_zone.as_deref().map(time_zone).transpose() {
+        let (zone_name, times) = zone_and_times(self.spec);
+        let zone = match zone_name.map(time_zone).transpose() {
             Ok(zone) => zone.unwrap_or(TimeZone::UTC),
             Err(error) => {
-                let name = self.spec.time_zone.clone().unwrap_or_default();
+                let name = zone_name.unwrap_or_default();
                 let message = format!("invalid timeZone: \"{name}\": {error}");
                 self.plan.events.push(warning(&self.about, "UnknownTimeZone", message));
                 return;
             }
         };
-        match Schedule::parse(&self.spec.schedule) {
+        match Schedule::parse(times) {
             Err(error) => {
                 let message = format!("unparseable schedule: \"{}\" : {error}", self.spec.schedule);
                 self.plan.events.push(warning(&self.about, "UnparseableSchedule", message));
             }
-            Ok(schedule) => {
-                let due = self.latest_due(&schedule, &zone);
-                if let Some(due) = due {
-                    self.start(due);
-                }
-                match self.next_time(&schedule, &zone, due) {
-                    Some(next) => self.plan.requeue_at(next, self.now),
-                    None => {
-                        let why = "time difference between two schedules is less than 1 second";
-                        let message = format!("invalid schedule: {} : {why}", self.spec.schedule);
-                        self.plan.events.push(warning(&self.about, "InvalidSchedule", message));
-                    }
-                }
+            Ok(schedule) => self.follow(&schedule, &zone),
+        }
+    }
+
+    fn follow(&mut self, schedule: &Schedule, zone: &TimeZone) {
+        let due = self.latest_due(schedule, zone);
+        if let Some(due) = due {
+            self.start(due);
+        }
+        match self.next_time(schedule, zone, due) {
+            Some(next) => self.plan.requeue_at(next, self.now),
+            None => {
+                let why = "time difference between two schedules is less than 1 second";
+                let message = format!("invalid schedule: {} : {why}", self.spec.schedule);
+                self.plan.events.push(warning(&self.about, "InvalidSchedule", message));
             }
         }
     }
@@ -428,5 +440,11 @@ mod tests {
     fn a_vast_deadline_is_none_and_a_hundred_are_not_too_many() {
         let spec = json!({"schedule": "* * * * *", "startingDeadlineSeconds": i64::MAX});
         assert_eq!(said(&run(spec, &[], "2026-01-01T01:45:00Z")), ["SuccessfulCreate: Created job c-29453865"]);
+    }
+
+    #[test]
+    fn a_schedule_may_begin_with_its_zone() {
+        let spec = json!({"schedule": "CRON_TZ=Asia/Tokyo 10 9 * * *"});
+        check(spec, &[], "2026-01-01T00:10:00Z", &["create jobs/c-29453770"]);
     }
 }
