@@ -52,7 +52,7 @@ impl View<'_> {
             if is_full && !(self.indexed() && pods::is_succeeded(&pod)) {
                 self.has_unnoted |= !self.indexed();
             } else if !pods::is_succeeded(&pod) {
-                if self.verdict(&pod) != Verdict::Ignore {
+                if !self.is_ignored(&pod) {
                     self.uncounted_failed.insert(pod.uid().to_owned());
                 }
             } else if !self.indexed() {
@@ -73,6 +73,12 @@ impl View<'_> {
     pub(super) fn counts_as_failed(&self, pod: &Pod) -> bool {
         let only_failed = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
         !is_let_go(pod) && (pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod))
+    }
+
+    /// Its failure is excused by the policy, or is of an index that the job does not have.
+    fn is_ignored(&self, pod: &Pod) -> bool {
+        self.verdict(pod) == Verdict::Ignore
+            || self.indexed() && indexes::of(pod).is_none_or(|index| Some(index) >= self.completions())
     }
 
     /// What is stopped because the Job has failed has failed with it, however it ends.
@@ -97,7 +103,7 @@ impl View<'_> {
         let noted = self.uncounted();
         let latest = if self.is_judged() || self.job.deleting() { BTreeMap::new() } else { self.latest_failures() };
         let release = |pod: &&Arc<Pod>| {
-            let ignored = pods::is_failed(pod) && self.verdict(pod) == Verdict::Ignore;
+            let ignored = self.counts_as_failed(pod) && self.is_ignored(pod);
             let by_index = self.indexed()
                 && pods::is_succeeded(pod)
                 && indexes::of(pod)

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::manage::{backoff, finished_at};
 use super::policy::Verdict;
-use super::{View, indexes, size};
+use super::{TRACKING_FINALIZER, View, indexes, size};
 use crate::meta::Meta;
 
 const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
@@ -24,7 +24,8 @@ impl View<'_> {
     pub(super) fn note_failed_indexes(&mut self) {
         let Some(limit) = self.spec.backoff_limit_per_index else { return };
         let over = |pod: &&Arc<Pod>| {
-            self.counts_as_failed(pod)
+            pod.has_finalizer(TRACKING_FINALIZER)
+                && self.counts_as_failed(pod)
                 && match self.verdict(pod) {
                     Verdict::FailIndex => true,
                     Verdict::Ignore => false,
@@ -58,7 +59,11 @@ impl View<'_> {
             return latest;
         }
         let busy: HashSet<i32> = self.active().filter_map(|pod| indexes::of(pod)).collect();
-        let ended = |index: i32| self.succeeded_indexes.contains(&index) || self.failed_indexes.contains(&index);
+        let ended = |index: i32| {
+            Some(index) >= self.completions()
+                || self.succeeded_indexes.contains(&index)
+                || self.failed_indexes.contains(&index)
+        };
         let tries = |pod: &Pod| count(pod, FAILURES) + count(pod, IGNORED);
         for pod in self.pods.iter().filter(|pod| self.counts_as_failed(pod)) {
             let Some(index) = indexes::of(pod).filter(|index| !busy.contains(index) && !ended(*index)) else {

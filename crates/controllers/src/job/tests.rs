@@ -215,3 +215,14 @@ fn a_pod_that_is_adopted_is_tracked_before_another_is_made() {
     let [Op { verb: Verb::Patch { patch, .. }, .. }] = &plan.ops[..] else { panic!("{plan:?}") };
     assert_eq!(patch["metadata"]["finalizers"], json!([TRACKING_FINALIZER]));
 }
+
+#[test]
+fn an_index_that_is_cut_off_takes_its_failures_along() {
+    let spec = |size: i32| json!({"completionMode": "Indexed", "completions": size, "backoffLimitPerIndex": 0});
+    let mut pods = [failed("a", 1, 0)];
+    let shrunk = run(&job(spec(1), json!({})), &pods);
+    assert_eq!(writes(&shrunk), ["patch pods/a", "create pods/j-0-"]);
+    assert_eq!(status(&shrunk).expect("written")["uncountedTerminatedPods"], json!({}));
+    Arc::make_mut(&mut pods[0]).metadata.finalizers = None;
+    check(spec(2), &pods, &["create pods/j-0-", "create pods/j-1-"]);
+}
