@@ -108,7 +108,8 @@ impl View<'_> {
                 && pods::is_succeeded(pod)
                 && indexes::of(pod)
                     .is_none_or(|index| self.succeeded_indexes.contains(&index) || Some(index) >= self.completions());
-            let needless = self.condition("SuccessCriteriaMet").is_some() && !pods::is_terminal(pod);
+            let needless =
+                (self.job.deleting() || self.condition("SuccessCriteriaMet").is_some()) && !pods::is_terminal(pod);
             let counted = noted.contains(pod.uid()) || by_index || ignored || needless;
             pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };

@@ -23,9 +23,6 @@ impl View<'_> {
     }
 
     pub(super) fn decide(&mut self) {
-        if self.job.deleting() {
-            return;
-        }
         if !self.is_judged() {
             self.judge();
         }
@@ -37,7 +34,7 @@ impl View<'_> {
             }
             self.stop_all();
             self.finish();
-        } else {
+        } else if !self.job.deleting() {
             self.note_suspension();
             self.manage();
         }

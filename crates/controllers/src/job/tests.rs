@@ -226,3 +226,14 @@ fn an_index_that_is_cut_off_takes_its_failures_along() {
     Arc::make_mut(&mut pods[0]).metadata.finalizers = None;
     check(spec(2), &pods, &["create pods/j-0-", "create pods/j-1-"]);
 }
+
+#[test]
+fn a_job_that_is_being_deleted_holds_no_pod_and_keeps_its_deadline() {
+    let deleting = |deadline: i32| {
+        let mut job = job(json!({"activeDeadlineSeconds": deadline}), json!({"startTime": at(99_990)}));
+        job.metadata.deletion_timestamp = Some(crate::meta::time(at(99_999)));
+        writes(&run(&job, &[pod("a", "Running", true)]))
+    };
+    assert_eq!(deleting(20), ["patch pods/a"]);
+    assert_eq!(deleting(5), ["patch pods/a", "delete pods/a"]);
+}
