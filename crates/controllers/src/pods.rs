@@ -49,7 +49,7 @@ pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|condition| condition.status == "True")
 }
 
-fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
+pub fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
     condition(pod, "Ready").filter(|ready| ready.status == "True")?.last_transition_time.as_ref().map(|time| time.0)
 }
 
@@ -132,7 +132,7 @@ pub fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) 
         .then_with(|| a.uid().cmp(b.uid()))
 }
 
-fn phase_rank(pod: &Pod) -> u8 {
+pub fn phase_rank(pod: &Pod) -> u8 {
     match phase(pod) {
         "Unknown" => 1,
         "Running" => 2,

@@ -1,5 +1,6 @@
 //! Starting and stopping a job's pods.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -87,7 +88,7 @@ impl View<'_> {
     /// Pods of doubled or finished indexes first, then the cheapest to lose.
     fn surplus(&self, active: &[Arc<Pod>], wanted: i32) -> Vec<Arc<Pod>> {
         let mut ranked: Vec<Arc<Pod>> = active.to_vec();
-        ranked.sort_by(|a, b| pods::deletion_order((a, 0), (b, 0), self.now));
+        ranked.sort_by_cached_key(|pod| worth(pod));
         let mut surplus = Vec::new();
         if self.indexed() {
             let mut seen: BTreeSet<i32> = self.succeeded_indexes.union(&self.failed_indexes).copied().collect();
@@ -161,6 +162,13 @@ impl View<'_> {
             .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))
             .on_failure(warning(&about, "FailedCreate", "Error creating: {error}"))
     }
+}
+
+/// Grows with the work that would be lost. Without its finalizer a pod is half dismissed, and its work would not count.
+fn worth(pod: &Pod) -> impl Ord + use<> {
+    let stage = (!pods::node_name(pod).is_empty(), pods::phase_rank(pod), pods::is_ready(pod));
+    let freshness = (pods::ready_since(pod), pods::restarts(pod), pod.created());
+    (pod.has_finalizer(TRACKING_FINALIZER), stage, Reverse(freshness), pod.uid().to_owned())
 }
 
 /// When to try again after so many failures, the last of which was then.

@@ -237,3 +237,12 @@ fn a_job_that_is_being_deleted_holds_no_pod_and_keeps_its_deadline() {
     assert_eq!(deleting(20), ["patch pods/a"]);
     assert_eq!(deleting(5), ["patch pods/a", "delete pods/a"]);
 }
+
+#[test]
+fn the_pod_that_has_done_least_is_dismissed() {
+    let mut younger = pod("b", "Running", true);
+    Arc::make_mut(&mut younger).metadata.creation_timestamp = Some(crate::meta::time(at(3600)));
+    let one = || json!({"parallelism": 1});
+    check(one(), &[pod("a", "Running", true), younger.clone()], &["patch pods/b", "delete pods/b"]);
+    check(one(), &[pod("a", "Running", false), younger], &["delete pods/a"]);
+}
