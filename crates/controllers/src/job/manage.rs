@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
+use k8s_openapi::api::core::v1::{ContainerStatus, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 
 use super::{COMPLETION_INDEX, TRACKING_FINALIZER, View, indexes, size, untrack};
 use crate::meta::{Meta, after_seconds};
@@ -207,14 +207,14 @@ fn index_variable() -> EnvVar {
 
 /// When the last container ended; for a pod that never ran, when it was deleted or created.
 pub(super) fn finished_at(pod: &Pod) -> Timestamp {
-    let ended = pod
-        .status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().flatten())
-        .filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref())
-        .max();
+    let end = |container: &ContainerStatus| container.state.as_ref()?.terminated.as_ref()?.finished_at.clone();
+    let ended = pod.status.as_ref().and_then(|status| {
+        let last = status.container_statuses.iter().flatten().filter_map(end).max()?;
+        // Sidecars are stopped after the others.
+        status.init_container_statuses.iter().flatten().filter_map(end).chain([last]).max()
+    });
     let unready = pods::condition(pod, "Ready").filter(|condition| condition.status == "False");
-    let known = ended.or(unready.and_then(|condition| condition.last_transition_time.as_ref())).map(|time| time.0);
+    let known = ended.or(unready.and_then(|condition| condition.last_transition_time.clone())).map(|time| time.0);
     let grace = pod.meta().deletion_grace_period_seconds.unwrap_or_default();
     let deleted = pod.meta().deletion_timestamp.as_ref().map(|gone_by| after_seconds(gone_by.0, -grace));
     known.or(deleted).unwrap_or_else(|| pod.created())

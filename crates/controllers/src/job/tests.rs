@@ -246,3 +246,10 @@ fn the_pod_that_has_done_least_is_dismissed() {
     check(one(), &[pod("a", "Running", true), younger.clone()], &["patch pods/b", "delete pods/b"]);
     check(one(), &[pod("a", "Running", false), younger], &["delete pods/a"]);
 }
+
+#[test]
+fn a_pod_has_ended_when_its_sidecars_have() {
+    let ended = |second: i64| json!([{"state": {"terminated": {"finishedAt": at(second)}}}]);
+    let pod: Pod = object(json!({"status": {"containerStatuses": ended(5), "initContainerStatuses": ended(35)}}));
+    assert_eq!(manage::finished_at(&pod), at(35));
+}
