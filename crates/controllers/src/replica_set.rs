@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::claim::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
-use crate::replicas::{Counts, Set};
+use crate::replicas::{Counts, Set, claimable};
 use crate::selector;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -32,7 +32,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
         template: spec.template.as_ref().unwrap_or(&empty),
     };
-    let claimed = claim(set, observed.pods, |labels| selector::matches(&spec.selector, labels));
+    let claimed = claim(set, &claimable(observed.pods), |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(claimed.ops);
     let counts = replicas.count(&claimed.mine, now);
     let status = status(set, &counts, observed.failure, now);
@@ -180,5 +180,10 @@ mod tests {
         let plan = run(&set, &[pod("a", "Running", true)], None);
         assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(10));
         assert!(status(&plan).expect("written")["availableReplicas"].is_null());
+    }
+
+    #[test]
+    fn what_has_ended_is_not_adopted() {
+        check(0, &[edited(&pod("ended", "Succeeded", false), |pod| pod.metadata.owner_references = None)], &[]);
     }
 }

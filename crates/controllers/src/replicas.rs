@@ -102,6 +102,11 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
     }
 }
 
+/// Pods that have ended are neither adopted, to be deleted with the set, nor released.
+pub fn claimable(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
+    all.iter().filter(|pod| !pods::is_terminal(pod)).cloned().collect()
+}
+
 fn rank<'a>(active: Vec<&'a Arc<Pod>>, related: &[Arc<Pod>], now: jiff::Timestamp) -> Vec<&'a Arc<Pod>> {
     let mut per_node: HashMap<&str, usize> = HashMap::new();
     for pod in related.iter().filter(|pod| pods::is_active(pod)) {

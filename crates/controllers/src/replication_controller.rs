@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 use crate::claim::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
-use crate::replicas::{Counts, Set};
+use crate::replicas::{Counts, Set, claimable};
 use crate::selector;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -33,7 +33,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     };
     let wanted = spec.selector.as_ref().unwrap_or(&none);
     let matches = |labels: Option<&selector::Labels>| !wanted.is_empty() && selector::contains(labels, wanted);
-    let claimed = claim(controller, observed.pods, matches);
+    let claimed = claim(controller, &claimable(observed.pods), matches);
     plan.ops.extend(claimed.ops);
     let status = status(controller, &set.count(&claimed.mine, now), observed.failure, now);
     if controller.status.as_ref() != Some(&status) {
