@@ -9,6 +9,8 @@ use serde_json::Value;
 /// Booleans whose absence means false. For others (`automountServiceAccountToken`, `enableServiceLinks`, ...) absent
 /// and false differ.
 const FALSE_BY_DEFAULT: [&str; 7] = ["hostIPC", "hostNetwork", "hostPID", "readOnly", "stdin", "stdinOnce", "tty"];
+/// An empty one selects everything, an absent one nothing.
+const SELECTORS: [&str; 2] = ["labelSelector", "namespaceSelector"];
 
 pub fn same(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
     let canonical = |template: &PodTemplateSpec| {
@@ -34,7 +36,7 @@ fn says_something(name: &str, value: &Value) -> bool {
         Value::Null => false,
         Value::Bool(false) => !FALSE_BY_DEFAULT.contains(&name),
         Value::Array(items) => !items.is_empty(),
-        Value::Object(fields) => !fields.is_empty(),
+        Value::Object(fields) => !fields.is_empty() || SELECTORS.contains(&name),
         _ => true,
     }
 }
@@ -59,5 +61,11 @@ mod tests {
         check(json!({"hostNetwork": true}), json!({}), false);
         check(json!({"automountServiceAccountToken": false}), json!({}), false);
         check(json!({"nodeSelector": {"a": ""}}), json!({}), false);
+    }
+
+    #[test]
+    fn an_empty_selector_says_something() {
+        let spread = |constraint: Value| json!({"topologySpreadConstraints": [constraint]});
+        check(spread(json!({"labelSelector": {}})), spread(json!({})), false);
     }
 }
