@@ -99,6 +99,7 @@ impl Rollout<'_> {
             remove(&mut status, PROGRESSING);
         } else if !settled {
             self.judge_progress(&mut status, current.as_ref());
+            self.requeue_for_deadline(&status);
         }
         self.carry_failures(&mut status);
         self.write(status);
@@ -163,7 +164,6 @@ impl Rollout<'_> {
 
     fn write(&mut self, mut status: DeploymentStatus) {
         status.conditions = status.conditions.filter(|conditions| !conditions.is_empty());
-        self.requeue_for_deadline(&status);
         if self.deployment.status.as_ref() != Some(&status) || self.revision.is_some() {
             let mut copy = Deployment { status: Some(status), ..self.deployment.clone() };
             // Written with the status, an annotation makes no new generation.

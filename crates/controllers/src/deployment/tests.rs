@@ -146,6 +146,8 @@ fn a_rollout_that_stands_still_times_out() {
     assert_eq!(progressing["message"], "ReplicaSet \"web-v2\" has timed out progressing.");
     stuck.spec.get_or_insert_default().progress_deadline_seconds = Some(2000);
     assert_eq!(run(&stuck, &sets).requeue_after.map(|after| after.as_secs()), Some(1001));
+    stuck.metadata.deletion_timestamp = Some(crate::meta::time(at(0)));
+    assert_eq!(run(&stuck, &sets).requeue_after, None, "nothing would come of the deadline");
 }
 
 #[test]
