@@ -89,9 +89,21 @@ impl Rollout<'_> {
             self.update_new_set();
         }
         self.show_revision(number);
-        if self.has_deadline() && self.status_condition(super::status::PROGRESSING).is_none() {
-            self.progress("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\""));
+        if self.has_deadline() {
+            self.note_new_set(&name);
         }
+    }
+
+    fn note_new_set(&mut self, name: &str) {
+        match self.status_condition(super::status::PROGRESSING).map(|condition| condition.reason.as_deref()) {
+            None => self.progress("True", "FoundNewReplicaSet", format!("Found new replica set \"{name}\"")),
+            Some(Some("ReplicaSetCreateError")) => self.note_created(name),
+            Some(_) => {}
+        }
+    }
+
+    fn note_created(&mut self, name: &str) {
+        self.progress("True", "NewReplicaSetCreated", format!("Created new replica set \"{name}\""));
     }
 
     fn update_new_set(&mut self) {
@@ -128,10 +140,7 @@ impl Rollout<'_> {
         if self.has_deadline() {
             match self.failure.map(|failure| failure_message(set.name()).replace("{error}", &failure.message)) {
                 Some(message) => self.progress("False", "ReplicaSetCreateError", message),
-                None => {
-                    let message = format!("Created new replica set \"{}\"", set.name());
-                    self.progress("True", "NewReplicaSetCreated", message);
-                }
+                None => self.note_created(set.name()),
             }
         }
     }

@@ -95,9 +95,10 @@ impl Rollout<'_> {
         let current = self.status_condition(PROGRESSING).cloned();
         let settled = status.replicas.unwrap_or_default() == status.updated_replicas.unwrap_or_default()
             && current.as_ref().and_then(|condition| condition.reason.as_deref()) == Some(NEW_SET_AVAILABLE);
+        let is_refused = self.failure.is_some() && self.plan.ops.iter().any(Op::is_create);
         if !self.has_deadline() {
             remove(&mut status, PROGRESSING);
-        } else if !settled {
+        } else if !settled && !is_refused {
             self.judge_progress(&mut status, current.as_ref());
             self.requeue_for_deadline(&status);
         }

@@ -169,3 +169,17 @@ fn a_vast_surge_is_not_filled_by_a_scaling() {
         &["up replica set web-v2 from 3 to 5"],
     );
 }
+
+#[test]
+fn a_refused_set_is_reported_until_it_is_there() {
+    let mut web = deployment(0, rolling(json!(1), json!(0)));
+    web.spec.get_or_insert_default().progress_deadline_seconds = Some(60);
+    let failure = Failure { reason: "FailedCreate", message: "quota".into() };
+    let observed = Observed { deployment: &web, sets: &[], pods: &[], name_taken: &|_| false, failure: Some(&failure) };
+    let refused = status(&plan(&observed, at(1000))).expect("written");
+    assert_eq!(refused["conditions"][0]["reason"], "ReplicaSetCreateError");
+    web.status = Some(object(refused));
+    web.spec.get_or_insert_default().replicas = Some(1);
+    let made = status(&run(&web, &[set("v2", 0, 0, 1)])).expect("written");
+    assert_eq!(made["conditions"][0]["reason"], "NewReplicaSetCreated");
+}
