@@ -172,11 +172,15 @@ impl<'a> Rollout<'a> {
 /// pod may be unavailable.
 fn limits(deployment: &Deployment, replicas: i32) -> (i32, i32) {
     let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
-    if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate") || replicas == 0 {
+    if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate") {
         return (0, 0);
     }
     let rolling = strategy.and_then(|strategy| strategy.rolling_update.clone()).unwrap_or_default();
     let surge = rolling.max_surge.map_or(0, |value| scaled_value(&value, replicas, Round::Up));
     let unavailable = rolling.max_unavailable.map_or(0, |value| scaled_value(&value, replicas, Round::Down));
-    if surge == 0 && unavailable == 0 { (0, 1) } else { (surge.min(i32::MAX - replicas), unavailable.min(replicas)) }
+    if surge == 0 && unavailable == 0 {
+        (0, replicas.min(1))
+    } else {
+        (surge.min(i32::MAX - replicas), unavailable.min(replicas))
+    }
 }

@@ -183,3 +183,8 @@ fn a_refused_set_is_reported_until_it_is_there() {
     let made = status(&run(&web, &[set("v2", 0, 0, 1)])).expect("written");
     assert_eq!(made["conditions"][0]["reason"], "NewReplicaSetCreated");
 }
+
+#[test]
+fn the_surge_stays_without_replicas() {
+    assert_eq!(limits(&deployment(0, rolling(json!(2), json!(1))), 0), (2, 0));
+}
