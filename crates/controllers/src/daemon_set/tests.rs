@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::placement::{Verdict, decide};
 use super::*;
-use crate::testing::object;
+use crate::testing::{at, object, writes};
 
 fn check(pod_spec: Value, node: Value, should_run: bool, should_continue: bool) {
     let set: DaemonSet = object(json!({
@@ -79,4 +79,56 @@ fn a_failed_pod_is_replaced_with_back_off() {
     assert!(deletes(101));
     assert!(!deletes(102), "then two");
     assert!(deletes(103));
+}
+
+fn rolling(surge: i32) -> DaemonSet {
+    object(json!({
+        "metadata": {"name": "ds", "namespace": "ns", "uid": "u"},
+        "spec": {"selector": {"matchLabels": {"a": "b"}}, "minReadySeconds": 10,
+            "updateStrategy": {"rollingUpdate": {"maxSurge": surge, "maxUnavailable": 1 - surge}},
+            "template": {"metadata": {"labels": {"a": "b"}}, "spec": plain()}},
+    }))
+}
+
+/// The nodes are `a`, `b` and the tainted `t`. A pod's name tells its node, and then what it is like.
+fn run(set: &DaemonSet, names: &[&str], backoff: &mut Backoff) -> Plan {
+    let template = set.spec.clone().unwrap_or_default().template;
+    let current = Arc::new(revision::ensure(set, &template, &[], None, &|_| false).expect("no collision").revision);
+    let pods = Vec::from_iter(names.iter().map(|name| described(name, revision::hash_of(&current))));
+    let nodes = [("a", "PreferNoSchedule"), ("b", "PreferNoSchedule"), ("t", "NoSchedule")].map(|(name, effect)| {
+        let mut node: Node = object(tainted("dedicated", effect));
+        node.metadata.name = Some(name.into());
+        Arc::new(node)
+    });
+    let observed = Observed { set, nodes: &nodes, pods: &pods, revisions: &[current], name_taken: &|_| false };
+    plan(&observed, backoff, at(100))
+}
+
+fn described(name: &str, hash: &str) -> Arc<Pod> {
+    let labels = json!({"a": "b", "controller-revision-hash": if name.contains("old") { "old" } else { hash }});
+    let phase = if name.contains("failed") { "Failed" } else { "Running" };
+    let mut pod = json!(crate::testing::pod(name, "u", labels, phase, !name.contains("unready")).as_ref());
+    pod["spec"]["nodeName"] = json!(name.split('-').next());
+    if name.contains("going") {
+        pod["metadata"]["deletionTimestamp"] = json!(at(99).to_string());
+    }
+    if name.contains("young") {
+        pod["status"]["conditions"][0]["lastTransitionTime"] = json!(at(97).to_string());
+    }
+    Arc::new(object(pod))
+}
+
+fn check_rollout(surge: i32, pods: &[&str], expected: &[&str]) {
+    assert_eq!(writes(&run(&rolling(surge), pods, &mut new_backoff())), expected, "{surge} {pods:?}");
+}
+
+#[test]
+fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
+    for surge in [0, 1] {
+        check_rollout(surge, &["a", "b", "t"], &[]);
+        check_rollout(surge, &["a", "b", "t-old"], &["delete pods/t-old"]);
+        check_rollout(surge, &["a", "b-unready", "t-old"], &[]);
+        check_rollout(surge, &["a", "b-unready", "t-old-unready"], &["delete pods/t-old-unready"]);
+    }
+    check_rollout(0, &["a-old", "b", "t-old-going"], &["delete pods/a-old"]);
 }

@@ -37,7 +37,34 @@ impl<'a> View<'a> {
         if self.rolling().is_none() {
             return;
         }
-        if self.max_surge() == 0 { self.replace() } else { self.surge() }
+        let (stranded, broken): (Vec<_>, Vec<_>) = self.stranded().into_iter().partition(|pod| self.available(pod));
+        broken.into_iter().for_each(|pod| self.changes.delete(pod));
+        if self.max_surge() == 0 {
+            self.replace(stranded);
+        } else {
+            self.surge();
+            let spare = self.spare();
+            stranded.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
+        }
+    }
+
+    /// Old pods to which a NoSchedule taint denies a successor. They never count as unavailable: a node that is down
+    /// has such a taint, and would hold up all others.
+    fn stranded(&self) -> Vec<&'a Arc<Pod>> {
+        let closed = placement::Verdict { should_run: false, should_continue: true };
+        let lone_old = self.nodes.iter().filter_map(|node| {
+            let pair = self.pair(self.by_node.get(node.name())?)?;
+            pair.old.filter(|_| pair.new.is_none() && placement::decide(self.set, node) == closed)
+        });
+        lone_old.filter(|pod| pods::is_active(pod)).collect()
+    }
+
+    /// How many more nodes keep an available pod than want one.
+    fn spare(&self) -> usize {
+        let serves =
+            |pod: &Pod| !pod.deleting() && self.available(pod) && !self.changes.delete.contains_key(pod.name());
+        let served = self.by_node.values().filter(|pods| pods.iter().any(|pod| serves(pod))).count();
+        served.saturating_sub(usize::try_from(self.desired).unwrap_or_default())
     }
 
     fn pair(&self, pods: &[&'a Arc<Pod>]) -> Option<Pair<'a>> {
@@ -47,16 +74,10 @@ impl<'a> View<'a> {
 
     /// Deletes old pods: broken ones at once, others as far as availability allows. Whoever is being deleted,
     /// missing or doubled counts as unavailable.
-    fn replace(&mut self) {
-        let wanted: Vec<&str> = self
-            .nodes
-            .iter()
-            .filter(|node| placement::decide(self.set, node).should_run)
-            .map(|node| node.name())
-            .collect();
+    fn replace(&mut self, stranded: Vec<&'a Arc<Pod>>) {
         let (mut unavailable, mut broken, mut candidates) = (0, Vec::new(), Vec::new());
-        for node in &wanted {
-            let pods = self.by_node.get(*node).map(Vec::as_slice).unwrap_or_default();
+        for node in self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run) {
+            let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
             match self.pair(pods) {
                 Some(Pair { new: Some(new), old: None }) => {
                     unavailable += i32::from(!self.available(new) || new.deleting());
@@ -74,6 +95,7 @@ impl<'a> View<'a> {
             }
         }
         let room = usize::try_from(self.max_unavailable() - unavailable).unwrap_or_default();
+        candidates.extend(stranded);
         broken.into_iter().chain(candidates.into_iter().take(room)).for_each(|pod| self.changes.delete(pod));
     }
 
