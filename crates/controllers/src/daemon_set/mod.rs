@@ -90,6 +90,7 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     let desired = observed.nodes.iter().map(|node| i32::from(placement::decide(set, node).should_run)).sum();
     let mut view = View { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
     view.write_status(&mut plan);
+    view.await_availability(&mut plan);
     view.place(backoff, &mut plan);
     view.update(&mut plan);
     view.write_changes(&mut plan);
@@ -129,6 +130,11 @@ impl<'a> View<'a> {
 
     fn available(&self, pod: &Pod) -> bool {
         pods::is_available(pod, self.min_ready_seconds(), self.now)
+    }
+
+    fn await_availability(&self, plan: &mut Plan) {
+        let times = self.by_node.values().flatten().filter_map(|pod| pods::available_at(pod, self.min_ready_seconds()));
+        times.filter(|at| *at > self.now).for_each(|at| plan.requeue_at(at, self.now));
     }
 
     fn updated(&self, pod: &Pod) -> bool {
@@ -241,9 +247,6 @@ impl<'a> View<'a> {
             status.number_ready += i32::from(pods::is_ready(pod));
             available += i32::from(self.available(pod));
             updated += i32::from(self.updated(pod));
-            if let Some(at) = pods::available_at(pod, self.min_ready_seconds()).filter(|at| *at > self.now) {
-                plan.requeue_at(at, self.now);
-            }
         }
         status.updated_number_scheduled = nonzero(updated);
         status.number_available = nonzero(available);

@@ -132,3 +132,9 @@ fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
     }
     check_rollout(0, &["a-old", "b", "t-old-going"], &["delete pods/a-old"]);
 }
+
+#[test]
+fn a_surge_goes_on_when_the_new_pod_becomes_available() {
+    let plan = run(&rolling(1), &["a-old", "a-young", "b"], &mut new_backoff());
+    assert_eq!(plan.requeue_after, Some(Duration::from_secs(7)));
+}
