@@ -146,7 +146,8 @@ impl<'a> View<'a> {
         for node in self.nodes {
             let verdict = placement::decide(self.set, node);
             let pods = self.by_node.get(node.name()).cloned().unwrap_or_default();
-            if verdict.should_run && pods.is_empty() {
+            let vacant = pods.is_empty() || (pods.iter().all(|pod| pod.deleting()) && self.max_surge() > 0);
+            if verdict.should_run && vacant {
                 self.changes.create.push(node.name().to_owned());
             } else if verdict.should_continue {
                 self.tidy(node.name(), &pods, backoff, plan);

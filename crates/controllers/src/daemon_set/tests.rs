@@ -138,3 +138,11 @@ fn a_surge_goes_on_when_the_new_pod_becomes_available() {
     let plan = run(&rolling(1), &["a-old", "a-young", "b"], &mut new_backoff());
     assert_eq!(plan.requeue_after, Some(Duration::from_secs(7)));
 }
+
+#[test]
+fn a_surge_does_not_wait_for_pods_that_are_going() {
+    check_rollout(0, &["a-going", "b"], &[]);
+    for pods in [&["a-going", "b"][..], &["a-old-going", "b"], &["a-old", "a-old-going", "b"]] {
+        check_rollout(1, pods, &["create pods/ds-"]);
+    }
+}

@@ -10,7 +10,7 @@ use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::Plan;
 use crate::pods;
 
-/// The pods of one node by template; more than one of either is the placement's business first.
+/// The undeleted pods of one node by template; more than one of either is the placement's business first.
 struct Pair<'a> {
     new: Option<&'a Arc<Pod>>,
     old: Option<&'a Arc<Pod>>,
@@ -68,7 +68,8 @@ impl<'a> View<'a> {
     }
 
     fn pair(&self, pods: &[&'a Arc<Pod>]) -> Option<Pair<'a>> {
-        let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = pods.iter().copied().partition(|pod| self.updated(pod));
+        let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
+            pods.iter().copied().filter(|pod| !pod.deleting()).partition(|pod| self.updated(pod));
         (new.len() <= 1 && old.len() <= 1).then(|| Pair { new: new.first().copied(), old: old.first().copied() })
     }
 
@@ -80,9 +81,9 @@ impl<'a> View<'a> {
             let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
             match self.pair(pods) {
                 Some(Pair { new: Some(new), old: None }) => {
-                    unavailable += i32::from(!self.available(new) || new.deleting());
+                    unavailable += i32::from(!self.available(new));
                 }
-                Some(Pair { new: None, old: Some(old) }) if old.deleting() || pods::is_terminal(old) => {
+                Some(Pair { new: None, old: Some(old) }) if pods::is_terminal(old) => {
                     // Finished pods are the placement's, which waits between attempts.
                     unavailable += 1;
                 }
