@@ -55,9 +55,9 @@ struct Changes<'a> {
     delete: BTreeMap<String, &'a Arc<Pod>>,
 }
 
-/// The key under which `backoff` remembers a node of a set.
+/// The key under which `backoff` remembers a node of a set. A change of the set may be the cure, and starts afresh.
 fn backoff_key(set: &DaemonSet, node: &str) -> String {
-    format!("{}/{node}", set.uid())
+    format!("{}/{}/{node}", set.uid(), set.generation())
 }
 
 pub fn new_backoff() -> Backoff {

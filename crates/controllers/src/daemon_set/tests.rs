@@ -146,3 +146,12 @@ fn a_surge_does_not_wait_for_pods_that_are_going() {
         check_rollout(1, pods, &["create pods/ds-"]);
     }
 }
+
+#[test]
+fn a_changed_set_does_not_wait_out_the_back_off() {
+    let (mut set, mut backoff) = (rolling(0), new_backoff());
+    for generation in [1, 2] {
+        set.metadata.generation = Some(generation);
+        assert_eq!(writes(&run(&set, &["a-failed", "b"], &mut backoff)), ["delete pods/a-failed"]);
+    }
+}
