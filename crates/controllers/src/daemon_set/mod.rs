@@ -117,6 +117,8 @@ fn by_node(pods: &[Arc<Pod>]) -> ByNode<'_> {
     for pod in pods.iter().filter(|pod| !(pod.deleting() && pods::is_terminal(pod))) {
         map.entry(placement::target_node(pod)).or_default().push(pod);
     }
+    // An adopted pod may be meant for no node in particular; it is judged once it has one.
+    map.remove("");
     for pods in map.values_mut() {
         pods.sort_by_key(|pod| (pods::node_name(pod).is_empty(), pod.created(), pod.name().to_owned()));
     }

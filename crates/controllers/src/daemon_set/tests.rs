@@ -155,3 +155,8 @@ fn a_changed_set_does_not_wait_out_the_back_off() {
         assert_eq!(writes(&run(&set, &["a-failed", "b"], &mut backoff)), ["delete pods/a-failed"]);
     }
 }
+
+#[test]
+fn an_unbound_pod_that_is_meant_for_no_node_is_left_alone() {
+    check_rollout(0, &["a", "b", "-nowhere"], &[]);
+}
