@@ -94,13 +94,23 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     view.place(backoff, &mut plan);
     view.update(&mut plan);
     view.write_changes(&mut plan);
-    let limit = spec.revision_history_limit.unwrap_or(10);
-    let live = |revision: &ControllerRevision| {
-        revision.name() == current.name()
-            || claimed.mine.iter().any(|pod| pod.label(revision::HASH_LABEL) == Some(revision::hash_of(revision)))
-    };
-    plan.ops.extend(revision::clean_up(&history.mine, &live, limit));
+    plan.ops.extend(clean_up(&history.mine, &current, &claimed.mine, spec.revision_history_limit.unwrap_or(10)));
     plan
+}
+
+/// Old revisions that still have pods are kept, but count towards the limit, as a StatefulSet's do not.
+fn clean_up(
+    history: &[Arc<ControllerRevision>],
+    current: &ControllerRevision,
+    pods: &[Arc<Pod>],
+    limit: i32,
+) -> Vec<Op> {
+    let old = Vec::from_iter(history.iter().filter(|revision| revision.name() != current.name()).cloned());
+    let live = |revision: &ControllerRevision| {
+        pods.iter().any(|pod| pod.label(revision::HASH_LABEL) == Some(revision::hash_of(revision)))
+    };
+    let kept: i32 = old.iter().map(|revision| i32::from(live(revision))).sum();
+    revision::clean_up(&old, &live, limit.saturating_sub(kept).max(0))
 }
 
 fn raise_collision_count(set: &DaemonSet, mut plan: Plan) -> Plan {

@@ -160,3 +160,14 @@ fn a_changed_set_does_not_wait_out_the_back_off() {
 fn an_unbound_pod_that_is_meant_for_no_node_is_left_alone() {
     check_rollout(0, &["a", "b", "-nowhere"], &[]);
 }
+
+#[test]
+fn revisions_with_pods_count_towards_the_limit() {
+    let history: [Arc<ControllerRevision>; 3] = ["old", "between", "new"].map(|name| {
+        Arc::new(object(
+            json!({"metadata": {"name": name, "labels": {"controller-revision-hash": name}}, "revision": 1}),
+        ))
+    });
+    let ops = clean_up(&history, &history[2], &[described("a-old", "new")], 1);
+    assert_eq!(Vec::from_iter(ops.iter().map(crate::testing::line)), ["delete controllerrevisions/between"]);
+}
