@@ -67,6 +67,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let claimed = claim_members(set, spec, observed.pods, &mut plan);
     let view = View::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
     view.write_status(&claimed, &mut plan);
+    view.await_availability(&claimed, &mut plan);
     if !set.deleting() {
         view.step(&mut plan);
     }
@@ -179,10 +180,7 @@ impl<'a> View<'a> {
                         self.ensure_claims(ordinal, pod, plan);
                         false
                     }
-                    Health::Ready => {
-                        self.requeue_for_availability(pod, plan);
-                        false
-                    }
+                    Health::Ready => false,
                     Health::Available => true,
                 },
             };
@@ -218,10 +216,9 @@ impl<'a> View<'a> {
         true
     }
 
-    fn requeue_for_availability(&self, pod: &Pod, plan: &mut Plan) {
-        if let Some(at) = pods::available_at(pod, self.min_ready_seconds()) {
-            plan.requeue_at(at.max(self.now), self.now);
-        }
+    fn await_availability(&self, pods: &[Arc<Pod>], plan: &mut Plan) {
+        let times = pods.iter().filter_map(|pod| pods::available_at(pod, self.min_ready_seconds()));
+        times.filter(|at| *at > self.now).for_each(|at| plan.requeue_at(at, self.now));
     }
 
     fn deletion(&self, pod: &Pod) -> Op {

@@ -167,3 +167,12 @@ fn a_pod_gets_its_name_back() {
     };
     assert!(repaired(json!({})).is_some() && repaired(json!({"statefulset.kubernetes.io/pod-name": "db-0"})).is_none());
 }
+
+#[test]
+fn any_pod_that_becomes_available_wakes_the_set() {
+    let pods = [(0, "Running", false, "new"), (1, "Running", true, "new")];
+    for replicas in [1, 2] {
+        let plan = run(json!({"replicas": replicas, "minReadySeconds": 1004}), &pods, &[]);
+        assert_eq!(plan.requeue_after, Some(std::time::Duration::from_secs(4)));
+    }
+}
