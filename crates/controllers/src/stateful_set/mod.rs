@@ -194,7 +194,7 @@ impl<'a> View<'a> {
     /// Deletes the pods beyond the wanted ordinals, the highest first.
     fn shrink(&self, plan: &mut Plan) -> bool {
         // One unhealthy pod may go although others below it are not ready: it might be the very reason.
-        let unhealthy = |pod: &Arc<Pod>| !matches!(self.health(pod), Health::Ready | Health::Available);
+        let unhealthy = |pod: &Arc<Pod>| self.health(pod) != Health::Available;
         let first_unhealthy =
             self.replicas.values().chain(self.condemned.values()).find(|pod| unhealthy(pod)).map(|pod| pod.name());
         for pod in self.condemned.values().rev() {

@@ -176,3 +176,10 @@ fn any_pod_that_becomes_available_wakes_the_set() {
         assert_eq!(plan.requeue_after, Some(std::time::Duration::from_secs(4)));
     }
 }
+
+#[test]
+fn scaling_down_waits_for_availability() {
+    let pods = [(0, "Running", true, "new"), (1, "Running", true, "new")];
+    check(json!({"replicas": 0, "minReadySeconds": 2000}), &pods, &[]);
+    check(json!({"replicas": 0, "minReadySeconds": 2000}), &pods[..1], &["delete pods/db-0"]);
+}
