@@ -92,7 +92,9 @@ pub fn claims(set: &StatefulSet, spec: &StatefulSetSpec, ordinal: i32) -> Vec<Pe
         claim.metadata.namespace = set.meta().namespace.clone();
         let labels = claim.metadata.labels.get_or_insert_default();
         labels.extend(spec.selector.match_labels.clone().unwrap_or_default());
-        claim.metadata.owner_references = owner.clone().map(|owner| vec![owner]);
+        if let Some(owner) = owner.clone().filter(|_| template.controller().is_none()) {
+            claim.metadata.owner_references.get_or_insert_default().push(owner);
+        }
         claim.status = None;
         claim
     };

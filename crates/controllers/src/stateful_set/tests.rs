@@ -183,3 +183,17 @@ fn scaling_down_waits_for_availability() {
     check(json!({"replicas": 0, "minReadySeconds": 2000}), &pods, &[]);
     check(json!({"replicas": 0, "minReadySeconds": 2000}), &pods[..1], &["delete pods/db-0"]);
 }
+
+#[test]
+fn claims_keep_the_owners_of_their_template() {
+    for (policy, controller, expected) in [("Retain", false, 1), ("Delete", false, 2), ("Delete", true, 1)] {
+        let owner = json!({"apiVersion": "v1", "kind": "X", "name": "x", "uid": "x", "controller": controller});
+        let spec = json!({"volumeClaimTemplates": [{"metadata": {"name": "d", "ownerReferences": [owner]}}],
+            "persistentVolumeClaimRetentionPolicy": {"whenDeleted": policy}});
+        let plan = run(spec, &[], &[]);
+        let claim: PersistentVolumeClaim =
+            crate::testing::written(plan.ops.iter().find(|op| op.is_create()).expect("a claim"));
+        let owners = claim.metadata.owner_references.expect("owners");
+        assert_eq!((owners[0].uid.as_str(), owners.len()), ("x", expected));
+    }
+}
