@@ -62,18 +62,21 @@ pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
     })
 }
 
-/// Volumes named like a claim template stand for the ordinal's own claim.
+/// Volumes named like a claim template stand for the ordinal's own claim, and come first.
 fn attach_claims(set: &StatefulSet, ordinal: i32, volumes: &mut Vec<Volume>) {
-    for template in set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten()) {
+    for template in set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten()).rev() {
         volumes.retain(|volume| volume.name != template.name());
-        volumes.push(Volume {
-            name: template.name().to_owned(),
-            persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-                claim_name: claim_name(template, set, ordinal),
-                read_only: None,
-            }),
-            ..Volume::default()
-        });
+        volumes.insert(
+            0,
+            Volume {
+                name: template.name().to_owned(),
+                persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+                    claim_name: claim_name(template, set, ordinal),
+                    read_only: None,
+                }),
+                ..Volume::default()
+            },
+        );
     }
 }
 

@@ -84,7 +84,7 @@ fn claims_come_before_the_pod() {
 fn pods_have_names_of_their_own() {
     let set: StatefulSet = object(json!({
         "metadata": {"name": "db", "namespace": "ns", "uid": "u"},
-        "spec": {"selector": {}, "serviceName": "svc", "template": {"spec": {"containers": []}},
+        "spec": {"selector": {}, "serviceName": "svc", "template": {"spec": {"containers": [], "volumes": [{"name": "e"}]}},
             "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {}}]},
     }));
     let template = set.spec.clone().unwrap_or_default().template;
@@ -93,7 +93,7 @@ fn pods_have_names_of_their_own() {
     assert_eq!((pod.name(), pod.label("apps.kubernetes.io/pod-index")), ("db-3", Some("3")));
     assert_eq!(pod.label("statefulset.kubernetes.io/pod-name"), Some("db-3"));
     assert_eq!((spec.hostname.as_deref(), spec.subdomain.as_deref()), (Some("db-3"), Some("svc")));
-    let claim = spec.volumes.expect("one")[0].persistent_volume_claim.clone().expect("a claim");
+    let claim = spec.volumes.expect("two")[0].persistent_volume_claim.clone().expect("a claim");
     assert_eq!(claim.claim_name, "data-db-3");
 }
 
