@@ -79,8 +79,9 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
 
 /// Only pods that carry the set's name and an ordinal are its own.
 fn claim_members(set: &StatefulSet, spec: &StatefulSetSpec, pods: &[Arc<Pod>], plan: &mut Plan) -> Vec<Arc<Pod>> {
-    let members: Vec<Arc<Pod>> =
-        pods.iter().filter(|pod| identity::ordinal_of(set.name(), pod.name()).is_some()).cloned().collect();
+    let (members, others): (Vec<_>, Vec<_>) =
+        pods.iter().cloned().partition(|pod| identity::ordinal_of(set.name(), pod.name()).is_some());
+    plan.ops.extend(claim(set, &others, |_| false).ops);
     let claimed = claim(set, &members, |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(claimed.ops);
     claimed.mine

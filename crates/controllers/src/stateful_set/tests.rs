@@ -197,3 +197,8 @@ fn claims_keep_the_owners_of_their_template() {
         assert_eq!((owners[0].uid.as_str(), owners.len()), ("x", expected));
     }
 }
+
+#[test]
+fn a_pod_without_an_ordinal_is_released() {
+    check(json!({"replicas": 0}), &[(-1, "Running", true, "new")], &["patch pods/db--1"]);
+}
