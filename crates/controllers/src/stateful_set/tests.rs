@@ -202,3 +202,11 @@ fn claims_keep_the_owners_of_their_template() {
 fn a_pod_without_an_ordinal_is_released() {
     check(json!({"replicas": 0}), &[(-1, "Running", true, "new")], &["patch pods/db--1"]);
 }
+
+#[test]
+fn a_broken_pod_below_the_partition_does_not_hold_up_a_parallel_set() {
+    let spec = |rolling: Value| json!({"replicas": 2, "podManagementPolicy": "Parallel", "updateStrategy": {"rollingUpdate": rolling}});
+    let pods = [(0, "Running", false, "old"), (1, "Running", true, "old")];
+    check(spec(json!({"partition": 1})), &pods, &["delete pods/db-1"]);
+    check(spec(json!({"partition": 1, "maxUnavailable": 1})), &pods, &[]);
+}

@@ -47,11 +47,15 @@ impl View<'_> {
             return;
         }
         let broken = |pod: &Pod| self.health(pod) != Health::Available;
-        let unavailable = self.replicas.values().filter(|pod| broken(pod)).count();
-        let missing = identity::ordinals(self.spec).len() - self.replicas.len();
+        // Only a `maxUnavailable` that is given speaks of the pods below the partition too.
+        let all = identity::ordinals(self.spec);
+        let first = if self.rolling().max_unavailable.is_some() { all.start } else { self.first_updated() };
+        let counted = || self.replicas.range(first..).map(|(_, pod)| pod);
+        let unavailable = counted().filter(|pod| broken(pod)).count();
+        let missing = (first..all.end).len() - counted().count();
         let mut room = max_unavailable(self.spec).saturating_sub(unavailable + missing);
         let is_under_way = |pod: &&&Arc<Pod>| pod.deleting() || (self.is_updated(pod) && broken(pod));
-        let under_way = missing + self.replicas.values().filter(is_under_way).count();
+        let under_way = missing + counted().filter(is_under_way).count();
         let serves = |pod: &Pod| matches!(self.health(pod), Health::Ready | Health::Available);
         let rolled = self.replicas.range(self.first_updated()..).rev().map(|(_, pod)| pod);
         let mut old = Vec::from_iter(rolled.filter(|pod| !self.is_updated(pod) && !pod.deleting()));
