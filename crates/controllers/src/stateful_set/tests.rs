@@ -210,3 +210,21 @@ fn a_broken_pod_below_the_partition_does_not_hold_up_a_parallel_set() {
     check(spec(json!({"partition": 1})), &pods, &["delete pods/db-1"]);
     check(spec(json!({"partition": 1, "maxUnavailable": 1})), &pods, &[]);
 }
+
+#[test]
+fn without_a_partition_a_pod_lost_before_its_turn_comes_back_as_it_was() {
+    let template = |version: &str| json!({"metadata": {"labels": {"app": "db", "version": version}}});
+    let spec = json!({"selector": {"matchLabels": {"app": "db"}}, "template": template("new"), "replicas": 2,
+        "updateStrategy": {"type": "RollingUpdate"}});
+    let mut set: StatefulSet = object(json!({"metadata": {"name": "db", "uid": "u"}, "spec": spec}));
+    let old = revision::ensure(&set, &object(template("old")), &[], None, &|_| false).expect("no collision").revision;
+    set.status.get_or_insert_default().current_revision = Some(old.name().to_owned());
+    let labels = json!({"app": "db", "controller-revision-hash": old.name()});
+    let revisions = [Arc::new(old)];
+    for (left, expected) in [("db-1", "old"), ("db-0", "new")] {
+        let pods = [crate::testing::pod(left, "u", labels.clone(), "Running", true)];
+        let observed = Observed { set: &set, pods: &pods, revisions: &revisions, name_taken: &|_| false, claims: &[] };
+        let made: Pod = crate::testing::written(plan(&observed, at(0)).ops.last().expect("a create"));
+        assert_eq!(made.label("version"), Some(expected));
+    }
+}

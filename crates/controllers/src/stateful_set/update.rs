@@ -32,9 +32,18 @@ impl View<'_> {
         identity::ordinals(self.spec).start.saturating_add(self.rolling().partition.unwrap_or_default())
     }
 
+    /// With a strategy that has no `rollingUpdate`, as many ordinals as have the current revision are kept at it. Not in a
+    /// parallel set: that replaces broken pods out of turn, and would get them back as they were for ever.
+    fn awaits_its_turn(&self, ordinal: i32) -> bool {
+        let bare = self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_none());
+        let current =
+            self.replicas.values().filter(|pod| !pod.deleting() && pod.label(HASH_LABEL) == Some(self.current.name()));
+        bare && self.ordered() && (identity::ordinals(self.spec).start..ordinal).len() < current.count()
+    }
+
     /// Below the partition a lost pod comes back as it was.
     pub(super) fn pod_for(&self, ordinal: i32) -> Pod {
-        let old = self.rolls() && ordinal < self.first_updated();
+        let old = self.rolls() && (ordinal < self.first_updated() || self.awaits_its_turn(ordinal));
         let template = if old { revision::template_of(&self.current) } else { None };
         match template {
             Some(template) => identity::pod(self.set, &template, self.current.name(), ordinal),
