@@ -29,13 +29,10 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.daemon_sets);
     work.on_owned::<DaemonSet, Pod>(&mut setup.informers.pods);
     work.on_owned::<DaemonSet, ControllerRevision>(&mut setup.informers.controller_revisions);
-    let sets = setup.caches.daemon_sets.clone();
-    work.on_orphan(&mut setup.informers.pods, move |pod| {
-        let selects = |set: &&Arc<DaemonSet>| {
-            set.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, pod.meta().labels.as_ref()))
-        };
-        sets.list_in(pod.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
-    });
+    let caches = setup.caches.clone();
+    work.on_orphan(&mut setup.informers.pods, move |pod| adopters(&caches, pod));
+    let caches = setup.caches.clone();
+    work.on_orphan(&mut setup.informers.controller_revisions, move |revision| adopters(&caches, revision));
     let (sets, waker) = (setup.caches.daemon_sets.clone(), work.clone());
     setup.informers.nodes.on_change(move |change| {
         if matters(change) {
@@ -48,6 +45,13 @@ pub fn build(setup: &mut Setup) -> Built {
         setup.flags.concurrent_daemonset_syncs,
         Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoff },
     )
+}
+
+fn adopters(caches: &Caches, orphan: &impl Meta) -> Vec<Key> {
+    let selects = |set: &&Arc<DaemonSet>| {
+        set.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, orphan.meta().labels.as_ref()))
+    };
+    caches.daemon_sets.list_in(orphan.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
 }
 
 /// Heartbeats change nodes all the time; only labels and taints decide where daemons run.
