@@ -43,7 +43,7 @@ type Endpoints = BTreeMap<String, Endpoint>;
 pub fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::default();
     let service = observed.service;
-    if service.deleting() || service_pods::managed_selector(service).is_none() {
+    if service_pods::managed_selector(service).is_none() {
         return plan;
     }
     let families = families(service);
@@ -51,9 +51,14 @@ pub fn plan(observed: &Observed) -> Plan {
     let is_own =
         |slice: &Arc<EndpointSlice>| slice.controlled_by(service.uid()) && families.contains(&slice.address_type);
     let (own, others): (Vec<_>, Vec<_>) = observed.slices.iter().cloned().partition(is_own);
-    plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     for family in families {
         plan_family(&Observed { slices: &own, ..*observed }, &family, &mut plan);
+    }
+    if service.deleting() {
+        // It has traffic until it is gone, but what the collector has deleted or orphaned stays so.
+        plan.ops.retain(|op| !op.is_create());
+    } else {
+        plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     }
     // An endpoint that moves is in two slices for a moment, not in none.
     plan.ops.sort_by_key(Op::is_delete);
@@ -502,5 +507,14 @@ mod tests {
         assert_eq!(slices.len(), 3);
         let next = plan(&Observed { slices, pods: &pods[2..], ..first });
         assert_eq!(next.samples[..2], [SLICE_ADDED.of(1), SLICE_REMOVED.of(2)]);
+    }
+
+    #[test]
+    fn a_service_that_a_finalizer_holds_is_kept_current_without_new_slices() {
+        let mut service = service(json!({}));
+        let slices = created(&run(&service, &[], &[pod(1, true)]));
+        service.metadata.deletion_timestamp = Some(crate::meta::time(crate::testing::at(1)));
+        assert_eq!(writes(&run(&service, &slices, &[pod(1, false)])), ["update endpointslices/web-0"]);
+        assert!(run(&service, &[], &[pod(1, true)]).ops.is_empty());
     }
 }
