@@ -61,7 +61,7 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     }
     // An endpoint that moves is in two slices for a moment, not in none.
-    plan.ops.sort_by_key(Op::is_delete);
+    plan.ops.sort_by_key(|op| (op.is_delete(), !op.is_create()));
     let distribution = service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()).unwrap_or_default();
     let writes = SLICE_WRITES
         .count(plan.ops.len())
@@ -87,7 +87,7 @@ fn families(service: &Service) -> Vec<String> {
     if families.is_empty() { vec!["IPv4".to_owned()] } else { families }
 }
 
-fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
+fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<Port>, Endpoints> {
     let mut wanted: BTreeMap<Vec<Port>, Endpoints> = BTreeMap::new();
     for pod in observed.pods.iter().filter(|pod| service_pods::has_endpoint(pod, true)) {
         if let Some(endpoint) = endpoint(observed, pod, family) {
@@ -104,6 +104,11 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
         let message = format!("Topology Aware Hints has been disabled, addressType: {family}");
         plan.events.push(warning(&reference(observed.service), "TopologyAwareHintsDisabled", message));
     }
+    wanted
+}
+
+fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
+    let mut wanted = by_ports(observed, family, plan);
     let mut existing: BTreeMap<Vec<Port>, Vec<&Arc<EndpointSlice>>> = BTreeMap::new();
     for slice in observed.slices.iter().filter(|slice| slice.address_type == family && !slice.deleting()) {
         existing.entry(ports_of(slice)).or_default().push(slice);
@@ -114,22 +119,17 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
     let trigger_time = trigger_time(observed, family, &wanted);
     if wanted.is_empty() {
         // A Service without endpoints has one empty slice, which says that this is known.
-        wanted.insert(existing.keys().next().cloned().unwrap_or_default(), Endpoints::new());
+        wanted.insert(Vec::new(), Endpoints::new());
     }
-    for (ports, slices) in &existing {
-        if !wanted.contains_key(ports) {
-            plan.ops.extend(slices.iter().map(|slice| delete(observed.service, slice)));
-        }
-    }
+    let (mut fitting, mut spare): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        existing.into_iter().partition(|(ports, _)| wanted.contains_key(ports));
     for (ports, endpoints) in wanted {
-        let slices = existing.remove(&ports).unwrap_or_default();
-        pack(
-            &Shape { service: observed.service, family, ports: &ports, trigger_time, most: observed.max_endpoints },
-            endpoints,
-            &slices,
-            plan,
-        );
+        let slices = fitting.remove(&ports).or_else(|| Some(spare.pop_first()?.1)).unwrap_or_default();
+        let shape =
+            Shape { service: observed.service, family, ports: &ports, trigger_time, most: observed.max_endpoints };
+        pack(&shape, endpoints, &slices, plan);
     }
+    plan.ops.extend(spare.into_values().flatten().map(|slice| delete(observed.service, slice)));
 }
 
 fn trigger_time(observed: &Observed, family: &str, wanted: &BTreeMap<Vec<Port>, Endpoints>) -> Option<Timestamp> {
@@ -188,6 +188,7 @@ fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], pl
     let mut fresh: Vec<Endpoint> = wanted.into_values().collect();
     for draft in &mut drafts {
         draft.changed |= draft.slice.meta().labels.as_ref() != Some(&labels(service));
+        draft.changed |= ports_of(draft.slice) != shape.ports;
         if draft.changed {
             fill(draft, &mut fresh, shape.most);
         }
@@ -297,13 +298,17 @@ fn labels(service: &Service) -> Labels {
     labels
 }
 
-fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoints: &[Endpoint]) -> Op {
+fn slice_ports(ports: &[Port]) -> Option<Vec<EndpointPort>> {
     let convert = |port: &Port| EndpointPort {
         name: Some(port.name.clone()),
         protocol: Some(port.protocol.clone()),
         port: Some(port.number),
         app_protocol: port.app_protocol.clone(),
     };
+    (!ports.is_empty()).then(|| ports.iter().map(convert).collect())
+}
+
+fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoints: &[Endpoint]) -> Op {
     let mut slice = EndpointSlice {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", service.name())),
@@ -314,14 +319,15 @@ fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoint
         },
         address_type: family.to_owned(),
         endpoints: Some(endpoints.to_vec()),
-        ports: (!ports.is_empty()).then(|| ports.iter().map(convert).collect()),
+        ports: slice_ports(ports),
     };
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
     failing(Op::create(&slice).counted([SLICE_CHANGES.of(1).with("operation", "create")]), service)
 }
 
-fn updated(&Shape { service, trigger_time, .. }: &Shape, draft: &Draft) -> Op {
+fn updated(&Shape { service, ports, trigger_time, .. }: &Shape, draft: &Draft) -> Op {
     let mut slice = EndpointSlice { endpoints: Some(draft.endpoints.clone()), ..(**draft.slice).clone() };
+    slice.ports = slice_ports(ports);
     slice.metadata.labels = Some(labels(service));
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
     failing(Op::update(&slice).counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
@@ -396,8 +402,12 @@ mod tests {
         assert_eq!(slices.len(), 1);
         assert_eq!(slices[0].label(SERVICE_NAME), Some("web"));
         assert!(run(&service, &slices, &[]).ops.is_empty());
-        let full = created(&run(&service, &slices, &[pod(1, true)]));
-        assert_eq!(full[0].ports.as_ref().expect("one")[0].port, Some(8080));
+        let filled = run(&service, &slices, &[pod(1, true)]);
+        assert_eq!(writes(&filled), ["update endpointslices/web-0"]);
+        let full: EndpointSlice = crate::testing::written(&filled.ops[0]);
+        assert_eq!(full.ports.as_ref().expect("one")[0].port, Some(8080));
+        let emptied: EndpointSlice = crate::testing::written(&run(&service, &[Arc::new(full)], &[]).ops[0]);
+        assert_eq!((emptied.name(), &emptied.ports), ("web-0", &None));
     }
 
     fn check(spec: Value, ready: bool, deleting: bool, expected: (bool, bool, bool)) {

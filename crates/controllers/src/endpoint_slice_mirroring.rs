@@ -35,12 +35,13 @@ pub fn plan(observed: &Observed) -> Plan {
     if let Some(endpoints) = observed.endpoints.filter(|endpoints| is_mirrored(endpoints, observed.service)) {
         let all = slices(endpoints);
         report(endpoints, observed.slices, &all, &mut plan);
-        for wanted in all {
-            let alike =
-                |slice: &&Arc<EndpointSlice>| slice.address_type == wanted.address_type && slice.ports == wanted.ports;
-            let op = match left.iter().position(alike) {
-                None => counted(Op::create(&wanted), "create"),
-                Some(at) => match updated(left.remove(at), wanted) {
+        let is_spare = |slice: &EndpointSlice| !all.iter().any(|wanted| is_alike(slice, wanted));
+        for wanted in &all {
+            let spare = || left.iter().position(|slice| slice.address_type == wanted.address_type && is_spare(slice));
+            let found = left.iter().position(|slice| is_alike(slice, wanted)).or_else(spare);
+            let op = match found {
+                None => counted(Op::create(wanted), "create"),
+                Some(at) => match updated(left.remove(at), wanted.clone()) {
                     Some(changed) => counted(Op::update(&changed), "update"),
                     None => continue,
                 },
@@ -50,6 +51,10 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     plan.ops.extend(left.into_iter().map(|slice| counted(Op::delete(slice.as_ref()), "delete")));
     plan
+}
+
+fn is_alike(one: &EndpointSlice, other: &EndpointSlice) -> bool {
+    one.address_type == other.address_type && one.ports == other.ports
 }
 
 fn report(endpoints: &Endpoints, before: &[Arc<EndpointSlice>], after: &[EndpointSlice], plan: &mut Plan) {
@@ -161,6 +166,7 @@ fn metadata(endpoints: &Endpoints) -> ObjectMeta {
 fn updated(current: &EndpointSlice, wanted: EndpointSlice) -> Option<EndpointSlice> {
     let mut changed = current.clone();
     changed.endpoints = wanted.endpoints;
+    changed.ports = wanted.ports;
     changed.metadata.labels = wanted.metadata.labels;
     changed.metadata.annotations = wanted.metadata.annotations;
     changed.metadata.owner_references = wanted.metadata.owner_references;
@@ -257,5 +263,16 @@ mod tests {
         let slices = made(&run(&endpoints(json!({"labels": {headless: ""}}), subsets), &service(Value::Null), &[]));
         let shapes = slices.iter().map(|slice| (slice.endpoints.iter().flatten().count(), slice.label(headless)));
         assert_eq!(Vec::from_iter(shapes), [(3, Some(""))]);
+    }
+
+    #[test]
+    fn other_ports_are_written_into_the_same_slice() {
+        let on =
+            |port: i32| endpoints(json!({}), json!([{"addresses": [{"ip": "10.9.0.1"}], "ports": [{"port": port}]}]));
+        let service = service(Value::Null);
+        let plan = run(&on(81), &service, &made(&run(&on(80), &service, &[])));
+        assert_eq!(writes(&plan), ["update endpointslices/db-1"]);
+        let slice: EndpointSlice = crate::testing::written(&plan.ops[0]);
+        assert_eq!(slice.ports.expect("one")[0].port, Some(81));
     }
 }
