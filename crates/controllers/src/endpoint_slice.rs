@@ -233,8 +233,11 @@ fn fill(draft: &mut Draft, fresh: &mut Vec<Endpoint>, most: usize) {
 
 fn endpoint(observed: &Observed, pod: &Pod, family: &str) -> Option<Endpoint> {
     let v6 = family == "IPv6";
-    let addresses: Vec<String> =
-        service_pods::addresses(pod).into_iter().filter(|ip| ip.contains(':') == v6).map(str::to_owned).collect();
+    let addresses: Vec<String> = service_pods::addresses(pod)
+        .into_iter()
+        .map(service_pods::canonical)
+        .filter(|ip| ip.contains(':') == v6)
+        .collect();
     if addresses.is_empty() {
         return None;
     }

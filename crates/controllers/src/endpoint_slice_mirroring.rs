@@ -14,7 +14,7 @@ use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{MIRROR_ADDED, MIRROR_CHANGES, MIRROR_REMOVED, MIRROR_SKIPPED, MIRROR_UPDATED};
 use crate::plan::{Op, Plan, reference, warning};
-use crate::service_pods::LAST_CHANGE;
+use crate::service_pods::{LAST_CHANGE, canonical};
 
 pub const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -117,7 +117,7 @@ fn offers(endpoints: &Endpoints) -> Vec<Offer> {
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
         let others = subset.not_ready_addresses.iter().flatten().map(|address| (address, false));
         for (address, ready) in ready.chain(others).take(MAX_PER_SUBSET) {
-            offers[at].1.entry(address.ip.clone()).or_insert_with(|| endpoint(address, ready));
+            offers[at].1.entry(canonical(&address.ip)).or_insert_with(|| endpoint(address, ready));
         }
     }
     offers
@@ -136,7 +136,7 @@ fn ports(subset: &EndpointSubset) -> Vec<EndpointPort> {
 
 fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
     Endpoint {
-        addresses: vec![address.ip.clone()],
+        addresses: vec![canonical(&address.ip)],
         conditions: Some(EndpointConditions { ready: Some(ready), ..EndpointConditions::default() }),
         hostname: address.hostname.clone().filter(|name| !name.is_empty()),
         node_name: address.node_name.clone(),
@@ -274,5 +274,11 @@ mod tests {
         assert_eq!(writes(&plan), ["update endpointslices/db-1"]);
         let slice: EndpointSlice = crate::testing::written(&plan.ops[0]);
         assert_eq!(slice.ports.expect("one")[0].port, Some(81));
+    }
+
+    #[test]
+    fn addresses_are_spelt_as_slices_demand() {
+        let written = endpoints(json!({}), json!([{"addresses": [{"ip": "fd00:0::A"}]}]));
+        assert_eq!(slices(&written)[0].endpoints.as_ref().expect("one")[0].addresses, ["fd00::a"]);
     }
 }

@@ -1,5 +1,7 @@
 //! What Endpoints and EndpointSlices share: which pods stand behind a Service, and on which ports.
 
+use std::net::IpAddr;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -48,6 +50,11 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
     let Some(status) = &pod.status else { return Vec::new() };
     let all: Vec<&str> = status.pod_ips.iter().flatten().map(|ip| ip.ip.as_str()).filter(|ip| !ip.is_empty()).collect();
     if all.is_empty() { status.pod_ip.as_deref().filter(|ip| !ip.is_empty()).into_iter().collect() } else { all }
+}
+
+/// A slice is refused for any other spelling of an address, which pods and Endpoints may have.
+pub fn canonical(ip: &str) -> String {
+    ip.parse::<IpAddr>().map_or_else(|_| ip.to_owned(), |parsed| parsed.to_canonical().to_string())
 }
 
 /// Pods with an address that have not ended; those being deleted only when asked for.
