@@ -117,7 +117,10 @@ fn offers(endpoints: &Endpoints) -> Vec<Offer> {
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
         let others = subset.not_ready_addresses.iter().flatten().map(|address| (address, false));
         for (address, ready) in ready.chain(others).take(MAX_PER_SUBSET) {
-            offers[at].1.entry(canonical(&address.ip)).or_insert_with(|| endpoint(address, ready));
+            let listed = offers[at].1.entry(canonical(&address.ip)).or_insert_with(|| endpoint(address, ready));
+            if !ready && listed.target_ref == address.target_ref {
+                listed.conditions.get_or_insert_default().ready = Some(false);
+            }
         }
     }
     offers
@@ -280,5 +283,12 @@ mod tests {
     fn addresses_are_spelt_as_slices_demand() {
         let written = endpoints(json!({}), json!([{"addresses": [{"ip": "fd00:0::A"}]}]));
         assert_eq!(slices(&written)[0].endpoints.as_ref().expect("one")[0].addresses, ["fd00::a"]);
+    }
+
+    #[test]
+    fn what_is_listed_as_both_is_not_ready() {
+        let one = json!([{"ip": "10.9.0.1"}]);
+        let all = slices(&endpoints(json!({}), json!([{"addresses": one, "notReadyAddresses": one}])));
+        assert_eq!(json!(all[0].endpoints), json!([{"addresses": ["10.9.0.1"], "conditions": {"ready": false}}]));
     }
 }
