@@ -14,7 +14,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use super::endpoints::{on_pods, selected};
 use super::{Built, Setup, built};
 use crate::informers::Caches;
-use crate::work::Controller;
+use crate::work::{Controller, Work};
 
 struct Shell {
     caches: Caches,
@@ -24,15 +24,7 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice");
     work.on_self(&mut setup.informers.services);
-    let waker = work.clone();
-    setup.informers.endpoint_slices.on_change(move |change| {
-        let slice = change.object();
-        if is_ours(slice)
-            && let Some(service) = slice.label(SERVICE_NAME)
-        {
-            waker.add(Key::new(slice.namespace(), service));
-        }
-    });
+    on_slices(setup, &work, CONTROLLER);
     on_pods(setup, &work);
     let (waker, services) = (work.clone(), setup.caches.services.clone());
     let indexes = setup.indexes.clone();
@@ -54,6 +46,24 @@ pub fn build(setup: &mut Setup) -> Built {
         setup.flags.concurrent_service_endpoint_syncs,
         Shell { caches: setup.caches.clone(), max_endpoints: setup.flags.max_endpoints_per_slice.into() },
     )
+}
+
+/// Slices with this manager's mark wake the Service they name, before or after the change.
+pub fn on_slices(setup: &mut Setup, work: &Work, manager: &'static str) {
+    let waker = work.clone();
+    setup
+        .informers
+        .endpoint_slices
+        .on_change(move |change| named(change, manager).into_iter().for_each(|key| waker.add(key)));
+}
+
+fn named(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
+    let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
+    let marked = old.into_iter().chain([change.object()]).filter(|slice| slice.label(MANAGED_BY) == Some(manager));
+    let mut keys =
+        Vec::from_iter(marked.filter_map(|slice| Some(Key::new(slice.namespace(), slice.label(SERVICE_NAME)?))));
+    keys.dedup();
+    keys
 }
 
 fn is_ours(slice: &EndpointSlice) -> bool {
@@ -85,5 +95,19 @@ impl Controller for Shell {
             _ => "error",
         };
         vec![SLICE_SYNCS.of(1).with("result", result)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slice_that_loses_its_labels_is_missed() {
+        let mut old = EndpointSlice::default();
+        old.metadata.labels =
+            Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
+        let change = Change::Updated { old: Arc::new(old), new: Arc::default() };
+        assert_eq!(named(&change, CONTROLLER), [Key::new("", "web")]);
     }
 }

@@ -11,6 +11,7 @@ use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
+use super::endpoint_slice::on_slices;
 use super::{Built, Setup, built};
 use crate::informers::Caches;
 use crate::work::Controller;
@@ -23,15 +24,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice_mirroring");
     work.on_self(&mut setup.informers.endpoints);
     work.on_self(&mut setup.informers.services);
-    let waker = work.clone();
-    setup.informers.endpoint_slices.on_change(move |change| {
-        let slice = change.object();
-        if is_ours(slice)
-            && let Some(name) = slice.label(SERVICE_NAME)
-        {
-            waker.add(Key::new(slice.namespace(), name));
-        }
-    });
+    on_slices(setup, &work, CONTROLLER);
     built(work, setup.flags.mirroring_concurrent_service_endpoint_syncs, Shell { caches: setup.caches.clone() })
 }
 
