@@ -1,5 +1,5 @@
 //! Clears away pods nobody else will: those on nodes that are gone, those deleted before they were scheduled, and
-//! the oldest finished ones when there are too many.
+//! finished ones when there are too many: first those that a kubelet has evicted, then the oldest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,8 @@ fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
     let mut finished: Vec<&Arc<Pod>> =
         observed.pods.iter().filter(|pod| pods::is_terminal(pod) && !pod.deleting()).collect();
     let surplus = finished.len().saturating_sub(threshold);
-    finished.sort_by_key(|pod| (pod.created(), pod.name().to_owned()));
+    let is_evicted = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.reason.as_deref() == Some("Evicted"));
+    finished.sort_by_key(|pod| (!is_evicted(pod), pod.created(), pod.name().to_owned()));
     for pod in finished.into_iter().take(surplus) {
         plan.ops.extend(evict(pod, "terminated", None, now));
     }
@@ -135,5 +136,13 @@ mod tests {
         check("", "Pending", true, 1, &evicted);
         check("well", "Succeeded", false, 1, &[]);
         check("well", "Succeeded", false, 2, &evicted[1..]);
+    }
+
+    #[test]
+    fn evicted_pods_go_before_others_that_have_finished() {
+        let pod = |name: &str, reason: &str| json!({"metadata": {"name": name}, "status": {"phase": "Failed", "reason": reason}});
+        let pods: [Arc<Pod>; 2] = [pod("a", ""), pod("b", "Evicted")].map(|pod| Arc::new(object(pod)));
+        let observed = Observed { pods: &pods, node: &|_| None, long_gone: &|_| false, terminated_threshold: 1 };
+        assert_eq!(crate::testing::writes(&plan(&observed, at(0))), ["delete pods/b"]);
     }
 }
