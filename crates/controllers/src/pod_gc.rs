@@ -88,7 +88,8 @@ fn force(pod: &Pod, reason: &str) -> Op {
 fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp) -> Op {
     // It may have succeeded since.
     let metadata = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
-    let mut patch = json!({"metadata": metadata, "status": {"phase": "Failed"}});
+    let status = json!({"phase": "Failed", "observedGeneration": pod.metadata.generation});
+    let mut patch = json!({"metadata": metadata, "status": status});
     if let Some(message) = message {
         patch["status"]["conditions"] = json!([{
             "type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC", "message": message,
@@ -144,5 +145,12 @@ mod tests {
         let pods: [Arc<Pod>; 2] = [pod("a", ""), pod("b", "Evicted")].map(|pod| Arc::new(object(pod)));
         let observed = Observed { pods: &pods, node: &|_| None, long_gone: &|_| false, terminated_threshold: 1 };
         assert_eq!(crate::testing::writes(&plan(&observed, at(0))), ["delete pods/b"]);
+    }
+
+    #[test]
+    fn a_failure_names_the_generation() {
+        let op = fail(&object(json!({"metadata": {"name": "p", "generation": 2}})), None, at(0));
+        let crate::plan::Verb::Patch { patch, .. } = &op.verb else { panic!("no patch: {op:?}") };
+        assert_eq!(patch["status"]["observedGeneration"], 2);
     }
 }
