@@ -12,8 +12,8 @@ use crate::node_match::tolerates;
 use crate::plan::{EventType, Op, Plan, reference};
 use crate::pods;
 
-/// When the wait of a pod began, by uid. Kept by the caller; a pod that may stay is forgotten.
-pub type Waiting = HashMap<String, Timestamp>;
+/// When the wait of a pod began and when it ends, by uid. Kept by the caller; a pod that may stay is forgotten.
+pub type Waiting = HashMap<String, (Timestamp, Timestamp)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
@@ -41,13 +41,19 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
             }
             Verdict::Leave => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
             Verdict::LeaveAfter(seconds) => {
-                let started = *waiting.entry(pod.uid().to_owned()).or_insert(now);
-                let at = after_seconds(started, seconds);
+                let at = end_of_wait(waiting, pod, seconds, now);
                 if at <= now { evict(pod, at, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
         }
     }
     plan.each_aside()
+}
+
+/// A taint that comes later and is tolerated for less has its seconds too, as far as the wait would have lasted anyway.
+fn end_of_wait(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
+    let (began, ends) = waiting.entry(pod.uid().to_owned()).or_insert((now, now));
+    *ends = after_seconds(*began, seconds).max(after_seconds(now, seconds).min(*ends));
+    *ends
 }
 
 fn judge(pod: &Pod, taints: &[&Taint]) -> Verdict {
@@ -127,5 +133,13 @@ mod tests {
         assert!(plan(&node, &pods, &mut waiting, at(100)).ops.is_empty());
         assert!(plan(&node, &pods, &mut waiting, at(129)).ops.is_empty());
         assert!(plan(&node, &pods, &mut waiting, at(130)).ops.iter().any(Op::is_delete));
+    }
+
+    #[test]
+    fn a_later_taint_is_tolerated_from_when_it_came() {
+        let (mut waiting, at) = (Waiting::new(), crate::testing::at);
+        for (now, seconds, ends) in [(0, 300, 300), (100, 60, 160), (150, 60, 160), (155, 300, 300), (290, 60, 300)] {
+            assert_eq!(end_of_wait(&mut waiting, &Pod::default(), seconds, at(now)), at(ends), "at {now}");
+        }
     }
 }
