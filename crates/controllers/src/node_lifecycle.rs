@@ -131,8 +131,13 @@ pub fn census(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
         .then(|| Zone { ready: count(&format!("ready {zone}")), silent: count(&format!("silent {zone}")) })
 }
 
+/// One that has yet to report is not tainted, and would only use up the turns of others.
+pub fn needs_turn(node: &Node) -> bool {
+    find(node, "Ready").is_some_and(|ready| ready.status != "True") && !is_driven_out(node)
+}
+
 /// Whether its pods have been told to go already.
-pub fn is_driven_out(node: &Node) -> bool {
+fn is_driven_out(node: &Node) -> bool {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.effect == "NoExecute" && matches!(taint.key.as_str(), NOT_READY | UNREACHABLE))
 }
@@ -350,5 +355,11 @@ mod tests {
         check(&new, 0, Turn::Now, &[]);
         new.spec.get_or_insert_default().unschedulable = Some(true);
         check(&new, 0, Turn::Now, &["patch nodes/n"]);
+    }
+
+    #[test]
+    fn a_node_that_never_reported_takes_no_turn() {
+        assert!(needs_turn(&node("Unknown", json!([]))));
+        assert!(!needs_turn(&Node::default()));
     }
 }

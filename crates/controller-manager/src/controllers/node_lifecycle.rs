@@ -6,7 +6,7 @@ use client::{Change, Key};
 use controllers::eviction_rate::{Rates, Turn, Turns};
 use controllers::meta::Meta;
 use controllers::metrics::{NODE_CHECK, Sample};
-use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_driven_out, is_ready, zone_of};
+use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_turn, zone_of};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -85,7 +85,7 @@ impl Shell {
         let Some(zone) = node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node)) else {
             return Turn::Nobody;
         };
-        if is_driven_out(node) {
+        if !needs_turn(node) {
             return Turn::Later(None);
         }
         self.turns.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now)
