@@ -123,7 +123,7 @@ fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> R
         );
         plan.events.push(warning(&reference(observed.budget), "UnmanagedPods", message));
     }
-    Ok(scales.values().sum())
+    Ok(scales.into_values().fold(0, i32::saturating_add))
 }
 
 fn still_disrupted(
@@ -237,5 +237,15 @@ mod tests {
             assert_eq!(status(&plan).expect("written")["expectedPods"], 1);
             assert_eq!(plan.events[0].reason == "UnmanagedPods", reason != "SyncFailed");
         }
+    }
+
+    #[test]
+    fn vast_owners_do_not_overflow() {
+        let budget: PodDisruptionBudget =
+            object(json!({"metadata": {"name": "b"}, "spec": {"selector": {}, "maxUnavailable": 1}}));
+        let pods = ["a", "b"].map(|name| crate::testing::pod(name, name, json!({}), "Running", true));
+        let scale = |owner: &OwnerReference| Some(Ok((owner.uid.clone(), i32::MAX)));
+        let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
+        assert_eq!(status(&plan).expect("written")["expectedPods"], i32::MAX);
     }
 }
