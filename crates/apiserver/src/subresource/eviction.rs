@@ -106,8 +106,12 @@ fn marked(pod: &Value, now: &str) -> Value {
     pod
 }
 
-fn set_condition(object: &mut Value, condition: Value) {
+fn set_condition(object: &mut Value, mut condition: Value) {
     let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    if let Some(same) = all.iter().find(|old| old["type"] == condition["type"] && old["status"] == condition["status"])
+    {
+        condition["lastTransitionTime"] = same["lastTransitionTime"].clone();
+    }
     all.retain(|other| other["type"] != condition["type"]);
     all.push(condition);
     object["status"]["conditions"] = all.into();
@@ -209,7 +213,7 @@ mod tests {
     fn an_evicted_pod_says_so_once() {
         let pod = marked(&marked(&json!({"status": {"conditions": [{"type": "Ready"}]}}), "a"), "b");
         let conditions = pod["status"]["conditions"].as_array().expect("conditions");
-        assert_eq!((conditions.len(), &conditions[1]["lastTransitionTime"]), (2, &json!("b")));
+        assert_eq!((conditions.len(), &conditions[1]["lastTransitionTime"]), (2, &json!("a")));
     }
 
     #[test]
