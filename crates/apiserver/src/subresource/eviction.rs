@@ -180,9 +180,7 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
         return Err(ApiError::forbidden(gr, meta::name(budget), why));
     }
     if allowed <= 0 {
-        let count = |field: &str| status[field].as_i64().unwrap_or(0);
-        let why =
-            format!("needs {} healthy pods and has {} currently", count("desiredHealthy"), count("currentHealthy"));
+        let why = obstacle(status);
         return Err(too_many("Cannot evict pod as it would violate the pod's disruption budget.", budget, &why));
     }
     let mut new = budget.clone();
@@ -194,6 +192,20 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
         set_condition(&mut new, closed);
     }
     Ok(new)
+}
+
+/// Why a budget allows nothing. After a failure of its controller its numbers are old ones.
+fn obstacle(status: &Value) -> String {
+    const CLOSED: &str = "does not allow evicting pods currently";
+    let [needs, has] = ["desiredHealthy", "currentHealthy"].map(|field| status[field].as_i64().unwrap_or(0));
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    let said = conditions.find(|one| one["type"] == "DisruptionAllowed" && one["status"] == "False");
+    match ["reason", "message"].map(|field| said.and_then(|said| said[field].as_str()).unwrap_or_default()) {
+        ["SyncFailed", why] if !why.is_empty() => format!("{CLOSED} because it failed sync: {why}"),
+        _ if has <= needs => format!("needs {needs} healthy pods and has {has} currently"),
+        [_, ""] => CLOSED.to_owned(),
+        [reason, why] => format!("{CLOSED} ({reason}): {why}"),
+    }
 }
 
 fn too_many(message: &str, budget: &Value, why: &str) -> ApiError {
@@ -228,6 +240,15 @@ mod tests {
         assert_eq!(error.code(), 429);
         assert_eq!(error.status().details.as_ref().and_then(|d| d.retry_after_seconds), None);
         let cause = &error.status().details.as_ref().and_then(|d| d.causes.as_ref()).expect("a cause")[0];
-        assert_eq!(cause.message.as_deref(), Some("The disruption budget b needs 2 healthy pods and has 3 currently"));
+        assert_eq!(cause.message.as_deref(), Some("The disruption budget b does not allow evicting pods currently"));
+    }
+
+    #[test]
+    fn a_refusal_says_what_stands_in_the_way() {
+        let mut status = json!({"desiredHealthy": 2, "currentHealthy": 2});
+        assert_eq!(obstacle(&status), "needs 2 healthy pods and has 2 currently");
+        status["conditions"] =
+            json!([{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "x"}]);
+        assert_eq!(obstacle(&status), "does not allow evicting pods currently because it failed sync: x");
     }
 }
