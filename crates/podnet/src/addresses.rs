@@ -1,7 +1,7 @@
 //! Addresses of services on this node's interface, by netlink. Whatever is out of the pool there is ours.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use anyhow::Context;
 use controllers::balancer::Range;
@@ -47,15 +47,13 @@ impl Addresses {
             let prefix = if ip.is_ipv4() { 32 } else { 128 };
             self.0.address().add(link, *ip, prefix).execute().await.with_context(|| format!("cannot add {ip}"))?;
             tracing::info!(address = %ip, "answering for the address of a service");
-            if let IpAddr::V4(ip) = ip {
-                self.announce(link, *ip).await?;
-            }
+            self.announce(link, *ip).await?;
         }
         Ok(())
     }
 
     /// Others may still send to the node that had the address before.
-    async fn announce(&self, index: u32, ip: Ipv4Addr) -> anyhow::Result<()> {
+    async fn announce(&self, index: u32, ip: IpAddr) -> anyhow::Result<()> {
         let mut found = self.0.link().get().match_index(index).execute();
         let Some(link) = found.try_next().await.context("cannot read the interface")? else { return Ok(()) };
         let hardware = link.attributes.iter().find_map(|a| match a {

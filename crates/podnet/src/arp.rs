@@ -1,7 +1,7 @@
-//! Tells a network who has an address now (RFC 5227).
+//! Tells a network who has an address now: by ARP, or by what IPv6 has in its place.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
 
 use nix::libc;
@@ -9,6 +9,10 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
 const BROADCAST: [u8; 6] = [0xff; 6];
 const ETHERTYPE_ARP: u16 = 0x0806;
+const ETHERTYPE_IPV6: u16 = 0x86dd;
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const ALL_NODES_HARDWARE: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
+const ICMPV6: u8 = 58;
 
 /// A request for one's own address, as RFC 5227 has it.
 fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
@@ -18,14 +22,41 @@ fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
     [&ethernet[..], &header, &hardware, &ip.octets(), &[0; 6], &ip.octets()].concat()
 }
 
-pub fn announce(index: u32, hardware: [u8; 6], ip: Ipv4Addr) -> io::Result<()> {
+/// A neighbour advertisement that nobody has asked for (RFC 4861, 7.2.6).
+fn advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
+    const LENGTH: u8 = 32;
+    // Its type, the flag "override", the address, and the option with the hardware's.
+    let mut message = [&[136_u8, 0, 0, 0, 0x20, 0, 0, 0][..], &ip.octets(), &[2, 1], &hardware].concat();
+    let ends = [ip.octets(), ALL_NODES.octets()].concat();
+    let sum = checksum(&[&ends[..], &[0, LENGTH, 0, ICMPV6], &message[..]].concat());
+    message[2..4].copy_from_slice(&sum.to_be_bytes());
+    // Only what has all its 255 hops left is believed.
+    let header = [0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
+    [&ALL_NODES_HARDWARE[..], &hardware, &ETHERTYPE_IPV6.to_be_bytes(), &header, &ends[..], &message[..]].concat()
+}
+
+/// RFC 1071, for an even number of bytes.
+fn checksum(bytes: &[u8]) -> u16 {
+    !bytes.chunks(2).fold(0_u16, |sum, pair| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes([pair[0], pair[1]]));
+        sum + u16::from(carry)
+    })
+}
+
+pub fn announce(index: u32, hardware: [u8; 6], ip: IpAddr) -> io::Result<()> {
+    match ip {
+        IpAddr::V4(ip) => send(index, ETHERTYPE_ARP, &announcement(hardware, ip)),
+        IpAddr::V6(ip) => send(index, ETHERTYPE_IPV6, &advertisement(hardware, ip)),
+    }
+}
+
+fn send(index: u32, ethertype: u16, frame: &[u8]) -> io::Result<()> {
     let fd = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None::<SockProtocol>)?;
-    let frame = announcement(hardware, ip);
     let mut to = [0; 8];
-    to[..6].copy_from_slice(&BROADCAST);
+    to[..6].copy_from_slice(&frame[..6]);
     let address = libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
-        sll_protocol: ETHERTYPE_ARP.to_be(),
+        sll_protocol: ethertype.to_be(),
         sll_ifindex: i32::try_from(index).map_err(io::Error::other)?,
         sll_hatype: 0,
         sll_pkttype: 0,
@@ -60,5 +91,15 @@ mod tests {
             (&BROADCAST[..], &[2, 0, 0, 0, 0, 7][..], &[8, 6][..])
         );
         assert_eq!((&frame[28..32], &frame[38..42]), (&[10, 0, 0, 9][..], &[10, 0, 0, 9][..]));
+    }
+
+    #[test]
+    fn an_advertisement_overrides_what_all_nodes_know() {
+        let ip = Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, 0x200);
+        let frame = advertisement([2, 0, 0, 0, 0, 7], ip);
+        assert_eq!(frame[..6], ALL_NODES_HARDWARE);
+        assert_eq!(frame[54..59], [136, 0, 0x56, 0x85, 0x20]);
+        assert_eq!(frame[62..78], ip.octets());
+        assert_eq!(frame[78..], [2, 1, 2, 0, 0, 0, 0, 7]);
     }
 }
