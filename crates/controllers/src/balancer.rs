@@ -85,10 +85,8 @@ pub fn is_waiting(service: &Service) -> bool {
     let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_balanced(service)), ingress(service)) else {
         return false;
     };
-    match spec.load_balancer_ip.as_ref().and_then(|asked| asked.parse().ok()) {
-        Some(asked) => !shown.contains(&asked),
-        None => shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len),
-    }
+    let asked: Option<IpAddr> = spec.load_balancer_ip.as_ref().and_then(|asked| asked.parse().ok());
+    asked.is_some_and(|asked| !shown.contains(&asked)) || shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
 }
 
 fn has_class(service: &Service) -> bool {
@@ -150,25 +148,31 @@ fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, St
     let pending = reserved.iter().filter(|(uid, _)| *uid != service.uid()).flat_map(|(_, addresses)| addresses);
     let taken: Vec<IpAddr> = others.flat_map(|other| ingress(other)).chain(pending.copied()).collect();
     let asked = spec.and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|asked| !asked.is_empty());
-    if let Some(asked) = asked {
-        let address = asked.parse::<IpAddr>().map_err(|_| format!("{asked:?} is no address"))?;
-        return match pool.iter().any(|range| range.contains(&address)) {
-            false => Err(format!("{asked} is not in the pool")),
-            true if taken.contains(&address) => Err(format!("{asked} is taken by another service")),
-            true => Ok(vec![address]),
-        };
-    }
+    let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);
+    let asked = asked.map(|asked| granted(asked, &families, pool, &taken)).transpose()?;
     let held: Vec<IpAddr> =
         reserved.get(service.uid()).cloned().unwrap_or_else(|| ingress(service)).into_iter().collect();
     let of_family = |family: &String| {
         let fits = |address: &IpAddr| address.is_ipv4() == (family == "IPv4") && !taken.contains(address);
         let known = held.iter().copied().find(|held| fits(held) && pool.iter().any(|range| range.contains(held)));
         let ranges = pool.iter().filter(|range| range.first.is_ipv4() == (family == "IPv4"));
-        known.or_else(|| ranges.flat_map(Range::addresses).find(fits))
+        asked.filter(fits).or(known).or_else(|| ranges.flat_map(Range::addresses).find(fits))
     };
-    let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);
     let found: Vec<IpAddr> = families.iter().filter_map(of_family).collect();
     if found.is_empty() { Err("no address of the pool is free".to_owned()) } else { Ok(found) }
+}
+
+fn granted(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -> Result<IpAddr, String> {
+    let address = asked.parse::<IpAddr>().map_err(|_| format!("{asked:?} is no address"))?;
+    if !pool.iter().any(|range| range.contains(&address)) {
+        Err(format!("{asked} is not in the pool"))
+    } else if !families.iter().any(|family| address.is_ipv4() == (family == "IPv4")) {
+        Err(format!("{asked} is of no family that the service has"))
+    } else if taken.contains(&address) {
+        Err(format!("{asked} is taken by another service"))
+    } else {
+        Ok(address)
+    }
 }
 
 /// The node that answers for an address of a service. Each node finds out by itself, and another one is found for few
@@ -312,5 +316,13 @@ mod tests {
         }
         let count = |text: &str| text.parse::<Range>().expect("a range").addresses().count();
         assert_eq!((count("10.0.0.0/30"), count("10.0.0.7"), count("10.0.0.1 - 10.0.0.3")), (4, 1, 3));
+    }
+
+    #[test]
+    fn an_address_that_is_asked_for_settles_its_own_family_only() {
+        let both = service("a", json!({"ipFamilies": ["IPv6", "IPv4"], "loadBalancerIP": "10.0.0.2"}), &["10.0.0.2"]);
+        assert!(is_waiting(&both));
+        check(&[both], &mut Reserved::new(), Some(&["fd00::", "10.0.0.2"]));
+        check(&[service("a", json!({"loadBalancerIP": "fd00::1"}), &[])], &mut Reserved::new(), None);
     }
 }
