@@ -185,26 +185,33 @@ pub fn answering<'a>(
 ) -> Option<&'a str> {
     let local = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local");
     let own = Vec::from_iter(slices.iter().filter(|slice| local && of_service(slice, service)));
-    let serves = |node: &str| own.iter().any(|slice| has_ready_endpoint(slice, node));
-    let able = nodes.iter().filter(|node| is_able(node)).map(|node| node.name()).filter(|node| !local || serves(node));
+    let serves = |node: &str| own.iter().any(|slice| has_serving_endpoint(slice, node));
+    let able = nodes.iter().filter(|node| is_able(node) && has_family(node, address));
+    let able = able.map(|node| node.name()).filter(|node| !local || serves(node));
     able.max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
 }
 
 /// Whether a node may answer for addresses at all.
 pub fn is_able(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let ready = conditions.into_iter().flatten().any(|c| c.type_ == "Ready" && c.status == "True");
-    ready && node.label(EXCLUDED).is_none()
+    let is = |kind: &str| conditions.into_iter().flatten().any(|c| c.type_ == kind && c.status == "True");
+    is("Ready") && !is("NetworkUnavailable") && node.label(EXCLUDED).is_none()
+}
+
+fn has_family(node: &Node, of: &IpAddr) -> bool {
+    let mut own = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    own.any(|own| own.type_ == "InternalIP" && own.address.contains(':') == of.is_ipv6())
 }
 
 fn of_service(slice: &EndpointSlice, service: &Service) -> bool {
     slice.namespace() == service.namespace() && slice.label(SERVICE_NAME) == Some(service.name())
 }
 
-fn has_ready_endpoint(slice: &EndpointSlice, node: &str) -> bool {
+/// One that is shutting down still has connections to finish.
+fn has_serving_endpoint(slice: &EndpointSlice, node: &str) -> bool {
     slice.endpoints.iter().flatten().any(|endpoint| {
-        let ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true);
-        ready && endpoint.node_name.as_deref() == Some(node)
+        let serves = endpoint.conditions.as_ref().is_none_or(|is| is.ready != Some(false) || is.serving == Some(true));
+        serves && endpoint.node_name.as_deref() == Some(node)
     })
 }
 
@@ -273,7 +280,8 @@ mod tests {
 
     fn node(name: &str, ready: &str, labels: Value) -> Arc<Node> {
         let conditions = json!([{"type": "Ready", "status": ready}]);
-        Arc::new(object(json!({"metadata": {"name": name, "labels": labels}, "status": {"conditions": conditions}})))
+        let status = json!({"conditions": conditions, "addresses": [{"type": "InternalIP", "address": "10.0.1.1"}]});
+        Arc::new(object(json!({"metadata": {"name": name, "labels": labels}, "status": status})))
     }
 
     #[test]
@@ -324,5 +332,15 @@ mod tests {
         assert!(is_waiting(&both));
         check(&[both], &mut Reserved::new(), Some(&["fd00::", "10.0.0.2"]));
         check(&[service("a", json!({"loadBalancerIP": "fd00::1"}), &[])], &mut Reserved::new(), None);
+    }
+
+    #[test]
+    fn who_answers_can_carry_the_traffic() {
+        let (of, nodes) = (service("s", json!({}), &[]), [node("a", "True", json!({}))]);
+        assert_eq!(answering(&of, &"fd00::1".parse().expect("an address"), &nodes, &[]), None);
+        let conditions = ["Ready", "NetworkUnavailable"].map(|kind| json!({"type": kind, "status": "True"}));
+        assert!(!is_able(&object(json!({"status": {"conditions": conditions}}))));
+        let draining = json!({"addresses": [], "nodeName": "a", "conditions": {"ready": false, "serving": true}});
+        assert!(has_serving_endpoint(&object(json!({"addressType": "IPv4", "endpoints": [draining]})), "a"));
     }
 }
