@@ -136,7 +136,7 @@ impl Shell {
     fn volume(&self, name: &str, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
         let known = &self.known;
         let twins = known.twins.get(name);
-        let Some(volume) = twins.iter().min_by_key(|volume| volume.name()) else {
+        let Some(volume) = twins.first() else {
             unneeded.clear();
             return Plan::default();
         };

@@ -94,9 +94,8 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
     }
     let needed = needed(node.name(), cluster);
     let mut wanted: Vec<_> = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).collect();
-    let volume_of = |of: &VolumeAttachment| cluster.volume(of.spec.source.persistent_volume_name.as_deref()?);
     // A PersistentVolume may have been deleted by force. What is mounted of it stays until it no longer is.
-    let strays = Vec::from_iter(attachments.iter().filter(|of| volume_of(of).is_none()));
+    let strays = Vec::from_iter(attachments.iter().filter(|of| source(of, cluster).is_none()));
     let is_stray = |name: &str| strays.iter().any(|stray| attaches(stray, name));
     wanted.retain(|of| !of.name.starts_with(CSI) || (is_stray(&of.name) && is_in_use(node, &of.name)));
     let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, &needed, cluster));
@@ -104,7 +103,7 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
     let mut wanted: BTreeMap<String, &str> =
         wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
     for attachment in attachments.iter().filter(|of| !of.deleting() && super::tally::is_attached(of)) {
-        let volume = volume_of(attachment);
+        let volume = source(attachment, cluster);
         let Some((name, volume)) = volume.and_then(|volume| Some((unique_name(&volume)?, volume))) else { continue };
         let is_listed = listed(node).any(|listed| listed == name);
         let message = format!("AttachVolume.Attach succeeded for volume {:?} ", volume.name());
@@ -171,6 +170,7 @@ fn is_idle(
 
 /// A volume, where it is attached, and the pods that name its claim: by any PersistentVolume with its unique name.
 pub struct Observed<'a> {
+    /// Any of them.
     pub volume: &'a PersistentVolume,
     pub attachments: &'a [Arc<VolumeAttachment>],
     pub users: &'a [Arc<Pod>],
@@ -179,8 +179,8 @@ pub struct Observed<'a> {
 }
 
 pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
-    let (mut plan, Observed { volume, attachments, users, may_force }) = (Plan::default(), observed);
-    let Some((csi, name)) = csi(volume).zip(unique_name(volume)) else { return plan };
+    let (mut plan, Observed { volume, attachments, may_force, .. }) = (Plan::default(), observed);
+    let Some(name) = unique_name(volume) else { return plan };
     let is_needed_on = |node: &str| needed(node, cluster).contains_key(&name);
     let mut waiting = Unneeded::new();
     for attachment in attachments.iter().filter(|of| !of.deleting() && !is_needed_on(&of.spec.node_name)) {
@@ -202,16 +202,25 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
         }
     }
     *unneeded = waiting;
+    attach(&name, observed, cluster, &mut plan);
+    plan
+}
+
+/// Each pod gets it by the PersistentVolume of its own claim; a second node only if all that are in use allow it.
+fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Plan) {
+    let Observed { attachments, users, .. } = observed;
     let mut nodes: Vec<&str> = attachments.iter().map(|attachment| &*attachment.spec.node_name).collect();
-    let modes = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
-    let is_shared = modes.into_iter().any(|mode| mode.ends_with("Many"));
-    let is_served =
-        |name: &str| cluster.node(name).is_some_and(|node| node.annotation(MANAGED).is_some()) && is_needed_on(name);
+    let mut all_share = attachments.iter().filter_map(|of| source(of, cluster)).all(|volume| is_shared(&volume));
+    let is_managed = |node: &str| cluster.node(node).is_some_and(|node| node.annotation(MANAGED).is_some());
+    let is_served = |node: &str| is_managed(node) && needed(node, cluster).contains_key(name);
     for pod in users.iter().filter(|pod| !pods::is_terminal(pod) && is_served(pods::node_name(pod))) {
+        let mut volumes = volumes_of(pod, cluster).into_iter().filter_map(|volume| cluster.volume(&volume));
+        let Some(volume) = volumes.find(|volume| unique_name(volume).as_deref() == Some(name)) else { continue };
         let (node, about) = (pods::node_name(pod), reference(&**pod));
-        if !nodes.contains(&node) && (is_shared || nodes.is_empty()) {
-            plan.push(Op::create(&attachment(volume, csi, node)).or_exists());
+        if !nodes.contains(&node) && (nodes.is_empty() || (all_share && is_shared(&volume))) {
+            plan.ops.extend(csi(&volume).map(|csi| Op::create(&attachment(&volume, csi, node)).or_exists()));
             nodes.push(node);
+            all_share = is_shared(&volume);
         } else if !nodes.contains(&node) {
             let message =
                 format!("Multi-Attach error for volume {:?} {}", volume.name(), in_the_way(pod, users, &nodes));
@@ -219,14 +228,18 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
         }
         let own = attachments.iter().find(|attachment| attachment.spec.node_name == node);
         if let Some(why) = own.and_then(|own| own.status.as_ref()?.attach_error.as_ref()?.message.as_ref()) {
-            plan.events.push(warning(
-                &about,
-                FAILED,
-                format!("AttachVolume.Attach failed for volume {:?} : {why}", volume.name()),
-            ));
+            let message = format!("AttachVolume.Attach failed for volume {:?} : {why}", volume.name());
+            plan.events.push(warning(&about, FAILED, message));
         }
     }
-    plan
+}
+
+fn source(of: &VolumeAttachment, cluster: &impl Cluster) -> Option<Arc<PersistentVolume>> {
+    cluster.volume(of.spec.source.persistent_volume_name.as_deref()?)
+}
+
+fn is_shared(volume: &PersistentVolume) -> bool {
+    volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
 
 /// Pods of other namespaces are not named.

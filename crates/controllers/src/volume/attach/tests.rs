@@ -154,3 +154,14 @@ fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
     Arc::make_mut(&mut both[0]).spec.source.persistent_volume_name = Some("gone".into());
     assert_eq!([0, 359, 360].map(|second| abandoned(&both, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
 }
+
+#[test]
+fn a_twin_that_nobody_uses_has_no_say() {
+    let twin = World { mode: "ReadOnlyMany", ..world(&[], json!({})) }.volume("twin").expect("there");
+    let once = world(&["a", "b"], json!({}));
+    let users = [once.pods_on("a"), once.pods_on("b")].concat();
+    let observed = Observed { volume: &twin, attachments: &[], users: &users, may_force: true };
+    let plan = volume(&observed, &once, &mut Unneeded::new(), at(0));
+    let made: VolumeAttachment = crate::testing::written(&plan.ops[0]);
+    assert_eq!((plan.ops.len(), made.spec.source.persistent_volume_name.as_deref()), (1, Some("v")));
+}
