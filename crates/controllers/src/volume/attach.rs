@@ -48,6 +48,17 @@ pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
     claims.filter(|claim| is_bound(claim)).map(|claim| volume_name(&claim).to_owned()).collect()
 }
 
+/// One that is deleted while nothing of it runs will not start, and a dead kubelet never says that it has ended.
+fn needs_volumes(pod: &Pod) -> bool {
+    let lists = pod
+        .status
+        .iter()
+        .flat_map(|of| [&of.init_container_statuses, &of.container_statuses, &of.ephemeral_container_statuses]);
+    let mut states = lists.flatten().flatten().map(|container| container.state.as_ref());
+    let may_run = states.any(|state| state.is_none_or(|is| is.waiting.is_none() && is.terminated.is_none()));
+    !pods::is_terminal(pod) && (may_run || !pod.deleting())
+}
+
 fn csi(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
     volume.spec.as_ref()?.csi.as_ref()
 }
@@ -65,7 +76,7 @@ fn needed(node: &str, cluster: &impl Cluster) -> BTreeMap<String, Vec<Arc<Pod>>>
         let driver = csi(volume).and_then(|csi| cluster.driver(&csi.driver));
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
     };
-    for pod in pods.iter().filter(|pod| !pods::is_terminal(pod)) {
+    for pod in pods.iter().filter(|pod| needs_volumes(pod)) {
         let volumes = volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).filter(is_attached);
         volumes
             .filter_map(|volume| unique_name(&volume))
@@ -162,7 +173,7 @@ fn is_idle(
     let in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
     let mounted = in_use.map(String::as_str).chain(listed(node)).filter(|_| !is_off(node));
     let mut names = mounted.chain(needed.keys().map(String::as_str));
-    let awaits = |pod: &Arc<Pod>| !pods::is_terminal(pod) && volumes_of(pod, cluster).contains(volume);
+    let awaits = |pod: &Arc<Pod>| needs_volumes(pod) && volumes_of(pod, cluster).contains(volume);
     stray.name().starts_with("csi-")
         && !names.any(|name| attaches(stray, name))
         && !cluster.pods_on(node.name()).iter().any(awaits)
@@ -213,7 +224,7 @@ fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Pl
     let mut all_share = attachments.iter().filter_map(|of| source(of, cluster)).all(|volume| is_shared(&volume));
     let is_managed = |node: &str| cluster.node(node).is_some_and(|node| node.annotation(MANAGED).is_some());
     let is_served = |node: &str| is_managed(node) && needed(node, cluster).contains_key(name);
-    for pod in users.iter().filter(|pod| !pods::is_terminal(pod) && is_served(pods::node_name(pod))) {
+    for pod in users.iter().filter(|pod| needs_volumes(pod) && is_served(pods::node_name(pod))) {
         let mut volumes = volumes_of(pod, cluster).into_iter().filter_map(|volume| cluster.volume(&volume));
         let Some(volume) = volumes.find(|volume| unique_name(volume).as_deref() == Some(name)) else { continue };
         let (node, about) = (pods::node_name(pod), reference(&**pod));
@@ -244,7 +255,7 @@ fn is_shared(volume: &PersistentVolume) -> bool {
 
 /// Pods of other namespaces are not named.
 fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
-    let holds = |other: &&Arc<Pod>| !pods::is_terminal(other) && attached_to.contains(&pods::node_name(other));
+    let holds = |other: &&Arc<Pod>| needs_volumes(other) && attached_to.contains(&pods::node_name(other));
     let (near, far): (Vec<_>, Vec<_>) =
         users.iter().filter(holds).partition(|other| other.namespace() == pod.namespace());
     let near = Vec::from_iter(near.iter().map(|other| other.name())).join(", ");

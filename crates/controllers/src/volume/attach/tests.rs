@@ -165,3 +165,12 @@ fn a_twin_that_nobody_uses_has_no_say() {
     let made: VolumeAttachment = crate::testing::written(&plan.ops[0]);
     assert_eq!((plan.ops.len(), made.spec.source.persistent_volume_name.as_deref()), (1, Some("v")));
 }
+
+#[test]
+fn a_deleted_pod_needs_its_volumes_only_while_it_runs() {
+    let needs = |state: &str| {
+        let status = json!({"containerStatuses": [{"name": "c", "state": {state: {}}}]});
+        needs_volumes(&object(json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}, "status": status})))
+    };
+    assert_eq!(["running", "waiting", "terminated"].map(needs), [true, false, false]);
+}
