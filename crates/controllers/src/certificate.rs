@@ -178,6 +178,11 @@ fn certificate(spec: &CertificateSigningRequestSpec, rule: Rule, signer: &dyn Si
     signer.sign(&text, &usages, lifetime)
 }
 
+fn expiry(request: &CertificateSigningRequest) -> Option<Timestamp> {
+    let pem = String::from_utf8_lossy(&request.status.as_ref()?.certificate.as_ref()?.0);
+    pki::inspect::facts(&pem).ok().map(|facts| facts.not_after)
+}
+
 /// Requests are kept for a while after they are done, and longer while nobody has decided.
 pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
@@ -191,6 +196,7 @@ pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
         Some(decided) => since(decided).unwrap_or_else(|| request.created()) + KEPT_DONE,
         None => request.created() + KEPT_PENDING,
     };
+    let due = expiry(request).map_or(due, |end| end.min(due));
     if request.deleting() {
     } else if due > now {
         plan.requeue_at(due, now);
@@ -302,5 +308,13 @@ mod tests {
         check(json!([{"type": "Approved", "status": "True"}]), 24, true);
         check(json!([]), 23, false);
         check(json!([]), 24, true);
+    }
+
+    #[test]
+    fn a_request_does_not_outlive_its_certificate() {
+        let pem = pki::Authority::create_for("a", LEAST, at(1000)).expect("made").cert_pem;
+        let mut issued = request("x", "", json!([{"type": "Approved", "status": "True"}]));
+        issued.status.get_or_insert_default().certificate = Some(ByteString(pem.into_bytes()));
+        assert_eq!([1599, 1600].map(|second| clean(&issued, at(second)).ops.len()), [0, 1]);
     }
 }
