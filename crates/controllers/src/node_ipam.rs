@@ -36,14 +36,14 @@ impl Pool {
         }
         let bits =
             node_prefix.checked_sub(prefix).ok_or(PoolError::MaskTooShort { node: node_prefix, cluster: prefix })?;
-        if bits > 16 {
+        if bits > 16 && cluster.addr().is_ipv6() {
             return Err(PoolError::TooMany { node: node_prefix, cluster: prefix });
         }
         Ok(Self { cluster: cluster.trunc(), node_prefix })
     }
 
     pub fn size(&self) -> u32 {
-        1 << (self.node_prefix - self.cluster.prefix_len())
+        2_u32.saturating_pow(u32::from(self.node_prefix - self.cluster.prefix_len()))
     }
 
     pub fn serves(&self, node: &Node) -> bool {
@@ -158,5 +158,11 @@ mod tests {
             .chain((0..3).map(|n| node(&format!("n{n}"), Some(&format!("10.244.{n}.0/24")))))
             .collect();
         check(&full, &mut reserved, None);
+    }
+
+    #[test]
+    fn only_ipv6_can_have_too_many_shares() {
+        let size = |net: &str| Pool::new(net.parse().expect("a network"), 26).ok().map(|pool| pool.size());
+        assert_eq!(["10.0.0.0/8", "fd00::/8"].map(size), [Some(1 << 18), None]);
     }
 }
