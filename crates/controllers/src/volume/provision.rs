@@ -60,6 +60,7 @@ fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
         (spec.data_source.is_some() || spec.data_source_ref.is_some(), "dataSource"),
         (spec.volume_mode.as_deref() == Some("Block"), "volumeMode Block"),
         (spec.selector.is_some(), "selector"),
+        (spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()), "volumeAttributesClassName"),
     ];
     asked.into_iter().find_map(|(is_asked, what)| is_asked.then_some(what))
 }
@@ -149,7 +150,8 @@ mod tests {
     fn a_directory_is_no_clone_and_no_device() {
         let class = object(json!({"provisioner": LOCAL}));
         let source = json!({"kind": "PersistentVolumeClaim", "name": "y"});
-        for spec in [json!({"dataSource": source}), json!({"volumeMode": "Block"}), json!({"selector": {}})] {
+        let tuned = json!({"volumeAttributesClassName": "fast"});
+        for spec in [tuned, json!({"dataSource": source}), json!({"volumeMode": "Block"}), json!({"selector": {}})] {
             let mut made = Plan::default();
             plan(&object(json!({"spec": spec})), &class, Some("n"), &mut made);
             assert!(made.ops.is_empty() && said(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
