@@ -81,7 +81,7 @@ fn send(method: Method, path: &str, media: &str, body: &Value) -> Result<Request
 pub async fn get(client: &Client, target: &Target) -> Result<Option<Value>, client::kube::Error> {
     match read(client, &path(target, None)).await {
         Ok(object) => Ok(Some(object)),
-        Err(client::kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        Err(client::kube::Error::Api(status)) if is_gone(&status) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -91,11 +91,9 @@ pub async fn read(client: &Client, path: &str) -> Result<Value, client::kube::Er
     client.request(request.map_err(client::kube::Error::HttpError)?).await
 }
 
-/// Whether a refusal says that the object is not there. A version that is served no more is a 404, too, and says nothing of it.
+/// Whether a refusal says that the object is not there. A version that is served no more is a 404, too, but names no object.
 pub fn is_gone(status: &client::kube::core::Status) -> bool {
-    status.code == 404
-        && !status.message.starts_with("the server could not find the requested resource")
-        && !status.message.contains("page not found")
+    status.code == 404 && status.details.as_ref().is_some_and(|details| !details.name.is_empty())
 }
 
 /// Of all objects of a kind.

@@ -148,13 +148,17 @@ async fn all_plans_together_have_a_bound() {
     assert_eq!(*sent.lock(), MAX_WRITES);
 }
 
-#[test]
-fn a_write_to_a_retired_version_is_not_done() {
+#[tokio::test]
+async fn only_a_404_that_names_the_object_says_that_it_is_gone() {
     let op = Op::update(&Pod::default());
-    for (message, is_done) in
-        [(r#"pods "a" not found"#, true), ("the server could not find the requested resource", false)]
-    {
-        let status = kube::core::Status::failure(message, "NotFound").with_code(404);
-        assert_eq!(refused(&op, String::new(), &status).is_ok(), is_done, "{message}");
+    for (details, is_gone) in [(json!({"name": "a"}), true), (json!({}), false), (Value::Null, false)] {
+        let status = json!({"status": "Failure", "code": 404, "message": "no", "details": details});
+        let service = tower::service_fn(move |_: http::Request<Body>| {
+            let response = Response::builder().status(404).body(Body::from(status.to_string().into_bytes()));
+            async move { Ok::<_, Infallible>(response.expect("a valid response")) }
+        });
+        let executor = Executor { client: Client::new(service, "default"), ..executor(0, 403).0 };
+        assert_eq!(executor.send(&op).await.is_ok(), is_gone, "{details}");
+        assert_eq!(executor.read(&op.target).await.is_ok(), is_gone, "{details}");
     }
 }
