@@ -206,13 +206,11 @@ impl Collector {
 
     pub async fn sync(self: Arc<Self>, key: client::Key) -> Outcome {
         let uid = key.name;
-        let unknown = {
+        let (node, owners) = {
             let graph = self.graph.lock();
             let Some(node) = graph.node(&uid) else { return Outcome::Done };
-            let unknown = |owner: &&OwnerReference| graph.owner_state(node, owner) == OwnerState::Unknown;
-            (node.clone(), node.owners.iter().filter(unknown).cloned().collect::<Vec<_>>())
+            (node.clone(), graph.unknown_owners(node))
         };
-        let (node, owners) = unknown;
         let mut looked: HashMap<Uid, OwnerState> = HashMap::new();
         for owner in owners {
             match self.look(&node, &owner).await {

@@ -175,6 +175,12 @@ impl Graph {
         }
     }
 
+    /// Those to look for before planning. What is being deleted must not wait for an owner that cannot be found out.
+    pub fn unknown_owners(&self, node: &Node) -> Vec<OwnerReference> {
+        let is_unknown = |owner: &&OwnerReference| self.owner_state(node, owner) == OwnerState::Unknown;
+        if node.deleting { Vec::new() } else { node.owners.iter().filter(is_unknown).cloned().collect() }
+    }
+
     /// What to do about one object. `state` answers for every owner, having looked where the graph did not know.
     /// Dependents named in the second place deserve a look, too.
     pub fn plan(&self, uid: &str, state: &dyn Fn(&OwnerReference) -> OwnerState) -> (Plan, Vec<Uid>) {
@@ -377,5 +383,12 @@ mod tests {
         );
         let _ = ["d", "c"].map(|uid| graph.bury(uid));
         assert!(graph.deleted.is_empty());
+    }
+
+    #[test]
+    fn the_owners_of_what_is_being_deleted_are_not_looked_for() {
+        let owned = node("d", None, json!([{"apiVersion": "no.io/v1", "kind": "X", "name": "o", "uid": "o"}]));
+        assert_eq!(Graph::default().unknown_owners(&owned), owned.owners);
+        assert!(Graph::default().unknown_owners(&Node { deleting: true, ..owned }).is_empty());
     }
 }
