@@ -106,7 +106,7 @@ impl Collector {
                 () = self.watch_version(&kind, &mut seen, &synced) => false,
             };
             if !goes_on {
-                return seen.all.iter().for_each(|uid| self.remove(&kind, uid, Graph::remove));
+                return seen.all.iter().for_each(|uid| self.remove(uid, Graph::remove));
             }
         }
     }
@@ -134,8 +134,8 @@ impl Collector {
     }
 
     fn step(&self, kind: &Kind, event: watcher::Event<PartialObjectMeta<DynamicObject>>, seen: &mut Seen) -> bool {
-        if kind.kind == "CustomResourceDefinition" {
-            // With it a kind comes or goes.
+        if matches!(&*kind.kind, "CustomResourceDefinition" | "APIService") {
+            // Kinds come and go with these, and with their conditions.
             self.rediscover.notify_one();
         }
         match event {
@@ -152,12 +152,12 @@ impl Collector {
             watcher::Event::Delete(object) => {
                 let uid = object.metadata.uid.unwrap_or_default();
                 seen.all.remove(&uid);
-                self.remove(kind, &uid, Graph::bury);
+                self.remove(&uid, Graph::bury);
             }
             watcher::Event::InitDone => {
                 let fresh = std::mem::take(&mut seen.fresh);
                 let gone: Vec<Uid> = seen.all.difference(&fresh).cloned().collect();
-                gone.iter().for_each(|uid| self.remove(kind, uid, Graph::remove));
+                gone.iter().for_each(|uid| self.remove(uid, Graph::remove));
                 seen.all = fresh;
                 return true;
             }
@@ -168,33 +168,18 @@ impl Collector {
     fn observe(&self, kind: &Kind, object: &PartialObjectMeta<DynamicObject>) -> Uid {
         let node = Node::new(kind, &object.metadata);
         let uid = node.uid.clone();
-        let woken = {
-            let mut graph = self.graph.lock();
-            let new = graph.node(&uid).is_none();
-            let woken = graph.observe(node);
-            (woken, new)
-        };
-        self.wake(woken.0);
-        if woken.1 {
-            self.note_kinds(kind);
-        }
+        let woken = self.graph.lock().observe(node);
+        self.wake(woken);
         uid
     }
 
-    fn remove(&self, kind: &Kind, uid: &str, how: fn(&mut Graph, &str) -> Vec<Uid>) {
+    fn remove(&self, uid: &str, how: fn(&mut Graph, &str) -> Vec<Uid>) {
         let namespace = self.graph.lock().node(uid).and_then(|node| node.target.namespace.clone());
         if let (Some(wake), Some(namespace)) = (&self.namespaces, namespace) {
             wake(&namespace);
         }
         let woken = how(&mut self.graph.lock(), uid);
         self.wake(woken);
-        self.note_kinds(kind);
-    }
-
-    fn note_kinds(&self, kind: &Kind) {
-        if matches!(&*kind.kind, "CustomResourceDefinition" | "APIService") {
-            self.rediscover.notify_one();
-        }
     }
 
     fn wake(&self, uids: Vec<Uid>) {
