@@ -45,9 +45,10 @@ impl Discovered {
         self
     }
 
-    /// The kind an owner reference names.
+    /// The kind an owner reference names, as it is spelt or in lower case.
     pub fn by_kind(&self, group: &str, kind: &str) -> Option<&Served> {
-        self.kinds.values().find(|served| served.kind.group == group && served.kind.kind == kind)
+        let is_meant = |spelt: &str| spelt == kind || spelt.to_lowercase() == kind;
+        self.kinds.values().find(|served| served.kind.group == group && is_meant(&served.kind.kind))
     }
 }
 
@@ -115,6 +116,7 @@ mod tests {
         assert!(
             served.namespaced && served.can(&["list"]) && served.kind.version == "v2" && served.kind.kind == "Tide"
         );
+        assert_eq!(["Tide", "tide", "TIDE"].map(|kind| found.by_kind("sea", kind).is_some()), [true, true, false]);
         assert!(found.kinds.len() == 1 && found.unknown.contains("sky"), "{found:?}");
     }
 }
