@@ -43,7 +43,8 @@ pub fn plan(namespace: &Namespace, findings: &Findings, now: jiff::Timestamp) ->
     for (kind, ok, trouble) in verdicts(findings) {
         set(conditions, kind, ok, trouble, now);
     }
-    if findings.is_empty() {
+    // `finalize` writes no status, and one that others still hold would go on telling of what has long gone.
+    if findings.is_empty() && (copy.status == namespace.status || !is_held_by_others(namespace)) {
         let spec = copy.spec.get_or_insert_default();
         spec.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
         plan.push(Op::update_sub(&copy, "finalize"));
@@ -51,6 +52,11 @@ pub fn plan(namespace: &Namespace, findings: &Findings, now: jiff::Timestamp) ->
         plan.push(Op::update_status(&copy));
     }
     plan
+}
+
+fn is_held_by_others(namespace: &Namespace) -> bool {
+    let mut in_spec = namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
+    in_spec.any(|name| name != FINALIZER) || namespace.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty())
 }
 
 type Said = (&'static str, String);
@@ -148,5 +154,17 @@ mod tests {
         }
         let last = run(Value::Null, &Findings::default());
         assert_eq!(Vec::from_iter(last.ops.iter().map(line)), ["update namespaces/n/finalize"]);
+    }
+
+    #[test]
+    fn one_that_others_hold_first_says_that_it_is_empty() {
+        for mut held in [
+            json!({"metadata": {"name": "n", "finalizers": ["x.io/f"]}, "spec": {"finalizers": [FINALIZER]}}),
+            json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER, "x.io/f"]}}),
+        ] {
+            let run = |held: &Value| plan(&object(held.clone()), &Findings::default(), at(0));
+            held["status"] = status(&run(&held)).expect("written");
+            assert_eq!(line(&run(&held).ops[0]), "update namespaces/n/finalize");
+        }
     }
 }
