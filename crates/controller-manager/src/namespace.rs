@@ -118,12 +118,7 @@ impl Namespaces {
     }
 
     async fn empty(&self, namespace: &str, discovered: &Discovered) -> Findings {
-        let errors = &discovered.errors;
-        let mut findings = Findings {
-            discovery_error: (!errors.is_empty())
-                .then(|| format!("Discovery failed for some groups, {} failing: {}", errors.len(), errors.join(", "))),
-            ..Findings::default()
-        };
+        let mut findings = Findings { discovery_error: undiscovered(&discovered.errors), ..Findings::default() };
         let wanted = |served: &&Served| served.namespaced && served.can(&["list", "delete"]);
         let is_pod = |served: &Served| served.kind.group.is_empty() && served.kind.plural == "pods";
         let (pods, others): (Vec<&Served>, Vec<&Served>) =
@@ -144,7 +139,7 @@ impl Namespaces {
         let mut failures = Vec::new();
         for served in kinds {
             if let Err(error) = self.empty_kind(namespace, served, findings).await {
-                failures.push(format!("{}: {error}", discovery::name(&served.kind)));
+                failures.push(request::words(&error));
             }
         }
         failures
@@ -179,6 +174,11 @@ impl Namespaces {
     }
 }
 
+fn undiscovered(errors: &[String]) -> Option<String> {
+    let why = format!("unable to retrieve the complete list of server APIs: {}", errors.join(", "));
+    (!errors.is_empty()).then(|| format!("Discovery failed for some groups, {} failing: {why}", errors.len()))
+}
+
 fn delete_all() -> Verb {
     Verb::Delete {
         uid: None,
@@ -206,4 +206,16 @@ fn wait(namespace: &Namespace, now: Timestamp) -> Duration {
     let since = namespace.meta().deletion_timestamp.as_ref().map_or(now, |time| time.0);
     let age = Duration::try_from(now.duration_since(since)).unwrap_or_default();
     age / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_that_do_not_answer_are_named() {
+        assert_eq!(undiscovered(&[]), None);
+        let said = undiscovered(&["a/v1: stale".to_owned()]).expect("a failure");
+        assert!(said.ends_with("1 failing: unable to retrieve the complete list of server APIs: a/v1: stale"));
+    }
 }
