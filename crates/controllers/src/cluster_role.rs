@@ -11,17 +11,15 @@ use crate::selector;
 pub fn plan(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Plan {
     let mut plan = Plan::default();
     let Some(rule) = &role.aggregation_rule else { return plan };
-    let mut parts: Vec<&Arc<ClusterRole>> = all
-        .iter()
-        .filter(|part| part.name() != role.name())
-        .filter(|part| {
-            let selectors = rule.cluster_role_selectors.iter().flatten();
-            selectors.into_iter().any(|wanted| selector::matches(wanted, part.meta().labels.as_ref()))
-        })
-        .collect();
-    parts.sort_by(|a, b| a.name().cmp(b.name()));
+    let first_selector = |part: &ClusterRole| {
+        let mut selectors = rule.cluster_role_selectors.iter().flatten();
+        selectors.position(|wanted| selector::matches(wanted, part.meta().labels.as_ref()))
+    };
+    let others = all.iter().filter(|part| part.name() != role.name());
+    let mut parts = Vec::from_iter(others.filter_map(|part| Some((first_selector(part)?, part))));
+    parts.sort_by_key(|&(place, part)| (place, part.name()));
     let mut rules: Vec<PolicyRule> = Vec::new();
-    for part in parts.iter().flat_map(|part| part.rules.iter().flatten()) {
+    for part in parts.iter().flat_map(|(_, part)| part.rules.iter().flatten()) {
         if !rules.contains(part) {
             rules.push(part.clone());
         }
@@ -37,7 +35,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::object;
+    use crate::testing::{object, written};
 
     fn rules(verbs: &[&str]) -> Value {
         verbs.iter().map(|verb| json!({"verbs": [verb]})).collect()
@@ -60,5 +58,14 @@ mod tests {
         check(&["escalate"], true, Some(&["get", "list"]));
         check(&["get", "list"], true, None);
         check(&["escalate"], false, None);
+    }
+
+    #[test]
+    fn the_order_is_that_of_the_selectors() {
+        let part = |name: &str| json!({"metadata": {"name": name, "labels": {"part": name}}, "rules": rules(&[name])});
+        let selectors = ["b", "a"].map(|name| json!({"matchLabels": {"part": name}}));
+        let whole = object(json!({"aggregationRule": {"clusterRoleSelectors": selectors}}));
+        let parts = ["a", "b"].map(|name| Arc::<ClusterRole>::new(object(part(name))));
+        assert_eq!(written::<Value>(&plan(&whole, &parts).ops[0])["rules"], rules(&["b", "a"]));
     }
 }
