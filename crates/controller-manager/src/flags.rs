@@ -89,7 +89,7 @@ pub struct Args {
     /// Mask size of a node's share of an IPv6 --cluster-cidr
     #[arg(long)]
     pub node_cidr_mask_size_ipv6: Option<u8>,
-    /// Authority published to every namespace for verifying the API server
+    /// Authority published to every namespace for verifying the API server; else the kubeconfig's
     #[arg(long)]
     pub root_ca_file: Option<PathBuf>,
     /// RSA or ECDSA key that signs the tokens of Secrets; none are made without it
@@ -239,6 +239,13 @@ impl Flags {
         Ok(Self { args, pools, root_ca, signer, authorities })
     }
 
+    /// Without an authority in its namespace no pod that has a token could start.
+    #[must_use]
+    pub fn or_trusting(self, certificates: &[impl AsRef<[u8]>]) -> Self {
+        let bundle: String = certificates.iter().map(|der| pki::request::in_pem(der.as_ref())).collect();
+        Self { root_ca: self.root_ca.or(Some(bundle)), ..self }
+    }
+
     /// The last mention of a controller wins over `*`.
     pub fn enables(&self, name: &str, alias: &str) -> bool {
         let mut enabled = false;
@@ -334,5 +341,12 @@ mod tests {
         );
         let flags = flags(&["--allocate-node-cidrs=true", "--cluster-cidr=10.244.0.0/16"]).expect("valid");
         assert_eq!(flags.pools[0].node_prefix, 24);
+    }
+
+    #[test]
+    fn without_a_root_ca_file_the_own_trust_is_published() {
+        let first = flags(&[]).expect("valid").or_trusting(&[b"abc"]);
+        let pem = "-----BEGIN CERTIFICATE-----\nYWJj\n-----END CERTIFICATE-----\n";
+        assert_eq!(first.or_trusting(&[b"other"]).root_ca.as_deref(), Some(pem));
     }
 }

@@ -39,7 +39,9 @@ const ACCOUNTS: &str = "kube-system";
 
 /// Runs until the token is cancelled. Who loses the lease begins anew, with nothing that it knew, when it has it again.
 pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
-    let flags = Arc::new(Flags::check(args, &manager::names())?);
+    let flags = Flags::check(args, &manager::names())?;
+    let trusted = client::kubeconfig::read(&flags.kubeconfig)?.ca;
+    let flags = Arc::new(flags.or_trusting(&trusted));
     let client = client::connect(&flags.kubeconfig, NAME)?;
     let as_accounts = || client::connect_accounts(&flags.kubeconfig, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;

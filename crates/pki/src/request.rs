@@ -196,7 +196,8 @@ fn sequence(members: &[Vec<u8>]) -> Vec<u8> {
     yasna::construct_der(|writer| writer.write_sequence(|all| members.iter().for_each(|der| all.next().write_der(der))))
 }
 
-fn in_pem(der: &[u8]) -> String {
+/// Of a certificate.
+pub fn in_pem(der: &[u8]) -> String {
     let lines: String = der.chunks(48).map(|line| base64::prelude::BASE64_STANDARD.encode(line) + "\n").collect();
     format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
