@@ -98,12 +98,17 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
     used
 }
 
-/// Whether its status says less or something else than its spec asks for.
-pub fn is_behind(quota: &ResourceQuota) -> bool {
+/// Whether its spec has other limits than its status.
+pub fn has_new_limits(quota: &ResourceQuota) -> bool {
     let wanted = Amounts::of(quota.spec.as_ref().and_then(|s| s.hard.as_ref()));
-    let hard = Amounts::of(quota.status.as_ref().and_then(|s| s.hard.as_ref()));
+    wanted != Amounts::of(quota.status.as_ref().and_then(|s| s.hard.as_ref()))
+}
+
+/// Whether its status leaves open how much of something is used. It does for ever of a name that means nothing.
+pub fn lacks_a_count(quota: &ResourceQuota) -> bool {
+    let wanted = Amounts::of(quota.spec.as_ref().and_then(|s| s.hard.as_ref()));
     let used = Amounts::of(quota.status.as_ref().and_then(|s| s.used.as_ref()));
-    hard != wanted || wanted.names().any(|name| used.get(name).is_none())
+    wanted.names().any(|name| used.get(name).is_none())
 }
 
 #[cfg(test)]
@@ -175,7 +180,7 @@ mod tests {
         let right = quota(json!({"hard": hard}), hard, used);
         let plan = planned(&right, true);
         assert_eq!((writes(&plan), status(&plan), plan.requeue_after), (Vec::new(), None, Some(PERIOD)));
-        assert!(!is_behind(&right));
+        assert!(!has_new_limits(&right) && !lacks_a_count(&right));
     }
 
     #[test]
@@ -183,5 +188,13 @@ mod tests {
         let hard = json!({"pods": "5", "secrets": "5"});
         let charged = quota(json!({"hard": hard}), hard, json!({"pods": "2", "secrets": "2"}));
         assert_eq!(status(&planned(&charged, false)).expect("written")["used"], json!({"pods": "2", "secrets": "3"}));
+    }
+
+    #[test]
+    fn a_limit_that_cannot_be_counted_is_new_only_once() {
+        let hard = json!({"limits.example.com/gpu": "1"});
+        assert!(has_new_limits(&quota(json!({"hard": hard}), json!({}), json!({}))));
+        let shown = quota(json!({"hard": hard}), hard, json!({}));
+        assert!(lacks_a_count(&shown) && !has_new_limits(&shown));
     }
 }

@@ -58,8 +58,10 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.resource_quotas.on_change(move |change| {
         let quota = change.object();
         // The API server writes what is used all the time, and knows what it does.
-        if !matches!(change, Change::Updated { .. }) || resource_quota::is_behind(quota) {
+        if !matches!(change, Change::Updated { .. }) || resource_quota::has_new_limits(quota) {
             waker.add(Key::of(quota.as_ref()));
+        } else if resource_quota::lacks_a_count(quota) {
+            waker.work.add(Key::of(quota.as_ref()));
         }
     });
     let quotas = &setup.caches.resource_quotas;
@@ -112,7 +114,10 @@ fn on_less<K: Object>(
 }
 
 fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Waker) {
-    let concerned = quotas.iter().filter(|quota| resource_quota::concerns(quota, resource));
+    // A first count may be on its way into the status, with what has gone now.
+    let concerned = quotas
+        .iter()
+        .filter(|quota| resource_quota::concerns(quota, resource) || resource_quota::has_new_limits(quota));
     concerned.for_each(|quota| work.add(Key::of(quota.as_ref())));
 }
 
