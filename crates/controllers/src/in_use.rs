@@ -20,7 +20,7 @@ use crate::pods;
 const GRACE: SignedDuration = SignedDuration::from_secs(2);
 
 pub fn claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
-    let used = || pods.iter().any(|pod| holds(pod, claim.name()));
+    let used = || pods.iter().any(|pod| holds(pod, claim));
     held(claim, "kubernetes.io/pvc-protection", used, now)
 }
 
@@ -86,15 +86,17 @@ fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
-pub fn holds(pod: &Pod, claim: &str) -> bool {
+pub fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     // The kubelet starts no pod with a claim that is to go.
     if pods::node_name(pod).is_empty() {
         return false;
     }
     // The pod's own claims may have to go before it can, which is when nothing of it runs any more.
     let ended = pod.deleting() && pod.meta().deletion_grace_period_seconds == Some(0);
-    let mut held = volumes(pod).filter(|volume| volume.ephemeral.is_none() || !ended);
-    held.any(|volume| claim_of(pod, volume).as_deref() == Some(claim))
+    // One that a namesake has left must go before the pod can have its own.
+    let is_own = claim.controlled_by(pod.uid());
+    let mut held = volumes(pod).filter(|volume| volume.ephemeral.is_none() || (is_own && !ended));
+    held.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
 }
 
 fn class_of_volume(volume: &PersistentVolume) -> Option<&str> {
@@ -155,13 +157,15 @@ mod tests {
     #[test]
     fn a_pod_lets_go_of_its_own_claim_when_it_has_ended() {
         let volume = json!({"name": "v", "ephemeral": {}});
+        let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u", "controller": true});
+        let own: PersistentVolumeClaim = object(json!({"metadata": {"name": "p-v", "ownerReferences": [owner]}}));
         let check = |metadata: Value, expected: bool| {
             let pod = pod("node", volume.clone(), metadata);
-            assert_eq!((holds(&pod, "p-v"), claims(&pod).collect::<Vec<_>>()), (expected, vec!["p-v".to_owned()]));
+            assert_eq!((holds(&pod, &own), claims(&pod).collect::<Vec<_>>()), (expected, vec!["p-v".to_owned()]));
         };
-        check(json!({}), true);
-        let ending =
-            |grace: i64| json!({"deletionTimestamp": "1970-01-01T00:00:00Z", "deletionGracePeriodSeconds": grace});
+        check(json!({"uid": "u"}), true);
+        check(json!({"uid": "namesake"}), false);
+        let ending = |grace: i64| json!({"uid": "u", "deletionTimestamp": at(0).to_string(), "deletionGracePeriodSeconds": grace});
         check(ending(30), true);
         check(ending(0), false);
     }

@@ -65,16 +65,21 @@ impl Controller for Claims {
             return None;
         }
         let going = self.claims.list_in(&key.namespace).into_iter().filter(|claim| claim.deleting());
-        let mut free: HashMap<_, _> = going.map(|claim| (Key::of(&*claim), claim.uid().to_owned())).collect();
+        let mut free: HashMap<Key, Arc<PersistentVolumeClaim>> = going.map(|claim| (Key::of(&*claim), claim)).collect();
         let (pods, key, cleared) = (Api::namespaced(client.clone(), &key.namespace), key.clone(), self.cleared.clone());
         Some(Box::pin(async move {
             let holds = |pod: &Pod| {
-                let held = in_use::claims(pod).filter(|name| in_use::holds(pod, name));
-                held.for_each(|name| drop(free.remove(&Key::new(&key.namespace, &name))));
+                for named in in_use::claims(pod).map(|name| Key::new(&key.namespace, &name)) {
+                    if free.get(&named).is_some_and(|claim| in_use::holds(pod, claim)) {
+                        free.remove(&named);
+                    }
+                }
                 !free.contains_key(&key)
             };
             let is_free = is_unused(pods, holds).await;
-            cleared.lock().extend(free.into_iter().filter(|_| is_free));
+            cleared
+                .lock()
+                .extend(free.into_iter().filter(|_| is_free).map(|(key, claim)| (key, claim.uid().to_owned())));
             is_free
         }))
     }
