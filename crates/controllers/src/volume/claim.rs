@@ -9,6 +9,7 @@ use api::volumes::{
 };
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::{BY_CONTROLLER, provision};
 use crate::meta::Meta;
@@ -16,6 +17,9 @@ use crate::metrics::{LATE_CLASS_ERRORS, LATE_CLASSES};
 use crate::node_match::reaches;
 use crate::plan::{Event, Guard, Op, Plan, normal, reference, warning};
 use crate::pods;
+
+/// The size of a file system that has not grown with its volume yet.
+const PRE_RESIZE: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 pub struct Observed<'a> {
     pub volumes: &'a [Arc<PersistentVolume>],
@@ -175,15 +179,23 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Pla
         plan.push(Op::update(&bound));
         return;
     }
+    show_bound(claim, volume, plan);
+}
+
+fn show_bound(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
     let mut shown = claim.clone();
     let (status, spec) = (shown.status.get_or_insert_default(), volume.spec.as_ref());
     status.phase = Some("Bound".to_owned());
     status.access_modes = spec.and_then(|spec| spec.access_modes.clone());
-    // Later the size is that of the file system, which whoever makes it larger tells.
+    // Later, whoever makes the file system larger or changes the attributes tells of it.
     if phase(claim) != "Bound" {
         status.capacity = spec.and_then(|spec| spec.capacity.clone());
+        if let Some(size) = volume.annotation(PRE_RESIZE).filter(|size| size.parse::<api::quantity::Quantity>().is_ok())
+        {
+            status.capacity.get_or_insert_default().insert("storage".to_owned(), Quantity(size.to_owned()));
+        }
+        status.current_volume_attributes_class_name = spec.and_then(|spec| spec.volume_attributes_class_name.clone());
     }
-    status.current_volume_attributes_class_name = spec.and_then(|spec| spec.volume_attributes_class_name.clone());
     if shown.status != claim.status {
         plan.push(Op::update_status(&shown));
     }
@@ -203,6 +215,7 @@ fn unbound(claim: &PersistentVolumeClaim, phase: &str) -> Op {
     let mut shown = claim.clone();
     let status = shown.status.get_or_insert_default();
     (status.phase, status.access_modes, status.capacity) = (Some(phase.to_owned()), None, None);
+    status.current_volume_attributes_class_name = None;
     Op::update_status(&shown)
 }
 
@@ -211,7 +224,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{line, object, said};
+    use crate::testing::{line, object, said, written};
 
     fn volume(name: &str, size: &str, claim_ref: Value) -> Arc<PersistentVolume> {
         Arc::new(object(json!({"metadata": {"name": name}, "spec": {"capacity": {"storage": size},
@@ -324,5 +337,21 @@ mod tests {
                 &[],
             );
         }
+    }
+
+    #[test]
+    fn size_and_attributes_are_shown_as_they_are_at_the_binding() {
+        let grown = |class: &str| -> Arc<PersistentVolume> {
+            Arc::new(object(json!({"metadata": {"name": "v", "annotations": {PRE_RESIZE: "2Gi"}},
+                "spec": {"capacity": {"storage": "3Gi"}, "volumeAttributesClassName": class,
+                "claimRef": {"namespace": "ns", "name": "x", "uid": "u"}}})))
+        };
+        let mut plan = Plan::default();
+        bind(&claim(json!({"annotations": {BOUND: "yes"}}), json!("v"), "Pending"), &grown("a"), &mut plan);
+        let shown = json!({"phase": "Bound", "capacity": {"storage": "2Gi"}, "currentVolumeAttributesClassName": "a"});
+        let bound: PersistentVolumeClaim = written(&plan.ops[0]);
+        assert_eq!(json!(bound.status), shown);
+        check(&bound, &[grown("b")], &[], &[]);
+        assert_eq!(written::<Value>(&unbound(&bound, "Lost"))["status"], json!({"phase": "Lost"}));
     }
 }
