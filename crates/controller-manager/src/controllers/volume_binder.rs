@@ -68,7 +68,7 @@ impl Controller for Shell {
             let Some(volume) = volumes.get(key) else { return Plan::default() };
             return release::plan(&volume, claim_key(&volume).and_then(|key| claims.get(&key)).as_deref());
         }
-        let Some(found) = claims.get(key).filter(|claim| !claim.deleting()) else { return Plan::default() };
+        let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));
         let node = volumes::selected_node(&found).and_then(|name| nodes.get(&Key::new("", name)));
         let volumes = &match volumes::volume_name(&found) {

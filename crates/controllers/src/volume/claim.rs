@@ -39,6 +39,8 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
     let volume = observed.volumes.iter().find(|volume| !named.is_empty() && volume.name() == named);
     if claim.annotation(BOUND).is_some() {
         keep(claim, volume, &mut plan);
+    } else if claim.deleting() {
+        return plan;
     } else if named.is_empty() {
         seek(claim, observed, &mut plan);
     } else {
@@ -353,5 +355,13 @@ mod tests {
         assert_eq!(json!(bound.status), shown);
         check(&bound, &[grown("b")], &[], &[]);
         assert_eq!(written::<Value>(&unbound(&bound, "Lost"))["status"], json!({"phase": "Lost"}));
+    }
+
+    #[test]
+    fn a_claim_that_is_being_deleted_keeps_its_volume_and_gets_none() {
+        let going = |marks: Value| json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": marks});
+        let free = [volume("v", "3Gi", Value::Null)];
+        check(&claim(going(json!({BOUND: "yes"})), json!("v"), "Bound"), &free, &["update persistentvolumes/v"], &[]);
+        check(&claim(going(json!({})), Value::Null, "Pending"), &free, &[], &[]);
     }
 }
