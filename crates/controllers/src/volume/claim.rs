@@ -97,9 +97,10 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
     let waits = observed.class.is_some_and(provision::waits_for_pod) && selected.is_none();
     let made_by_hand = observed.class.is_some_and(|class| class.provisioner == NO_PROVISIONER);
     let near = |volume: &&Arc<PersistentVolume>| match selected {
-        None => !waits || is_promised(volume, claim),
+        _ if is_promised(volume, claim) => true,
+        None => !waits,
         // The scheduler has asked for a new one, and may have counted on the free ones for others.
-        Some(_) if !made_by_hand && !is_promised(volume, claim) => false,
+        Some(_) if !made_by_hand => false,
         Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
     };
     if let Some(volume) =
@@ -363,5 +364,12 @@ mod tests {
         let free = [volume("v", "3Gi", Value::Null)];
         check(&claim(going(json!({BOUND: "yes"})), json!("v"), "Bound"), &free, &["update persistentvolumes/v"], &[]);
         check(&claim(going(json!({})), Value::Null, "Pending"), &free, &[], &[]);
+    }
+
+    #[test]
+    fn a_promised_volume_is_bound_whatever_is_known_of_the_node() {
+        let made = [volume("v", "3Gi", json!({"namespace": "ns", "name": "x", "uid": "u"}))];
+        let placed = claim(json!({"annotations": {SELECTED_NODE: "n"}}), Value::Null, "Pending");
+        check(&placed, &made, &["update persistentvolumeclaims/x"], &[]);
     }
 }
