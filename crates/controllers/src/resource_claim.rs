@@ -176,8 +176,7 @@ fn when_unused(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
         let others = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER);
         return Some(Op::set_finalizers(claim, &others.cloned().collect::<Vec<_>>()));
     }
-    let is_made_for_it = is_extended || claim.annotation(POD_CLAIM_NAME).is_some();
-    (is_done(&*owner?) && !claim.deleting() && is_made_for_it).then(|| Op::delete(claim))
+    (is_done(&*owner?) && !claim.deleting()).then(|| Op::delete(claim))
 }
 
 #[cfg(test)]

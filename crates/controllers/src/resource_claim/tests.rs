@@ -98,3 +98,11 @@ fn an_unused_claim_is_let_go() {
     going.metadata.deletion_timestamp = Some(crate::meta::time(crate::testing::at(1)));
     assert_eq!(body(&for_claim(&going, &runs, true))["status"], Value::Null);
 }
+
+#[test]
+fn a_claim_ends_with_the_pod_that_controls_it_whoever_made_it() {
+    let mut by_hand = made(&[], json!({}));
+    Arc::make_mut(&mut by_hand).metadata.annotations = None;
+    let ended = [from_template(json!({"phase": "Failed"}))];
+    assert_eq!(lines(&for_claim(&by_hand, &ended, false)), ["delete resourceclaims/c"]);
+}
