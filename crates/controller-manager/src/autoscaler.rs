@@ -183,7 +183,7 @@ impl Autoscalers {
         let base = self.custom_metrics(namespace).await?;
         let (name, pods, only) = (&metric.name, encoded(pods), selector(metric)?);
         let list = self.list(&format!("{base}/pods/*/{name}?labelSelector={pods}&metricLabelSelector={only}")).await?;
-        let one = |(item, value): (Value, f64)| Some((item["describedObject"]["name"].as_str()?.to_owned(), value));
+        let one = |(item, value): (Value, i64)| Some((item["describedObject"]["name"].as_str()?.to_owned(), value));
         Ok(Values::Pods(list.into_iter().filter_map(one).collect()))
     }
 
@@ -210,7 +210,7 @@ impl Autoscalers {
     async fn external(&self, namespace: &str, metric: &MetricIdentifier) -> Result<Values, String> {
         let (name, only) = (&metric.name, selector(metric)?);
         let path = format!("{EXTERNAL_METRICS}/namespaces/{namespace}/{name}?labelSelector={only}");
-        Ok(Values::One(self.list(&path).await?.iter().map(|(_, value)| value).sum()))
+        Ok(Values::One(self.list(&path).await?.iter().map(|(_, value)| *value).fold(0, i64::saturating_add)))
     }
 
     /// Where metrics of a namespace's objects are, in the version that whoever serves them prefers.
@@ -225,12 +225,12 @@ impl Autoscalers {
         Ok(format!("{CUSTOM_METRICS}/{version}/namespaces/{namespace}"))
     }
 
-    /// Items and their values; there is at least one.
-    async fn list(&self, path: &str) -> Result<Vec<(Value, f64)>, String> {
+    /// Items and their values in thousandths; there is at least one.
+    async fn list(&self, path: &str) -> Result<Vec<(Value, i64)>, String> {
         let api = if path.starts_with(EXTERNAL_METRICS) { "external" } else { "custom" };
         let mut list = self.get(path).await.map_err(|error| unfetched(api, &words(&error)))?;
         let items = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
-        let value = |item: &Value| item["value"].as_str()?.parse::<Quantity>().ok().map(|value| value.as_f64());
+        let value = |item: &Value| item["value"].as_str()?.parse::<Quantity>().ok().map(|value| value.milli_value());
         let items: Vec<_> = items.into_iter().filter_map(|item| value(&item).map(|value| (item, value))).collect();
         if items.is_empty() { Err(format!("no metrics returned from {api} metrics API")) } else { Ok(items) }
     }

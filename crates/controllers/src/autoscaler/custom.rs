@@ -2,40 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use api::quantity::Quantity;
+use api::quantity::{Format, Quantity};
 use k8s_openapi::api::autoscaling::v2::{
     ExternalMetricStatus, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ObjectMetricStatus,
     PodsMetricStatus,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use super::replicas::{Aim, Share, Tolerance, ceil, counts, is_ready, milli, propose};
-use super::{Failed, Proposal, View, parsed, words};
+use super::replicas::{Aim, Share, Tolerance, ceil, counts, is_ready, propose};
+use super::{Failed, Proposal, View, words};
 use crate::meta::Meta;
 
-/// What was read of a metric.
+/// What was read of a metric, in thousandths.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Values {
     /// By pod.
-    Pods(BTreeMap<String, f64>),
-    One(f64),
+    Pods(BTreeMap<String, i64>),
+    One(i64),
 }
 
 /// By their place in `spec.metrics`; the error is why there is none.
 pub type Custom = BTreeMap<usize, Result<Values, String>>;
 
-pub(super) fn shown(value: f64) -> Text {
-    #[allow(clippy::cast_possible_truncation)]
-    let milli = (value * 1000.0).round() as i64;
-    let text = format!("{milli}m");
-    Text(text.parse::<Quantity>().map_or(text, |canonical| canonical.to_string()))
+fn shown(value: i64) -> Text {
+    Quantity::from_milli(value, Format::DecimalSi).into()
 }
 
-fn average(value: f64) -> MetricValueStatus {
+/// Of a target, which is positive.
+fn thousandths(text: Option<&Text>) -> i64 {
+    text.and_then(|text| text.0.parse::<Quantity>().ok()).map_or(1, |value| value.milli_value())
+}
+
+fn average(value: i64) -> MetricValueStatus {
     MetricValueStatus { average_value: Some(shown(value)), ..Default::default() }
 }
 
-fn total(value: f64) -> MetricValueStatus {
+fn total(value: i64) -> MetricValueStatus {
     MetricValueStatus { value: Some(shown(value)), ..Default::default() }
 }
 
@@ -80,31 +82,32 @@ impl View<'_> {
     /// As many as bring the average to its target.
     fn of_pods(
         &self,
-        values: &BTreeMap<String, f64>,
+        values: &BTreeMap<String, i64>,
         target: &MetricTarget,
         current: i32,
-    ) -> Result<(i32, f64, f64), String> {
+    ) -> Result<(i32, f64, i64), String> {
         self.any_pods()?;
-        let aim = Aim::Average(milli(parsed(target.average_value.as_ref())));
+        let aim = Aim::Average(thousandths(target.average_value.as_ref()).into());
         let share = |pod: &std::sync::Arc<k8s_openapi::api::core::v1::Pod>| {
-            let value = values.get(pod.name()).copied().map(milli);
+            let value = values.get(pod.name()).copied().map(i128::from);
             Share { value, request: 0, ready: is_ready(pod, None, None, self.now) }
         };
         let shares: Vec<Share> = self.observed.pods.iter().filter(|pod| counts(pod)).map(share).collect();
         let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
-        Ok((replicas, level.ratio(aim), level.average as f64 / 1000.0))
+        Ok((replicas, level.ratio(aim), i64::try_from(level.average).unwrap_or(i64::MAX)))
     }
 
     /// For the whole, or for each replica.
-    fn of_one(&self, value: f64, target: &MetricTarget, current: i32) -> Result<(i32, f64, MetricValueStatus), String> {
+    fn of_one(&self, value: i64, target: &MetricTarget, current: i32) -> Result<(i32, f64, MetricValueStatus), String> {
         let tolerance = self.tolerance();
         if target.average_value.is_some() {
-            let (wanted, running) = (parsed(target.average_value.as_ref()), self.observed.scale.current.max(1));
-            let ratio = value / (wanted * f64::from(running));
-            let replicas = if tolerance.holds(ratio) { running } else { ceil(value / wanted, 1) };
-            return Ok((replicas, ratio, average(value / f64::from(running))));
+            let (wanted, running) = (thousandths(target.average_value.as_ref()) as f64, self.observed.scale.current);
+            let ratio = value as f64 / (wanted * f64::from(running));
+            let replicas = if tolerance.holds(ratio) { running } else { ceil(value as f64 / wanted, 1) };
+            let among = i64::from(running.max(1));
+            return Ok((replicas, ratio, average(value / among + i64::from(value % among > 0))));
         }
-        let ratio = value / parsed(target.value.as_ref());
+        let ratio = value as f64 / thousandths(target.value.as_ref()) as f64;
         if current != 0 && !tolerance.holds(ratio) {
             self.any_pods().map_err(|why| format!("unable to calculate ready pods: {why}"))?;
         }

@@ -115,17 +115,17 @@ fn check_custom(metric: Value, values: Values, expected: (Option<i32>, Value, &s
 fn metrics_that_others_serve() {
     let metric = |name: &str| json!({"name": name});
     let pods = |average: &str| json!({"type": "Pods", "pods": {"metric": metric("rps"), "target": {"type": "AverageValue", "averageValue": average}}});
-    let values = Values::Pods([("p0".to_owned(), 30.0), ("p1".to_owned(), 10.0)].into());
+    let values = Values::Pods([("p0".to_owned(), 30_000), ("p1".to_owned(), 10_000)].into());
     check_custom(pods("10"), values.clone(), (Some(4), json!({"averageValue": "20"}), "pods metric rps above target"));
     check_custom(pods("20"), values, (None, json!({"averageValue": "20"}), ""));
     let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "name": "main"});
     let object = |target: Value| json!({"type": "Object", "object": {"describedObject": ingress, "metric": metric("hits"), "target": target}});
     let whole = object(json!({"type": "Value", "value": "100"}));
-    check_custom(whole, Values::One(250.0), (Some(4), json!({"value": "250"}), "Ingress metric hits above target"));
+    check_custom(whole, Values::One(250_000), (Some(4), json!({"value": "250"}), "Ingress metric hits above target"));
     let each = object(json!({"type": "AverageValue", "averageValue": "100"}));
     check_custom(
         each,
-        Values::One(350.0),
+        Values::One(350_000),
         (Some(4), json!({"averageValue": "175"}), "external metric hits(nil) above target"),
     );
     let queue = json!({"type": "External", "external": {"target": {"type": "AverageValue", "averageValue": "5"},
@@ -133,7 +133,7 @@ fn metrics_that_others_serve() {
     let current = json!({"averageValue": "7500m"});
     check_custom(
         queue,
-        Values::One(15.0),
+        Values::One(15_000),
         (Some(3), current, "external metric depth(&LabelSelector{MatchLabels:map[string]string{queue: a,},"),
     );
 }
@@ -185,11 +185,25 @@ fn a_metric_that_fails_keeps_its_place_and_is_told() {
 fn a_target_whose_pods_are_not_found_is_not_scaled_to_the_least() {
     let external = json!({"metric": {"name": "q"}, "target": {"type": "Value", "value": "1"}});
     let (spec, custom) =
-        (json!({"metrics": [{"type": "External", "external": external}]}), Custom::from([(0, Ok(Values::One(5.0)))]));
+        (json!({"metrics": [{"type": "External", "external": external}]}), Custom::from([(0, Ok(Values::One(5_000)))]));
     let decision = run_changed(spec, 4, Ok(Usage::new()), &custom, |observed| observed.pods = &[]);
     assert_eq!(decision.replicas, None);
     assert!(
         said(&decision.plan)[1]
             .contains("q external metric value: failed to get external metric q: unable to calculate ready")
     );
+}
+
+fn external(name: &str, average: &str) -> Value {
+    let target = json!({"type": "AverageValue", "averageValue": average});
+    json!({"type": "External", "external": {"metric": {"name": name}, "target": target}})
+}
+
+#[test]
+fn what_others_serve_is_whole_thousandths() {
+    let custom = Custom::from([(0, Ok(Values::One(2100)))]);
+    let decision = run_with(json!({"metrics": [external("q", "300m")]}), 9, Ok(Usage::new()), &custom);
+    assert_eq!(decision.replicas, Some(7));
+    let shown = status(&decision.plan).expect("a status");
+    assert_eq!(shown["currentMetrics"][0]["external"]["current"]["averageValue"], "234m");
 }
