@@ -59,11 +59,12 @@ impl View<'_> {
                 Ok(proposal(replicas, ratio, format!("pods metric {}", of.metric.name), status))
             }
             (_, Some(of), _, Values::One(value)) => {
-                let (replicas, ratio, current) = self.of_one(value, &of.target, current).map_err(failed)?;
+                let target = by_type(&of.target).ok_or_else(|| failed(words::NO_TARGET.to_owned()))?;
+                let (replicas, ratio, current) = self.of_one(value, &target, current).map_err(failed)?;
                 let (described_object, metric_of) = (of.described_object.clone(), of.metric.clone());
                 let object = Some(ObjectMetricStatus { current, described_object, metric: metric_of });
                 let status = MetricStatus { type_: metric.type_.clone(), object, ..Default::default() };
-                let name = match of.target.average_value {
+                let name = match target.average_value {
                     Some(_) => words::external(&of.metric),
                     None => format!("{} metric {}", of.described_object.kind, of.metric.name),
                 };
@@ -122,6 +123,13 @@ impl View<'_> {
         let ready = self.observed.pods.iter().filter(ready).count();
         if tolerance.holds(ratio) { current } else { ceil(ratio, ready) }
     }
+}
+
+/// An object's target may have both amounts: only the one that its type names is left.
+pub(super) fn by_type(target: &MetricTarget) -> Option<MetricTarget> {
+    let value = target.value.clone().filter(|_| target.type_ == "Value");
+    let average_value = target.average_value.clone().filter(|_| target.type_ == "AverageValue");
+    (value.is_some() || average_value.is_some()).then(|| MetricTarget { value, average_value, ..target.clone() })
 }
 
 fn proposal(replicas: i32, ratio: f64, name: String, status: MetricStatus) -> Proposal {

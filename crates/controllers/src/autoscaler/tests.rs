@@ -207,3 +207,13 @@ fn what_others_serve_is_whole_thousandths() {
     let shown = status(&decision.plan).expect("a status");
     assert_eq!(shown["currentMetrics"][0]["external"]["current"]["averageValue"], "234m");
 }
+
+#[test]
+fn the_type_of_an_objects_target_says_which_amount_counts() {
+    let metric = |kind: &str| {
+        json!({"type": "Object", "object": {"describedObject": {"kind": "Service", "name": "s"},
+            "metric": {"name": "m"}, "target": {"type": kind, "value": "1", "averageValue": "5"}}})
+    };
+    check_custom(metric("Value"), Values::One(2000), (Some(4), json!({"value": "2"}), "Service metric m"));
+    check_custom(metric("Utilization"), Values::One(2000), (None, Value::Null, "invalid object metric source"));
+}

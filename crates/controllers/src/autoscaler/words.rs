@@ -2,9 +2,11 @@
 
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
 
+use super::custom::by_type;
 use crate::selector::spelt;
 
 pub const NO_PODS: &str = "no pods returned by selector while calculating replica count";
+pub const NO_TARGET: &str = "invalid object metric source: neither a value target nor an average value target was set";
 
 pub fn external(metric: &MetricIdentifier) -> String {
     format!("external metric {}({})", metric.name, spelt(metric.selector.as_ref()))
@@ -32,7 +34,8 @@ pub fn invalid(metric: &MetricSpec, why: &str) -> String {
         MetricSpec { resource: Some(of), .. } => (format!("{} resource", of.name), None),
         MetricSpec { container_resource: Some(of), .. } => (format!("{} container", of.container), None),
         MetricSpec { object: Some(of), .. } => {
-            ("object".to_owned(), of.target.average_value.as_ref().map(|_| format!("{} object metric", of.metric.name)))
+            let average = by_type(&of.target).and_then(|target| target.average_value);
+            ("object".to_owned(), average.map(|_| format!("{} object metric", of.metric.name)))
         }
         MetricSpec { external: Some(of), .. } => match (&of.metric.name, &of.target.average_value) {
             (name, Some(_)) => (format!("{name} external"), Some(format!("{name} external metric"))),
