@@ -91,6 +91,7 @@ impl View<'_> {
         let aim = Aim::Average(thousandths(target.average_value.as_ref()).into());
         let share = |pod: &std::sync::Arc<k8s_openapi::api::core::v1::Pod>| {
             let value = values.get(pod.name()).copied().map(i128::from);
+            let value = value.or((crate::pods::phase(pod) == "Pending").then_some(0));
             Share { value, request: 0, ready: is_ready(pod, None, None, self.now) }
         };
         let shares: Vec<Share> = self.observed.pods.iter().filter(|pod| counts(pod)).map(share).collect();

@@ -217,3 +217,15 @@ fn the_type_of_an_objects_target_says_which_amount_counts() {
     check_custom(metric("Value"), Values::One(2000), (Some(4), json!({"value": "2"}), "Service metric m"));
     check_custom(metric("Utilization"), Values::One(2000), (None, Value::Null, "invalid object metric source"));
 }
+
+#[test]
+fn a_pending_pod_is_not_taken_to_be_busy() {
+    let of = json!({"metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "10"}});
+    let custom = Custom::from([(0, Ok(Values::Pods([("p0".to_owned(), 2000)].into())))]);
+    let spec = json!({"metrics": [{"type": "Pods", "pods": of}]});
+    let decision = run_changed(spec, 2, Ok(Usage::new()), &custom, |observed| {
+        let pending: Pod = object(json!({"metadata": {"name": "p1"}, "status": {"phase": "Pending"}}));
+        observed.pods = vec![pod("p0"), Arc::new(pending)].leak();
+    });
+    assert_eq!(decision.replicas, Some(1));
+}
