@@ -98,14 +98,14 @@ pub(super) fn is_ready(pod: &Pod, reading: Option<Reading>, cpu: Option<WarmUp>,
     let since = condition.and_then(|condition| condition.last_transition_time.as_ref()).map(|time| time.0);
     let Some(warm_up) = cpu.filter(|_| pods::phase(pod) != "Pending") else { return pods::phase(pod) != "Pending" };
     let Some((started, condition)) = started.zip(condition) else { return false };
-    let ready = condition.status == "True";
+    let ready = condition.status != "False";
     let age = |at: Timestamp| Duration::try_from(at.duration_since(started)).unwrap_or_default();
     if age(now) < warm_up.period {
         let covered = reading.zip(since).is_some_and(|(reading, since)| reading.at >= since + reading.window);
         return ready && covered;
     }
     // One that was never ready since its start is still starting.
-    ready || since.is_some_and(|since| age(since) > warm_up.readiness_delay)
+    ready || since.is_some_and(|since| age(since) >= warm_up.readiness_delay)
 }
 
 pub(super) fn counts(pod: &Pod) -> bool {

@@ -229,3 +229,13 @@ fn a_pending_pod_is_not_taken_to_be_busy() {
     });
     assert_eq!(decision.replicas, Some(1));
 }
+
+#[test]
+fn only_a_pod_that_is_said_not_to_be_ready_is_still_starting() {
+    let counted = |ready: &str, since: i64| {
+        let conditions = json!([{"type": "Ready", "status": ready, "lastTransitionTime": time(at(since))}]);
+        let status = json!({"phase": "Running", "startTime": time(at(0)), "conditions": conditions});
+        replicas::is_ready(&object(json!({"status": status})), None, Some(WarmUp::default()), at(NOW))
+    };
+    assert_eq!([counted("False", 29), counted("False", 30), counted("Unknown", 0)], [false, true, true]);
+}
