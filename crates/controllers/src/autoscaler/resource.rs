@@ -87,7 +87,7 @@ impl View<'_> {
 fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, Reading)> {
     let own = usage.range((pod.name().to_owned(), String::new())..).take_while(|((name, _), _)| name == pod.name());
     let own = own.filter(|((_, name), _)| container.is_none_or(|wanted| wanted == name));
-    let readings: Vec<Reading> = own.filter_map(|(_, readings)| readings.get(resource).copied()).collect();
+    let readings: Vec<Reading> = own.map(|(_, readings)| readings.get(resource).copied()).collect::<Option<_>>()?;
     Some((readings.iter().map(|reading| milli(reading.value)).sum(), *readings.first()?))
 }
 

@@ -239,3 +239,10 @@ fn only_a_pod_that_is_said_not_to_be_ready_is_still_starting() {
     };
     assert_eq!([counted("False", 29), counted("False", 30), counted("Unknown", 0)], [false, true, true]);
 }
+
+#[test]
+fn a_part_of_a_pod_does_not_stand_for_it() {
+    let mut used = usage(&[0.001, 0.001]);
+    used.insert(("p1".to_owned(), "other".to_owned()), BTreeMap::new());
+    assert_eq!(run(json!({}), 2, Ok(used)).replicas, None);
+}
