@@ -261,7 +261,7 @@ impl View<'_> {
             .flatten()
             .zip(&all)
             .find_map(|(of, one)| Some(words::invalid(of, &one.as_ref().err()?.1)));
-        let best = all.into_iter().flatten().max_by_key(|proposal| (proposal.replicas, proposal.above));
+        let best = all.into_iter().flatten().rev().max_by_key(|proposal| (proposal.replicas, proposal.above));
         if let Some(best) = best.filter(|best| failed.is_empty() || best.replicas >= current) {
             let message = format!("the HPA was able to successfully calculate a replica count from {}", best.name);
             self.say("ScalingActive", true, "ValidMetricFound", &message);

@@ -246,3 +246,10 @@ fn a_part_of_a_pod_does_not_stand_for_it() {
     used.insert(("p1".to_owned(), "other".to_owned()), BTreeMap::new());
     assert_eq!(run(json!({}), 2, Ok(used)).replicas, None);
 }
+
+#[test]
+fn of_metrics_that_agree_the_first_is_named() {
+    let custom = Custom::from([(0, Ok(Values::One(4000))), (1, Ok(Values::One(4000)))]);
+    let spec = json!({"metrics": [external("a", "1"), external("b", "1")]});
+    assert!(said(&run_with(spec, 2, Ok(Usage::new()), &custom).plan)[0].contains("external metric a("));
+}
