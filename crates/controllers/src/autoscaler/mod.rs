@@ -142,6 +142,7 @@ impl View<'_> {
     fn decide(&mut self, memory: &mut Memory) -> Option<i32> {
         let current = self.observed.scale.wanted;
         let (least, most) = (self.spec.min_replicas.unwrap_or(1), self.spec.max_replicas);
+        self.shown.status.get_or_insert_default().current_metrics = None;
         if current == 0 && least != 0 {
             let message = "scaling is disabled since the replica count of the target is zero";
             self.say("ScalingActive", false, "ScalingDisabled", message);
@@ -320,8 +321,8 @@ impl View<'_> {
         let status = self.shown.status.get_or_insert_default();
         status.current_replicas = Some(scale.wanted);
         // What could not be worked out, or carried out, is not said to be desired.
-        if !status.conditions.iter().flatten().any(|it| it.reason.as_ref().is_some_and(|why| why.starts_with("Failed")))
-        {
+        let is_failure = |why: &str| why.starts_with("Failed") || why.ends_with("Selector");
+        if !status.conditions.iter().flatten().any(|it| it.reason.as_deref().is_some_and(is_failure)) {
             status.desired_replicas = scale.wanted;
         }
         status.desired_replicas = replicas.unwrap_or(status.desired_replicas);

@@ -28,7 +28,8 @@ fn autoscaler(spec: Value) -> HorizontalPodAutoscaler {
     let mut full = json!({"scaleTargetRef": {"kind": "Deployment", "name": "web"}, "minReplicas": 1, "maxReplicas": 10,
         "metrics": [{"type": "Resource", "resource": resource}]});
     full.as_object_mut().expect("an object").extend(spec.as_object().expect("an object").clone());
-    object(json!({"metadata": {"name": "web", "generation": 2}, "spec": full}))
+    let before = json!({"desiredReplicas": 9, "currentMetrics": [{"type": "Resource"}]});
+    object(json!({"metadata": {"name": "web", "generation": 2}, "spec": full, "status": before}))
 }
 
 fn run(spec: Value, replicas: i32, usage: Result<Usage, String>) -> Decision {
@@ -252,4 +253,12 @@ fn of_metrics_that_agree_the_first_is_named() {
     let custom = Custom::from([(0, Ok(Values::One(4000))), (1, Ok(Values::One(4000)))]);
     let spec = json!({"metrics": [external("a", "1"), external("b", "1")]});
     assert!(said(&run_with(spec, 2, Ok(Usage::new()), &custom).plan)[0].contains("external metric a("));
+}
+
+#[test]
+fn what_was_not_worked_out_is_not_shown() {
+    let off = run(json!({}), 0, Ok(Usage::new()));
+    assert!(status(&off.plan).expect("a status")["currentMetrics"].is_null());
+    let confused = run_changed(json!({}), 2, Ok(Usage::new()), &Custom::new(), |observed| observed.selector = "");
+    assert_eq!(status(&confused.plan).expect("a status")["desiredReplicas"], 9);
 }
