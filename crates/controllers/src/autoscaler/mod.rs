@@ -155,36 +155,12 @@ impl View<'_> {
             return self.rescale(least, "Current number of replicas below Spec.MinReplicas", memory);
         }
         let proposal = self.proposal(current)?;
-        let (paced, held) = memory.pace(self.spec.behavior.as_ref(), current, proposal.replicas, self.now);
-        let (reason, message) = match held {
-            Some("ScaleUpStabilized") => (
-                "ScaleUpStabilized",
-                "recent recommendations were lower than current one, applying the lowest recent recommendation",
-            ),
-            Some("ScaleDownStabilized") => (
-                "ScaleDownStabilized",
-                "recent recommendations were higher than current one, applying the highest recent recommendation",
-            ),
-            _ => ("ReadyForNewScale", "recommended size matches current size"),
-        };
+        let (paced, calm) = memory.pace(self.spec.behavior.as_ref(), current, proposal.replicas, self.now);
+        let (reason, message) = words::stabilized(proposal.replicas, calm);
         self.say("AbleToScale", true, reason, message);
-        let (reason, message) = match held {
-            _ if paced > most => {
-                ("TooManyReplicas", "the desired replica count is more than the maximum replica count")
-            }
-            _ if paced < least => {
-                ("TooFewReplicas", "the desired replica count is less than the minimum replica count")
-            }
-            Some("ScaleUpLimit") => {
-                ("ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")
-            }
-            Some("ScaleDownLimit") => {
-                ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")
-            }
-            _ => ("DesiredWithinRange", "the desired count is within the acceptable range"),
-        };
-        self.say("ScalingLimited", reason != "DesiredWithinRange", reason, message);
         let wanted = paced.clamp(least, most);
+        let (reason, message) = words::limited(calm, wanted, least, most);
+        self.say("ScalingLimited", reason != "DesiredWithinRange", reason, message);
         let why = if wanted > current {
             format!("{} above target", proposal.name)
         } else {

@@ -45,14 +45,14 @@ impl Memory {
         Self { down_window: down_window.as_secs().try_into().ok(), ..Self::default() }
     }
 
-    /// The replicas there may be now, and what held the change back.
+    /// The replicas there may be now, and those there would be without policies.
     pub(super) fn pace(
         &mut self,
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
         current: i32,
         wanted: i32,
         now: Timestamp,
-    ) -> (i32, Option<&'static str>) {
+    ) -> (i32, i32) {
         let up = rules(behavior.and_then(|behavior| behavior.scale_up.as_ref()), true, 0);
         let down = rules(
             behavior.and_then(|behavior| behavior.scale_down.as_ref()),
@@ -73,22 +73,13 @@ impl Memory {
         let most = within(&down).chain([wanted]).max().unwrap_or(wanted);
         let calm = if current < least { least } else { current.min(most) };
         self.recommended.push((now, wanted));
-        let held = match calm {
-            calm if calm == wanted => None,
-            _ if wanted > current => Some("ScaleUpStabilized"),
-            _ => Some("ScaleDownStabilized"),
-        };
         let bounded = match calm {
             // Without any behaviour each look may double them.
             calm if calm > current && behavior.is_none() => calm.min(current.saturating_mul(2).max(4)),
             calm if calm > current => calm.min(self.bound(&up, current, true, now)),
             calm => calm.max(self.bound(&down, current, false, now)),
         };
-        match bounded {
-            bounded if bounded == calm => (calm, held),
-            _ if calm > current => (bounded, Some("ScaleUpLimit")),
-            _ => (bounded, Some("ScaleDownLimit")),
-        }
+        (bounded, calm)
     }
 
     pub(super) fn note(&mut self, change: i32, now: Timestamp) {
@@ -138,27 +129,27 @@ mod tests {
     #[test]
     fn up_at_once_and_down_after_a_while() {
         let mut memory = Memory::default();
-        assert_eq!(memory.pace(None, 10, 12, at(0)), (12, None));
-        assert_eq!(memory.pace(None, 12, 3, at(60)), (12, Some("ScaleDownStabilized")));
-        assert_eq!(memory.pace(None, 12, 3, at(301)), (3, None));
-        assert_eq!(Memory::default().pace(None, 8, 1, at(0)), (8, Some("ScaleDownStabilized")), "also at first");
+        assert_eq!(memory.pace(None, 10, 12, at(0)), (12, 12));
+        assert_eq!(memory.pace(None, 12, 3, at(60)), (12, 12));
+        assert_eq!(memory.pace(None, 12, 3, at(301)), (3, 3));
+        assert_eq!(Memory::default().pace(None, 8, 1, at(0)), (8, 8), "also at first");
     }
 
     #[test]
     fn policies_bound_a_change() {
         let mut memory = Memory::default();
-        assert_eq!(Memory::default().pace(None, 1, 50, at(0)), (4, Some("ScaleUpLimit")));
+        assert_eq!(Memory::default().pace(None, 1, 50, at(0)), (4, 50));
         // Twice as many or four more in 15 seconds, whichever is more.
         let usual = Some(&HorizontalPodAutoscalerBehavior::default());
-        assert_eq!(memory.pace(usual, 2, 50, at(0)), (6, Some("ScaleUpLimit")));
+        assert_eq!(memory.pace(usual, 2, 50, at(0)), (6, 50));
         memory.note(4, at(0));
-        assert_eq!(memory.pace(usual, 6, 50, at(5)), (6, Some("ScaleUpLimit")));
-        assert_eq!(memory.pace(usual, 6, 50, at(15)), (12, Some("ScaleUpLimit")));
+        assert_eq!(memory.pace(usual, 6, 50, at(5)), (6, 50));
+        assert_eq!(memory.pace(usual, 6, 50, at(15)), (12, 50));
         let slow = json!({"scaleDown": {"stabilizationWindowSeconds": 0, "policies": [
             {"type": "Pods", "value": 1, "periodSeconds": 60}]}});
         let slow: HorizontalPodAutoscalerBehavior = object(slow);
-        assert_eq!(Memory::default().pace(Some(&slow), 5, 1, at(0)), (4, Some("ScaleDownLimit")));
+        assert_eq!(Memory::default().pace(Some(&slow), 5, 1, at(0)), (4, 1));
         let never = object(json!({"scaleUp": {"selectPolicy": "Disabled"}}));
-        assert_eq!(Memory::default().pace(Some(&never), 5, 9, at(0)), (5, Some("ScaleUpLimit")));
+        assert_eq!(Memory::default().pace(Some(&never), 5, 9, at(0)), (5, 9));
     }
 }

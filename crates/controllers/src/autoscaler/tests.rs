@@ -262,3 +262,13 @@ fn what_was_not_worked_out_is_not_shown() {
     let confused = run_changed(json!({}), 2, Ok(Usage::new()), &Custom::new(), |observed| observed.selector = "");
     assert_eq!(status(&confused.plan).expect("a status")["desiredReplicas"], 9);
 }
+
+#[test]
+fn a_bound_is_named_before_a_policy_that_ends_there() {
+    let reason = |most: i32| {
+        let decision = run(json!({"maxReplicas": most}), 2, Ok(usage(&[1.0, 1.0])));
+        condition(&decision, "ScalingLimited")["reason"].clone()
+    };
+    assert_eq!(reason(4), "TooManyReplicas");
+    assert_eq!(reason(5), "ScaleUpLimit");
+}

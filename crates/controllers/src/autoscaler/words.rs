@@ -1,4 +1,6 @@
-//! How upstream names a metric, and tells of one that fails.
+//! How upstream names a metric, tells of one that fails, and of what holds a change back.
+
+use std::cmp::Ordering;
 
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
 
@@ -45,4 +47,38 @@ pub fn invalid(metric: &MetricSpec, why: &str) -> String {
     };
     let within = within.map(|what| format!("failed to get {what}: ")).unwrap_or_default();
     format!("failed to get {what} metric value: {within}{why}")
+}
+
+/// Reason and message of `AbleToScale`.
+pub fn stabilized(proposed: i32, calm: i32) -> (&'static str, &'static str) {
+    match calm.cmp(&proposed) {
+        Ordering::Less => (
+            "ScaleUpStabilized",
+            "recent recommendations were lower than current one, applying the lowest recent recommendation",
+        ),
+        Ordering::Greater => (
+            "ScaleDownStabilized",
+            "recent recommendations were higher than current one, applying the highest recent recommendation",
+        ),
+        Ordering::Equal => ("ReadyForNewScale", "recommended size matches current size"),
+    }
+}
+
+/// Reason and message of `ScalingLimited`.
+pub fn limited(calm: i32, allowed: i32, least: i32, most: i32) -> (&'static str, &'static str) {
+    match calm.cmp(&allowed) {
+        Ordering::Greater if allowed == most => {
+            ("TooManyReplicas", "the desired replica count is more than the maximum replica count")
+        }
+        Ordering::Less if allowed == least => {
+            ("TooFewReplicas", "the desired replica count is less than the minimum replica count")
+        }
+        Ordering::Greater => {
+            ("ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")
+        }
+        Ordering::Less => {
+            ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")
+        }
+        Ordering::Equal => ("DesiredWithinRange", "the desired count is within the acceptable range"),
+    }
 }
