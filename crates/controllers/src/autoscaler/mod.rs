@@ -161,10 +161,10 @@ impl View<'_> {
         let wanted = paced.clamp(least, most);
         let (reason, message) = words::limited(calm, wanted, least, most);
         self.say("ScalingLimited", reason != "DesiredWithinRange", reason, message);
-        let why = if wanted > current {
-            format!("{} above target", proposal.name)
-        } else {
-            "All metrics below target".to_owned()
+        let why = match proposal.replicas.cmp(&current) {
+            Ordering::Greater => format!("{} above target", proposal.name),
+            Ordering::Less => "All metrics below target".to_owned(),
+            Ordering::Equal => String::new(),
         };
         self.rescale(wanted, &why, memory)
     }

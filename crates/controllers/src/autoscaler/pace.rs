@@ -71,7 +71,7 @@ impl Memory {
         };
         let least = within(&up).chain([wanted]).min().unwrap_or(wanted);
         let most = within(&down).chain([wanted]).max().unwrap_or(wanted);
-        let calm = if current < least { least } else { current.min(most) };
+        let calm = if behavior.is_none() { most } else { current.clamp(least, most) };
         self.recommended.push((now, wanted));
         let bounded = match calm {
             // Without any behaviour each look may double them.
@@ -151,5 +151,13 @@ mod tests {
         assert_eq!(Memory::default().pace(Some(&slow), 5, 1, at(0)), (4, 1));
         let never = object(json!({"scaleUp": {"selectPolicy": "Disabled"}}));
         assert_eq!(Memory::default().pace(Some(&never), 5, 9, at(0)), (5, 9));
+    }
+
+    #[test]
+    fn without_a_behaviour_the_highest_of_late_is_restored() {
+        let mut memory = Memory::default();
+        memory.pace(None, 8, 8, at(0));
+        assert_eq!(memory.pace(None, 5, 3, at(15)), (8, 8));
+        assert_eq!(memory.pace(Some(&HorizontalPodAutoscalerBehavior::default()), 5, 3, at(30)), (5, 5));
     }
 }
