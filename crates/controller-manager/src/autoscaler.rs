@@ -157,7 +157,8 @@ impl Autoscalers {
     /// What is scaled, and its scale. The error is in words for people.
     async fn scaled(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
         let CrossVersionObjectReference { api_version, kind, name } = &hpa.spec.scale_target_ref;
-        scale::read(self.executor.client(), hpa.namespace(), api_version.as_deref().unwrap_or("v1"), kind, name).await
+        let kind = scale::find(self.executor.client(), api_version.as_deref().unwrap_or("v1"), kind).await?;
+        scale::read_of(self.executor.client(), hpa.namespace(), kind, name).await
     }
 
     /// All of its metrics, and how long each took.
@@ -196,10 +197,10 @@ impl Autoscalers {
         let version = object.api_version.as_deref().unwrap_or("v1");
         let (name, only) = (&metric.name, selector(metric)?);
         // Whichever namespace is named, it is the autoscaler's own: others are none of its business.
-        let path = if (version, object.kind.as_str()) == ("v1", "Namespace") {
+        let path = if object.kind == "Namespace" && !version.contains('/') {
             format!("{}/metrics/{name}", self.custom_metrics(namespace).await?)
         } else {
-            let plural = scale::plural(self.executor.client(), version, &object.kind).await?;
+            let plural = scale::find(self.executor.client(), version, &object.kind).await?.plural.into_owned();
             let resource = version.split_once('/').map_or(plural.clone(), |(group, _)| format!("{plural}.{group}"));
             format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, object.name)
         };

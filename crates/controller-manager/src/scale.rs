@@ -23,19 +23,42 @@ pub async fn read(
     kind: &str,
     name: &str,
 ) -> Result<(Target, Value), String> {
-    let (group, number) = version.split_once('/').unwrap_or(("", version));
-    let kind = Kind {
-        group: group.to_owned().into(),
-        version: number.to_owned().into(),
-        kind: kind.to_owned().into(),
-        plural: plural(client, version, kind).await?.into(),
-    };
+    read_of(client, namespace, exact(client, version, kind).await?, name).await
+}
+
+/// As [`read`], of a kind that has been looked up.
+pub async fn read_of(client: &Client, namespace: &str, kind: Kind, name: &str) -> Result<(Target, Value), String> {
     let target = Target { kind, namespace: Some(namespace.to_owned()), name: name.to_owned() };
     let scale = request::read(client, &request::path(&target, Some("scale"))).await.map_err(|error| words(&error))?;
     Ok((target, scale))
 }
 
-pub async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
+/// In this version, or else in another of its group: a reference outlives the version that it was written for.
+pub async fn find(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
+    let Some((group, _)) = version.split_once('/') else { return exact(client, "v1", kind).await };
+    let named = exact(client, version, kind).await;
+    if named.is_err() {
+        let listed = request::read(client, &format!("/apis/{group}")).await.unwrap_or_default();
+        for other in listed["versions"].as_array().cloned().unwrap_or_default() {
+            if let Ok(found) = exact(client, other["groupVersion"].as_str().unwrap_or(version), kind).await {
+                return Ok(found);
+            }
+        }
+    }
+    named
+}
+
+async fn exact(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
+    let (group, number) = version.split_once('/').unwrap_or(("", version));
+    Ok(Kind {
+        group: group.to_owned().into(),
+        version: number.to_owned().into(),
+        kind: kind.to_owned().into(),
+        plural: plural(client, version, kind).await?.into(),
+    })
+}
+
+async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
     if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && *named == kind) {
         return Ok((*plural).to_owned());
     }
@@ -64,5 +87,28 @@ async fn resources(client: &Client, version: &str) -> Result<Value, String> {
     match request::read(client, &path).await {
         Err(client::kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),
         answer => answer.map_err(|error| words(&error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::kube::client::Body;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_kind_is_found_in_another_version() {
+        let service = tower::service_fn(|request: http::Request<Body>| {
+            let (code, body) = match request.uri().path() {
+                "/apis/apps" => (200_u16, json!({"versions": [{"groupVersion": "apps/v1"}]})),
+                _ => (404, json!({"kind": "Status", "status": "Failure", "code": 404})),
+            };
+            std::future::ready(http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes())))
+        });
+        let client = Client::new(service, "default");
+        let found = find(&client, "apps/v1beta2", "Deployment").await.expect("it is served");
+        assert_eq!((&*found.version, &*found.plural), ("v1", "deployments"));
+        assert!(find(&client, "extensions/v1beta1", "Deployment").await.is_err());
     }
 }
