@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context;
-use client::kube::Client;
+use client::kube::{self, Client};
 use daemon::health::Answer;
 use futures::{StreamExt, stream};
 use http::{Request, StatusCode};
@@ -119,11 +119,6 @@ impl Metrics {
             Asked::Nodes(name) => self.nodes(name, query).await,
             Asked::Pods(namespace, name) => self.pods(namespace, name, query).await,
         };
-        let status = |code: StatusCode, reason: &str, message: String| {
-            let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-                "reason": reason, "message": message, "code": code.as_u16()});
-            (code, JSON, status.to_string())
-        };
         Some(match made {
             Ok(Some(made)) => (StatusCode::OK, JSON, made.to_string()),
             Ok(None) => {
@@ -131,7 +126,7 @@ impl Metrics {
                 let plural = if path.contains("/pods/") { "pods" } else { "nodes" };
                 status(StatusCode::NOT_FOUND, "NotFound", format!("{plural}.{GROUP} {name:?} not found"))
             }
-            Err(error) => status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", format!("{error:#}")),
+            Err(error) => failure(&error),
         })
     }
 
@@ -182,6 +177,22 @@ impl Metrics {
                 .then(|| metrics("PodMetrics", pod, (&window.0, &window.1), "containers", containers.into()))
         });
         Ok(one_or_all("PodMetricsList", items.collect(), name))
+    }
+}
+
+fn status(code: StatusCode, reason: &str, message: String) -> Answer {
+    let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
+        "reason": reason, "message": message, "code": code.as_u16()});
+    (code, JSON, status.to_string())
+}
+
+/// Selectors are passed on unread, so it is the API server that finds fault with them.
+fn failure(error: &anyhow::Error) -> Answer {
+    match error.downcast_ref::<kube::Error>() {
+        Some(kube::Error::Api(refusal)) if refusal.code == 400 => {
+            status(StatusCode::BAD_REQUEST, "BadRequest", refusal.message.clone())
+        }
+        _ => status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", format!("{error:#}")),
     }
 }
 
@@ -247,6 +258,15 @@ mod tests {
         assert!(matches!(asked("/apis/metrics.k8s.io/v1beta1"), Some(Asked::Document(_))));
         assert_eq!(asked("/apis/metrics.k8s.io/v1beta1/other"), None);
         assert_eq!(asked("/healthz"), None);
+    }
+
+    #[test]
+    fn a_bad_selector_is_the_fault_of_who_asks() {
+        let answered = |code: u16| {
+            let refusal = kube::Error::Api(kube::core::Status::failure("no", "").with_code(code).boxed());
+            failure(&anyhow::Error::new(refusal).context("cannot list")).0.as_u16()
+        };
+        assert_eq!((answered(400), answered(403)), (400, 500));
     }
 
     #[test]
