@@ -1,7 +1,6 @@
 //! `metrics.k8s.io/v1beta1`: its documents, and lists that are made when they are asked for.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use anyhow::Context;
 use client::kube::{self, Client};
@@ -12,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::collector::{Collector, Window};
-use crate::sample::usage;
+use crate::sample::{Usage, usage};
 
 const GROUP: &str = "metrics.k8s.io";
 const VERSION: &str = "metrics.k8s.io/v1beta1";
@@ -157,8 +156,7 @@ impl Metrics {
         let windows = self.windows(nodes.clone()).await;
         let items = nodes.iter().filter_map(|node| {
             let (before, now) = windows.get(&node.metadata.name)?;
-            let usage = usage(before.node, now.node, seconds(before, now))?;
-            Some(metrics("NodeMetrics", node, (before, now), "usage", usage))
+            Some(metrics("NodeMetrics", node, "usage", &usage(before.node, now.node)?))
         });
         Ok(one_or_all("NodeMetricsList", items.collect(), name))
     }
@@ -172,9 +170,7 @@ impl Metrics {
         let windows = self.windows(nodes).await;
         let items = pods.iter().filter_map(|pod| {
             let window = windows.get(&pod.spec.node_name)?;
-            let containers = containers(pod, window);
-            (!containers.is_empty())
-                .then(|| metrics("PodMetrics", pod, (&window.0, &window.1), "containers", containers.into()))
+            Some(metrics("PodMetrics", pod, "containers", &containers(pod, window)?))
         });
         Ok(one_or_all("PodMetricsList", items.collect(), name))
     }
@@ -205,37 +201,27 @@ fn resource_url(node: &Object) -> Option<String> {
     Some(format!("https://{host}:{port}/metrics/resource"))
 }
 
-fn seconds(before: &crate::sample::Sample, now: &crate::sample::Sample) -> f64 {
-    now.at.duration_since(before.at).as_secs_f64()
+/// All that run, or none: an autoscaler would take a part of them for the whole pod. The window is the oldest of theirs.
+fn containers(pod: &Object, (before, now): &Window) -> Option<Usage> {
+    let own = now.containers.iter().filter(|(key, _)| key.0 == pod.metadata.namespace && key.1 == pod.metadata.name);
+    let all = own.map(|(key, used)| Some((&key.2, usage(*before.containers.get(key)?, *used)?)));
+    let all = all.collect::<Option<Vec<_>>>()?;
+    let (_, oldest) = all.iter().min_by_key(|(_, used)| used.at)?;
+    let shown = all.iter().map(|(name, used)| json!({"name": name, "usage": used.shown})).collect();
+    Some(Usage { at: oldest.at, seconds: oldest.seconds, shown })
 }
 
-/// Those that ran at both ends of the window.
-fn containers(pod: &Object, (before, now): &Window) -> Vec<Value> {
-    let own = |key: &&crate::sample::Container| key.0 == pod.metadata.namespace && key.1 == pod.metadata.name;
-    let of = |key: &crate::sample::Container| {
-        let usage = usage(*before.containers.get(key)?, now.containers[key], seconds(before, now))?;
-        Some(json!({"name": key.2, "usage": usage}))
-    };
-    now.containers.keys().filter(own).filter_map(of).collect()
-}
-
-fn metrics(
-    kind: &str,
-    of: &Object,
-    (before, now): (&Arc<crate::sample::Sample>, &Arc<crate::sample::Sample>),
-    field: &str,
-    value: Value,
-) -> Value {
-    let mut metadata = json!({"name": of.metadata.name, "creationTimestamp": now.at.to_string()});
+fn metrics(kind: &str, of: &Object, field: &str, used: &Usage) -> Value {
+    let mut metadata = json!({"name": of.metadata.name, "creationTimestamp": used.at.to_string()});
     if !of.metadata.namespace.is_empty() {
         metadata["namespace"] = of.metadata.namespace.clone().into();
     }
     if !of.metadata.labels.is_empty() {
         metadata["labels"] = json!(of.metadata.labels);
     }
-    let window = format!("{:.3}s", seconds(before, now));
-    json!({"kind": kind, "apiVersion": VERSION, "metadata": metadata, "timestamp": now.at.to_string(), "window": window,
-        field: value})
+    let window = format!("{:.3}s", used.seconds);
+    json!({"kind": kind, "apiVersion": VERSION, "metadata": metadata, "timestamp": used.at.to_string(), "window": window,
+        field: used.shown})
 }
 
 fn one_or_all(kind: &str, items: Vec<Value>, name: Option<&str>) -> Option<Value> {
@@ -247,6 +233,8 @@ fn one_or_all(kind: &str, items: Vec<Value>, name: Option<&str>) -> Option<Value
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::sample::Sample;
 
@@ -280,7 +268,9 @@ mod tests {
             Arc::new(Sample::parse(&text, jiff::Timestamp::from_second(at).expect("a time")))
         };
         let pod: Object = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n"}})).expect("a pod");
-        let found = containers(&pod, &(sample(1.0, 0), sample(3.0, 4)));
-        assert_eq!(found, [json!({"name": "c", "usage": {"cpu": "500000000n", "memory": "0Ki"}})]);
+        assert_eq!(containers(&pod, &(sample(1.0, 0), sample(3.0, 4))), None, "one has only just begun");
+        let found = containers(&pod, &(sample(1.0, 4), sample(3.0, 8))).expect("both ran").shown;
+        assert_eq!(found[0], json!({"name": "c", "usage": {"cpu": "500000000n", "memory": "0Ki"}}));
+        assert_eq!(found[1]["name"], "new");
     }
 }

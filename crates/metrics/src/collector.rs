@@ -56,7 +56,10 @@ impl Collector {
         let age = |sample: &Sample| Timestamp::now().duration_since(sample.at);
         match known {
             Some(window) if age(&window.1) < FRESH => Ok(window.clone()),
-            Some((_, last)) if age(last) < STALE => Ok((last.clone(), self.ask(url).await?)),
+            Some((earlier, last)) if age(last) < STALE => {
+                let next = self.ask(url).await?;
+                Ok((Arc::new(last.baseline(earlier, &next)), next))
+            }
             _ => {
                 let first = self.ask(url).await?;
                 tokio::time::sleep(FIRST_WINDOW).await;

@@ -10,6 +10,18 @@ use serde_json::{Value, json};
 pub struct Used {
     pub cpu_seconds: f64,
     pub memory_bytes: f64,
+    /// When the processor seconds were counted, which a kubelet with a cache has done earlier; `None` without them.
+    pub at: Option<Timestamp>,
+    /// Tells one run of a container from the next.
+    pub start_seconds: Option<f64>,
+}
+
+/// What was used in the seconds before a moment.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Usage {
+    pub at: Timestamp,
+    pub seconds: f64,
+    pub shown: Value,
 }
 
 /// namespace, pod, container
@@ -31,19 +43,35 @@ impl Sample {
                 Some((series, value)) => (series, value),
                 None => line.split_once(' ').unwrap_or_default(),
             };
-            let Some(value) = value.split_whitespace().next().and_then(|text| text.parse::<f64>().ok()) else {
-                continue;
-            };
+            let mut words = value.split_whitespace();
+            let Some(value) = words.next().and_then(|text| text.parse::<f64>().ok()) else { continue };
+            let stamp = words.next().and_then(|text| Timestamp::from_millisecond(text.parse().ok()?).ok());
+            let count = |used: &mut Used| (used.cpu_seconds, used.at) = (value, stamp.or(Some(at)));
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             match name {
-                "node_cpu_usage_seconds_total" => sample.node.cpu_seconds = value,
+                "node_cpu_usage_seconds_total" => count(&mut sample.node),
                 "node_memory_working_set_bytes" => sample.node.memory_bytes = value,
-                "container_cpu_usage_seconds_total" => sample.container(labels).cpu_seconds = value,
+                "container_cpu_usage_seconds_total" => count(sample.container(labels)),
                 "container_memory_working_set_bytes" => sample.container(labels).memory_bytes = value,
+                "container_start_time_seconds" => sample.container(labels).start_seconds = Some(value),
                 _ => {}
             }
         }
         sample
+    }
+
+    /// What to compare `next` with: this sample, but the `earlier` one for what the kubelet has not counted anew.
+    pub fn baseline(&self, earlier: &Self, next: &Self) -> Self {
+        let mut baseline = self.clone();
+        if next.node.at == self.node.at {
+            baseline.node = earlier.node;
+        }
+        for (key, used) in &mut baseline.containers {
+            if next.containers.get(key).is_some_and(|next| next.at == used.at) {
+                *used = earlier.containers.get(key).copied().unwrap_or(*used);
+            }
+        }
+        baseline
     }
 
     fn container(&mut self, labels: &str) -> &mut Used {
@@ -57,12 +85,15 @@ impl Sample {
 }
 
 /// As the API writes it: billionths of a processor, and KiB. `None` if it was started anew in between.
-pub fn usage(before: Used, now: Used, seconds: f64) -> Option<Value> {
+pub fn usage(before: Used, now: Used) -> Option<Usage> {
+    let at = now.at?;
+    let seconds = at.duration_since(before.at?).as_secs_f64();
     let cpu = (now.cpu_seconds - before.cpu_seconds) / seconds;
-    let fits = cpu.is_finite() && cpu >= 0.0;
+    let fits = seconds > 0.0 && cpu.is_finite() && cpu >= 0.0 && before.start_seconds == now.start_seconds;
     #[allow(clippy::cast_possible_truncation)]
     let whole = |number: f64| number.round() as i64;
-    fits.then(|| json!({"cpu": format!("{}n", whole(cpu * 1e9)), "memory": format!("{}Ki", whole(now.memory_bytes / 1024.0))}))
+    let (cpu, memory) = (format!("{}n", whole(cpu * 1e9)), format!("{}Ki", whole(now.memory_bytes / 1024.0)));
+    fits.then(|| Usage { at, seconds, shown: json!({"cpu": cpu, "memory": memory}) })
 }
 
 #[cfg(test)]
@@ -78,17 +109,35 @@ mod tests {
             container_memory_working_set_bytes{container=\"c\",namespace=\"ns\",pod=\"p\"} 1.048576e+06 17\n\
             scrape_error 0\n";
         let sample = Sample::parse(text, Timestamp::UNIX_EPOCH);
-        assert_eq!(sample.node, Used { cpu_seconds: 12.5, memory_bytes: 2048.0 });
+        let at = Timestamp::from_second(1_700_000_000).ok();
+        assert_eq!(sample.node, Used { cpu_seconds: 12.5, memory_bytes: 2048.0, at, start_seconds: None });
         let container = ("ns".to_owned(), "p".to_owned(), "c".to_owned());
-        let used = Used { cpu_seconds: 1.5, memory_bytes: 1_048_576.0 };
+        let used = Used { cpu_seconds: 1.5, memory_bytes: 1_048_576.0, at: Some(sample.at), start_seconds: None };
         assert_eq!(sample.containers, BTreeMap::from([(container, used)]));
     }
 
     #[test]
     fn what_was_used_between() {
-        let at = |cpu_seconds: f64| Used { cpu_seconds, memory_bytes: 4096.0 };
-        assert_eq!(usage(at(1.0), at(1.5), 10.0), Some(json!({"cpu": "50000000n", "memory": "4Ki"})));
-        assert_eq!(usage(at(2.0), at(1.0), 10.0), None, "it was started anew");
-        assert_eq!(usage(at(1.0), at(1.0), 0.0), None);
+        let at = |cpu_seconds: f64, second: i64| Used {
+            cpu_seconds,
+            memory_bytes: 4096.0,
+            at: Timestamp::from_second(second).ok(),
+            start_seconds: None,
+        };
+        let used = usage(at(1.0, 0), at(1.5, 10)).expect("it ran");
+        assert_eq!(used.shown, json!({"cpu": "50000000n", "memory": "4Ki"}));
+        assert_eq!(usage(at(2.0, 0), at(1.0, 10)), None, "it was started anew");
+        assert_eq!(usage(at(1.0, 0), Used { start_seconds: Some(5.0), ..at(2.0, 10) }), None, "so was this");
+        assert_eq!(usage(at(1.0, 0), at(1.0, 0)), None);
+    }
+
+    #[test]
+    fn a_count_that_is_repeated_keeps_its_window() {
+        let [first, second, third] = [1, 2, 3].map(|n| {
+            let text = format!("node_cpu_usage_seconds_total {n} {n}\ncontainer_cpu_usage_seconds_total {n} {n}");
+            Sample::parse(&text, Timestamp::UNIX_EPOCH)
+        });
+        assert_eq!(second.baseline(&first, &second), first);
+        assert_eq!(second.baseline(&first, &third), second);
     }
 }
