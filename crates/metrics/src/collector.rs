@@ -10,6 +10,7 @@ use client::kube::Client;
 use http::Request;
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::sample::Sample;
 
@@ -26,8 +27,15 @@ pub type Window = (Arc<Sample>, Arc<Sample>);
 
 pub struct Collector {
     client: Client,
+    nodes: Mutex<HashMap<String, Arc<Kubelet>>>,
+}
+
+struct Kubelet {
+    client: Client,
     /// Who wants to know of the same node waits for the same answer.
-    nodes: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Window>>>>>,
+    known: tokio::sync::Mutex<Option<Window>>,
+    /// When it last failed, unless it has answered since.
+    failed: Mutex<Option<Instant>>,
 }
 
 impl Collector {
@@ -36,11 +44,39 @@ impl Collector {
         Self { client, nodes: Mutex::default() }
     }
 
-    /// `None` when the node does not answer.
+    /// `None` when the node does not answer. One that has failed of late is asked again, but nobody waits for it.
     pub async fn window(&self, node: &str, url: &str) -> Option<Window> {
-        let known = self.nodes.lock().entry(node.to_owned()).or_default().clone();
-        let mut known = known.lock().await;
-        match self.newer(known.as_ref(), url).await {
+        let new = || Arc::new(Kubelet { client: self.client.clone(), known: None.into(), failed: Mutex::default() });
+        let kubelet = self.nodes.lock().entry(node.to_owned()).or_insert_with(new).clone();
+        if !kubelet.has_failed_within(STALE) {
+            return kubelet.window(node, url).await;
+        }
+        if kubelet.known.try_lock().is_ok() {
+            let (node, url) = (node.to_owned(), url.to_owned());
+            tokio::spawn(async move { kubelet.window(&node, &url).await });
+        }
+        None
+    }
+
+    /// Forgets nodes that are no more.
+    pub fn retain(&self, is_there: impl Fn(&str) -> bool) {
+        self.nodes.lock().retain(|node, _| is_there(node));
+    }
+}
+
+impl Kubelet {
+    fn has_failed_within(&self, time: SignedDuration) -> bool {
+        self.failed.lock().is_some_and(|at| at.elapsed() < time.unsigned_abs())
+    }
+
+    async fn window(&self, node: &str, url: &str) -> Option<Window> {
+        let mut known = self.known.lock().await;
+        if self.has_failed_within(FRESH) {
+            return None;
+        }
+        let newer = self.newer(known.as_ref(), url).await;
+        *self.failed.lock() = newer.is_err().then(Instant::now);
+        match newer {
             Ok(window) => {
                 *known = Some(window.clone());
                 Some(window)
@@ -75,9 +111,29 @@ impl Collector {
         let text = text.with_context(|| format!("cannot read {url}"))?;
         Ok(Arc::new(Sample::parse(&text, Timestamp::now())))
     }
+}
 
-    /// Forgets nodes that are no more.
-    pub fn retain(&self, is_there: impl Fn(&str) -> bool) {
-        self.nodes.lock().retain(|node, _| is_there(node));
+#[cfg(test)]
+mod tests {
+    use client::kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_kubelet_is_waited_for_once() {
+        let begun = Instant::now();
+        let back = begun + 4 * PATIENCE;
+        let service = tower::service_fn(move |_: Request<Body>| async move {
+            tokio::time::sleep_until(back).await;
+            http::Response::builder().body(Body::from(Vec::<u8>::new()))
+        });
+        let collector = Collector::new(Client::new(service, "default"));
+        let ask = || collector.window("n", "https://n/metrics/resource");
+        assert_eq!(futures::future::join(ask(), ask()).await, (None, None));
+        assert!(begun.elapsed() < 2 * PATIENCE);
+        tokio::time::sleep_until(back).await;
+        assert!(ask().await.is_none(), "nobody waits for the next try");
+        tokio::time::sleep(PATIENCE).await;
+        assert!(ask().await.is_some());
     }
 }
