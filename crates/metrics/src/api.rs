@@ -18,6 +18,8 @@ const VERSION: &str = "metrics.k8s.io/v1beta1";
 const JSON: &str = "application/json";
 /// Kubelets that are asked at once.
 const AT_ONCE: usize = 32;
+/// A kubelet is asked at the first of these that its node has.
+const ADDRESSES: [&str; 5] = ["InternalIP", "ExternalIP", "Hostname", "InternalDNS", "ExternalDNS"];
 
 pub struct Metrics {
     pub client: Client,
@@ -194,7 +196,7 @@ fn failure(error: &anyhow::Error) -> Answer {
 
 fn resource_url(node: &Object) -> Option<String> {
     let address = |kind: &str| node.status.addresses.iter().find(|address| address.kind == kind);
-    let address = &address("InternalIP").or_else(|| address("Hostname"))?.address;
+    let address = &ADDRESSES.into_iter().find_map(address)?.address;
     let port =
         node.status.daemon_endpoints["kubeletEndpoint"]["Port"].as_u64().filter(|port| *port != 0).unwrap_or(10250);
     let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
@@ -272,5 +274,13 @@ mod tests {
         let found = containers(&pod, &(sample(1.0, 4), sample(3.0, 8))).expect("both ran").shown;
         assert_eq!(found[0], json!({"name": "c", "usage": {"cpu": "500000000n", "memory": "0Ki"}}));
         assert_eq!(found[1]["name"], "new");
+    }
+
+    #[test]
+    fn any_address_will_do() {
+        let node =
+            json!({"metadata": {"name": "n"}, "status": {"addresses": [{"type": "ExternalIP", "address": "::2"}]}});
+        let url = resource_url(&serde_json::from_value(node).expect("a node"));
+        assert_eq!(url.as_deref(), Some("https://[::2]:10250/metrics/resource"));
     }
 }
