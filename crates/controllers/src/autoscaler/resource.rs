@@ -101,11 +101,7 @@ pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Res
     let all = pod.spec.iter().flat_map(|spec| &spec.containers).chain(sidecars);
     let mut all = all.filter(|one| container.is_none_or(|wanted| wanted == one.name)).peekable();
     if all.peek().is_none() {
-        return Err(format!(
-            "container {} not present in metrics for pod {}",
-            container.unwrap_or_default(),
-            pod.name()
-        ));
+        return Err(format!("container {} not found in Pod {}", container.unwrap_or_default(), pod.name()));
     }
     let of = |one: &Container| {
         let requests = one.resources.as_ref().and_then(|resources| resources.requests.as_ref());

@@ -180,6 +180,7 @@ fn a_metric_that_fails_keeps_its_place_and_is_told() {
     assert_eq!(decision.replicas, Some(4));
     assert_eq!(status(&decision.plan).expect("a status")["currentMetrics"][1]["type"], "Resource");
     assert!(said(&decision.plan)[0].starts_with("FailedGetContainerResourceMetric"));
+    assert!(said(&decision.plan)[0].ends_with("container none not found in Pod p0"));
 }
 
 #[test]
