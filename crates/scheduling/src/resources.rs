@@ -149,8 +149,7 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
         let list = container.resources.as_ref().and_then(|r| r.requests.as_ref());
         let mut requests = Resources::new(list);
         if let Some(status) = statuses.into_iter().flatten().find(|s| s.name == container.name) {
-            requests.maximum(&Resources::new(status.allocated_resources.as_ref()));
-            requests.maximum(&Resources::new(status.resources.as_ref().and_then(|r| r.requests.as_ref())));
+            requests = held(pod, requests, status.allocated_resources.as_ref(), status.resources.as_ref());
         }
         if fill && pod_level.is_none() { requests.or_defaults(list) } else { requests }
     };
@@ -172,17 +171,33 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
         }
     }
     total.maximum(&peak);
-    override_with_pod_level(&mut total, pod_level, status);
+    override_with_pod_level(&mut total, pod_level, pod);
     total.add(&Resources::new(spec.overhead.as_ref()));
     total
 }
 
-/// Until a resize is done, the larger of what the pod has and what it is to get.
-fn override_with_pod_level(total: &mut Resources, pod_level: Option<&List>, status: Option<&core::PodStatus>) {
+/// Until a resize is done, the larger of what the pod has and what it is to get. What its node can never give does not count.
+fn held(
+    pod: &core::Pod,
+    asked: Resources,
+    allocated: Option<&List>,
+    in_force: Option<&core::ResourceRequirements>,
+) -> Resources {
+    let mut held = if in_force.is_some() && is_infeasible(pod) { Resources::default() } else { asked };
+    held.maximum(&Resources::new(allocated));
+    held.maximum(&Resources::new(in_force.and_then(|r| r.requests.as_ref())));
+    held
+}
+
+fn is_infeasible(pod: &core::Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|c| c.type_ == "PodResizePending" && c.reason.as_deref() == Some("Infeasible"))
+}
+
+fn override_with_pod_level(total: &mut Resources, pod_level: Option<&List>, pod: &core::Pod) {
     let mut given = Resources::new(pod_level);
-    if let Some(status) = status {
-        given.maximum(&Resources::new(status.allocated_resources.as_ref()));
-        given.maximum(&Resources::new(status.resources.as_ref().and_then(|r| r.requests.as_ref())));
+    if let Some(status) = &pod.status {
+        given = held(pod, given, status.allocated_resources.as_ref(), status.resources.as_ref());
     }
     for name in pod_level.into_iter().flatten().map(|(name, _)| name) {
         if name == CPU || name == MEMORY || name.starts_with("hugepages-") {
@@ -263,5 +278,24 @@ mod tests {
         sum.add(&vast);
         sum.withdraw(&vast, [&small].into_iter());
         assert_eq!(sum.memory, 5);
+    }
+
+    #[test]
+    fn a_resize_that_cannot_be_done_takes_no_room() {
+        let (asked, has) = (json!({"requests": {"cpu": "50"}}), json!({"requests": {"cpu": "1"}}));
+        for (reason, expected) in [("Infeasible", 1000), ("Deferred", 50_000)] {
+            let status = json!({
+                "conditions": [{"type": "PodResizePending", "status": "True", "reason": reason}],
+                "resources": has,
+                "containerStatuses": [
+                    {"name": "a", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": has},
+                ],
+            });
+            let whole = json!({"containers": [{"name": "a"}], "resources": asked});
+            for spec in [json!({"containers": [{"name": "a", "resources": asked}]}), whole] {
+                let pod: core::Pod = serde_json::from_value(json!({"spec": spec, "status": status})).expect("a pod");
+                assert_eq!(Requests::new(&pod).exact.milli_cpu, expected, "{reason}: {spec}");
+            }
+        }
     }
 }
