@@ -151,7 +151,7 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
         if let Some(status) = statuses.into_iter().flatten().find(|s| s.name == container.name) {
             requests = held(pod, requests, status.allocated_resources.as_ref(), status.resources.as_ref());
         }
-        if fill && pod_level.is_none() { requests.or_defaults(list) } else { requests }
+        if fill { requests.or_defaults(list) } else { requests }
     };
     let mut total = Resources::default();
     for container in &spec.containers {
@@ -297,5 +297,11 @@ mod tests {
                 assert_eq!(Requests::new(&pod).exact.milli_cpu, expected, "{reason}: {spec}");
             }
         }
+    }
+
+    #[test]
+    fn what_the_pod_level_leaves_out_is_assumed() {
+        let spec = json!({"containers": [{"name": "a"}], "resources": {"requests": {"cpu": "2"}}});
+        check(spec, (2000, 0), (2000, DEFAULT_MEMORY));
     }
 }
