@@ -57,7 +57,7 @@ pub struct Room {
 
 /// Upstream's order: budgets broken, then the most important victim, the sum of priorities, the number of victims, and last how
 /// long the most important ones have been running.
-type Regret = (usize, i32, i64, usize, Reverse<Option<Timestamp>>);
+type Regret = (usize, i32, i64, usize, Reverse<Timestamp>);
 
 impl Room {
     /// `violations`: of how many victims the eviction breaks a budget.
@@ -66,7 +66,7 @@ impl Room {
         let highest = victims.first().map_or(i32::MIN, |v| v.priority);
         // Shifted so that more victims of negative priority still cost more.
         let sum = victims.iter().map(|v| i64::from(v.priority) + i64::from(i32::MAX) + 1).sum();
-        let earliest = victims.iter().filter(|v| v.priority == highest).map(|v| v.started).min().flatten();
+        let earliest = victims.first().and_then(|v| v.started).unwrap_or(Timestamp::MAX);
         Room { node, regret: (violations, highest, sum, victims.len(), Reverse(earliest)), victims }
     }
 
@@ -331,5 +331,12 @@ mod tests {
         );
         let outcome = schedule(&Profile::default(), &snapshot, &sized("p", 500, 10), 0).outcome;
         assert!(matches!(outcome, Outcome::Bind(_)), "{outcome:?}");
+    }
+
+    #[test]
+    fn of_equal_victims_one_that_has_not_started_goes() {
+        let running = PodInfo { started: Some(Timestamp::UNIX_EPOCH), ..sized("running", 900, 1) };
+        let snapshot = cluster([one_core("a"), one_core("b")], [("a", running), ("b", sized("new", 900, 1))]);
+        check(&snapshot, &sized("p", 500, 9), Ok(("b", &["new"])));
     }
 }
