@@ -1,9 +1,9 @@
-//! NodeResourcesBalancedAllocation: prefer nodes whose resources would be used evenly.
+//! NodeResourcesBalancedAllocation: prefer nodes whose resources would be used more evenly with the pod than they are without.
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::resource_scoring::{ResourceSpec, asks_for_nothing, default_resources, usages, validate};
+use super::resource_scoring::{ResourceSpec, Usage, asks_for_nothing, default_resources, usages, validate};
 use super::{ArgsError, parse};
 use crate::framework::{Cycle, MAX_NODE_SCORE, Plugin, Score};
 use crate::node::NodeInfo;
@@ -55,29 +55,33 @@ impl Score for Balance<'_> {
         true
     }
 
+    /// From 50 to 100; 75 where the pod changes nothing.
     fn score(&self, node: &NodeInfo) -> i64 {
-        let usages = usages(self.resources, node, &node.requested, &self.pod.requests.exact);
-        let fractions: Vec<f64> = usages.map(|u| (u.requested as f64 / u.allocatable as f64).min(1.0)).collect();
-        ((1.0 - deviation(&fractions)) * MAX_NODE_SCORE as f64) as i64
+        const HALF: i64 = MAX_NODE_SCORE / 2;
+        let usages: Vec<Usage> = usages(self.resources, node, &node.requested, &self.pod.requests.exact).collect();
+        let gain = evenness(&usages, |usage| usage.requested) - evenness(&usages, |usage| usage.used);
+        HALF + HALF.midpoint(gain)
     }
 }
 
-/// The standard deviation.
-fn deviation(fractions: &[f64]) -> f64 {
-    match fractions {
+/// 100 less the standard deviation of the shares that are taken, in percent.
+fn evenness(usages: &[Usage], taken: impl Fn(&Usage) -> i64) -> i64 {
+    let share = |usage: &Usage| (taken(usage) as f64 / usage.allocatable as f64).min(1.0);
+    let deviation = match usages {
         [] | [_] => 0.0,
-        [a, b] => ((a - b) / 2.0).abs(),
+        [a, b] => ((share(a) - share(b)) / 2.0).abs(),
         _ => {
-            let count = fractions.len() as f64;
-            let mean = fractions.iter().sum::<f64>() / count;
-            (fractions.iter().map(|f| (f - mean).powi(2)).sum::<f64>() / count).sqrt()
+            let count = usages.len() as f64;
+            let mean = usages.iter().map(share).sum::<f64>() / count;
+            (usages.iter().map(|usage| (share(usage) - mean).powi(2)).sum::<f64>() / count).sqrt()
         }
-    }
+    };
+    ((1.0 - deviation) * MAX_NODE_SCORE as f64) as i64
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::{cluster, node, pod, scores};
+    use crate::testing::{cluster, node, pod, scores, sized};
     use serde_json::{Value, json};
 
     #[test]
@@ -89,8 +93,15 @@ mod tests {
             assert_eq!(got, expected.map(|s| vec![s]), "{requests}");
         };
         check(json!({}), None);
-        check(json!({"cpu": "2", "memory": "2Gi"}), Some(100));
+        check(json!({"cpu": "2", "memory": "2Gi"}), Some(75));
         check(json!({"cpu": "4"}), Some(50));
-        check(json!({"cpu": "3", "memory": "1Gi"}), Some(75));
+        check(json!({"cpu": "3", "memory": "1Gi"}), Some(62));
+    }
+
+    #[test]
+    fn a_pod_goes_where_it_evens_things_out() {
+        let snapshot = cluster([node("empty", json!({})), node("busy", json!({}))], [("busy", sized("x", 4000, 0))]);
+        let pod = pod("p", json!({"spec": {"containers": [{"resources": {"requests": {"memory": "4Gi"}}}]}}));
+        assert_eq!(scores("NodeResourcesBalancedAllocation", json!(null), &snapshot, &pod), Some(vec![62, 87]));
     }
 }

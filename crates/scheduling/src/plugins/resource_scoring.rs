@@ -43,6 +43,8 @@ pub fn validate(resources: &[ResourceSpec]) -> Result<(), ArgsError> {
 /// One resource of a node with the pod on it.
 pub struct Usage {
     pub requested: i64,
+    /// Without the pod.
+    pub used: i64,
     pub allocatable: i64,
     pub weight: i64,
 }
@@ -60,7 +62,7 @@ pub fn usages<'a>(
         let (used, wanted) = (used.get(name), wanted.get(name));
         let native = matches!(name, CPU | MEMORY | EPHEMERAL_STORAGE);
         let counts = allocatable > 0 && (native || wanted > 0);
-        counts.then(|| Usage { requested: used.saturating_add(wanted), allocatable, weight: resource.weight })
+        counts.then(|| Usage { requested: used.saturating_add(wanted), used, allocatable, weight: resource.weight })
     })
 }
 
