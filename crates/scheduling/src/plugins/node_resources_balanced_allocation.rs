@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::resource_scoring::{ResourceSpec, Usage, asks_for_nothing, default_resources, usages, validate};
+use super::resource_scoring::{ResourceSpec, Usage, asks_for_nothing, default_resources, or_default, usages, validate};
 use super::{ArgsError, parse};
 use crate::framework::{Cycle, MAX_NODE_SCORE, Plugin, Score};
 use crate::node::NodeInfo;
@@ -12,6 +12,7 @@ use crate::pod::PodInfo;
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct NodeResourcesBalancedAllocation {
+    #[serde(deserialize_with = "or_default")]
     resources: Vec<ResourceSpec>,
 }
 

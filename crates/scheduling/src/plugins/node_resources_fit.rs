@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::resource_scoring::{ResourceSpec, Usage, default_resources, usages, validate};
+use super::resource_scoring::{ResourceSpec, Usage, default_resources, or_default, usages, validate};
 use super::{ArgsError, parse};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Rejection, Score};
@@ -24,6 +24,7 @@ struct Args {
 struct ScoringStrategy {
     #[serde(rename = "type")]
     kind: Strategy,
+    #[serde(deserialize_with = "or_default")]
     resources: Vec<ResourceSpec>,
     requested_to_capacity_ratio: Option<Shape>,
 }
@@ -296,6 +297,7 @@ mod tests {
     #[test]
     fn strategies() {
         score(json!({"type": "LeastAllocated"}), [75, 37]);
+        score(json!({"type": "LeastAllocated", "resources": []}), [75, 37]);
         score(json!({"type": "MostAllocated"}), [25, 62]);
         score(
             json!({"type": "LeastAllocated", "resources": [{"name": "cpu", "weight": 3}, {"name": "memory", "weight": 1}]}),

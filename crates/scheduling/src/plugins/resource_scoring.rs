@@ -31,6 +31,12 @@ pub fn default_resources() -> Vec<ResourceSpec> {
     [CPU, MEMORY].map(|name| ResourceSpec { name: name.into(), weight: 1 }).into()
 }
 
+/// An empty list is as good as none.
+pub fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<ResourceSpec>, D::Error> {
+    let given = Option::<Vec<ResourceSpec>>::deserialize(deserializer)?;
+    Ok(given.filter(|list| !list.is_empty()).unwrap_or_else(default_resources))
+}
+
 pub fn validate(resources: &[ResourceSpec]) -> Result<(), ArgsError> {
     match resources.iter().find(|r| !(1..=MAX_WEIGHT).contains(&r.weight)) {
         Some(r) => {
