@@ -289,7 +289,9 @@ fn waiting(status: Option<&core::PodStatus>) -> Option<Box<Waiting>> {
 
 fn images(spec: &core::PodSpec) -> Box<[Box<str>]> {
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
-    containers.map(|c| normalized_image(c.image.as_deref().unwrap_or_default()).into()).collect()
+    let mounted = spec.volumes.iter().flatten().filter_map(|volume| volume.image.as_ref());
+    let names = containers.map(|c| &c.image).chain(mounted.map(|image| &image.reference));
+    names.map(|name| normalized_image(name.as_deref().unwrap_or_default()).into()).collect()
 }
 
 /// Node status lists images with their tag; a pod may leave out `:latest`.

@@ -65,4 +65,12 @@ mod tests {
         check(vec![with("a", 1000), node("b", json!({}))], vec![48, 0]);
         check(vec![with("a", 20), with("b", 4000)], vec![0, 100]);
     }
+
+    #[test]
+    fn images_of_volumes_count() {
+        let has = node("a", json!({"status": {"images": [{"names": ["data:1"], "sizeBytes": 1000 * MIB}]}}));
+        let volume = json!({"name": "v", "image": {"reference": "data:1"}});
+        let pod = pod("p", json!({"spec": {"containers": [{"image": "web"}], "volumes": [volume]}}));
+        assert_eq!(scores("ImageLocality", json!(null), &cluster([has], []), &pod), Some(vec![49]));
+    }
 }
