@@ -40,7 +40,7 @@ impl Score for Images<'_> {
             return 0;
         }
         let weigh = |(image, share): &(&str, f64)| Some((*node.images.get(*image)? as f64 * share) as i64);
-        let sum: i64 = self.spread.iter().filter_map(weigh).sum();
+        let sum = self.spread.iter().filter_map(weigh).fold(0, i64::saturating_add);
         MAX_NODE_SCORE * (sum.clamp(MIN_THRESHOLD, self.max) - MIN_THRESHOLD) / (self.max - MIN_THRESHOLD)
     }
 }
@@ -72,5 +72,12 @@ mod tests {
         let volume = json!({"name": "v", "image": {"reference": "data:1"}});
         let pod = pod("p", json!({"spec": {"containers": [{"image": "web"}], "volumes": [volume]}}));
         assert_eq!(scores("ImageLocality", json!(null), &cluster([has], []), &pod), Some(vec![49]));
+    }
+
+    #[test]
+    fn a_node_may_report_any_size() {
+        let has = node("a", json!({"status": {"images": [{"names": ["web:1"], "sizeBytes": i64::MAX}]}}));
+        let pod = pod("p", json!({"spec": {"containers": [{"image": "web:1"}, {"image": "web:1"}]}}));
+        assert_eq!(scores("ImageLocality", json!(null), &cluster([has], []), &pod), Some(vec![100]));
     }
 }
