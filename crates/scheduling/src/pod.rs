@@ -366,7 +366,7 @@ fn affinity_term(term: &core::PodAffinityTerm, namespace: &str, labels: &Labels)
     }
 }
 
-fn spread(constraint: &core::TopologySpreadConstraint, labels: &Labels) -> SpreadConstraint {
+pub(crate) fn spread(constraint: &core::TopologySpreadConstraint, labels: &Labels) -> SpreadConstraint {
     let mut selector = Selector::new(constraint.label_selector.as_ref());
     for key in
         constraint.match_label_keys.iter().flatten().filter(|key| !is_merged(constraint.label_selector.as_ref(), key))

@@ -14,7 +14,7 @@ use crate::event::Event;
 use crate::framework::{Cycle, Kept, Plugin, PreFilter, Score};
 use crate::labels::Labels;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
-use crate::pod::{PodInfo, SpreadConstraint};
+use crate::pod::{PodInfo, SpreadConstraint, spread};
 use crate::selector::Selector;
 use crate::snapshot::Snapshot;
 use crate::taints::untolerated;
@@ -52,12 +52,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 }
 
 fn listed(constraints: &[core::TopologySpreadConstraint]) -> Result<Box<dyn Plugin>, ArgsError> {
-    let constraint = |c: &core::TopologySpreadConstraint| SpreadConstraint {
-        max_skew: i64::from(c.max_skew),
-        hard: c.when_unsatisfiable == "DoNotSchedule",
-        min_domains: i64::from(c.min_domains.unwrap_or(1)),
-        ..system_default(&c.topology_key, 1)
-    };
+    let constraint = |c: &core::TopologySpreadConstraint| spread(c, &Labels::default());
     let invalid = |c: &core::TopologySpreadConstraint| {
         c.max_skew <= 0
             || c.topology_key.is_empty()

@@ -107,3 +107,16 @@ fn system_defaults_spread_what_a_service_or_a_controller_groups() {
     snapshot.workloads.insert(("default".into(), owner.clone()), Selector::equal_to([("app", "web")]));
     check_scores(&snapshot, &PodInfo { owner: Some(owner), ..member("p") }, Some([33, 100, 100, 100]));
 }
+
+#[test]
+fn listed_defaults_have_their_inclusion_policies() {
+    let mut snapshot = zones(&["a1"]);
+    snapshot.services.insert(("default".into(), "web".into()), Labels::from([("app", "web")]));
+    let pod = pod("p", json!({"metadata": {"labels": {"app": "web"}}, "spec": {"nodeSelector": {"zone": "a"}}}));
+    for (policy, expected) in [("Honor", None), ("Ignore", FULL)] {
+        let mut constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"});
+        constraint["nodeAffinityPolicy"] = json!(policy);
+        let args = json!({"defaultingType": "List", "defaultConstraints": [constraint]});
+        assert_eq!(verdicts("PodTopologySpread", args, &snapshot, &pod)[0].as_deref(), expected);
+    }
+}
