@@ -31,6 +31,21 @@ pub struct PluginSet {
     pub disabled: Vec<String>,
 }
 
+impl PluginSet {
+    /// Whether a plugin is on after this change.
+    pub fn leaves_on(&self, plugin: &str, was_on: bool) -> bool {
+        self.position(plugin).is_some() || (was_on && !self.disables(plugin))
+    }
+
+    fn disables(&self, plugin: &str) -> bool {
+        self.disabled.iter().any(|name| name == plugin || name == "*")
+    }
+
+    fn position(&self, plugin: &str) -> Option<usize> {
+        self.enabled.iter().position(|(name, _)| name == plugin)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct ProfileConfig {
     pub scheduler_name: Option<String>,
@@ -142,29 +157,34 @@ impl Default for Profile {
     }
 }
 
-/// The plugins of one point, in the table's order, then the ones a configuration added.
+/// The plugins of one point with their weights: `multiPoint` changes the defaults, and the point's own set changes that.
 fn chosen(config: &ProfileConfig, point: Point) -> Result<Vec<(&'static str, i64)>, String> {
-    let specific = config.points.get(&point);
-    let disabled = |name: &str, set: &PluginSet| set.disabled.iter().any(|d| d == name || d == "*");
-    let mut chosen: Vec<(&'static str, i64)> = Vec::new();
+    let (common, own) = (&config.multi_point, config.points.get(&point).cloned().unwrap_or_default());
+    let named = || own.enabled.iter().chain(&common.enabled);
+    if let Some((name, _)) = named().find(|(name, _)| !plugins::is_known(name)) {
+        return Err(name.clone());
+    }
+    let mut chosen = Vec::new();
     for row in TABLE.iter().filter(|row| row.points.contains(&point)) {
-        if !disabled(row.name, &config.multi_point) && !specific.is_some_and(|set| disabled(row.name, set)) {
-            chosen.push((row.name, row.weight));
+        if own.leaves_on(row.name, common.leaves_on(row.name, true)) {
+            let given = named().find(|(name, _)| name == row.name);
+            chosen.push((row.name, given.map_or(row.weight, |(_, weight)| weight.unwrap_or(1).max(1))));
         }
     }
-    for (name, weight) in config.multi_point.enabled.iter().chain(specific.iter().flat_map(|set| &set.enabled)) {
-        let Some(row) = TABLE.iter().find(|row| row.name == name) else {
-            if plugins::is_known(name) {
-                continue;
-            }
-            return Err(name.clone());
-        };
-        if row.points.contains(&point) {
-            chosen.retain(|(name, _)| *name != row.name);
-            chosen.push((row.name, weight.filter(|w| *w > 0).unwrap_or(1)));
-        }
+    if point == Point::Filter {
+        chosen.sort_by_key(|(name, _)| turn(name, common, &own));
     }
     Ok(chosen)
+}
+
+/// A pod is told of the first filter that refuses a node. Those that the point names though it has them come first, then the
+/// defaults, then what `multiPoint` adds, then what the point adds.
+fn turn(plugin: &str, common: &PluginSet, own: &PluginSet) -> (u8, Option<usize>) {
+    match own.position(plugin) {
+        Some(at) if common.leaves_on(plugin, true) && !own.disables(plugin) => (0, Some(at)),
+        None => (1, common.position(plugin).filter(|_| common.disables(plugin))),
+        Some(at) => (2, Some(at)),
+    }
 }
 
 #[cfg(test)]
@@ -216,5 +236,16 @@ mod tests {
         config.multi_point.enabled = vec![("Astrology".into(), None)];
         let error = Profile::new(&config).err().expect("an error").to_string();
         assert_eq!(error, r#"profile "default-scheduler": plugin "Astrology" does not exist"#);
+    }
+
+    #[test]
+    fn a_point_has_the_last_word() {
+        let mut config = ProfileConfig::default();
+        config.multi_point.enabled = vec![("NodeAffinity".into(), Some(5))];
+        assert_eq!(filters(&config), filters(&ProfileConfig::default()));
+        let own = PluginSet { disabled: vec!["NodeAffinity".into()], enabled: vec![("NodePorts".into(), None)] };
+        config.points.insert(Point::Filter, own);
+        assert!(!filters(&config).contains(&"NodeAffinity"));
+        assert_eq!(filters(&config)[0], "NodePorts");
     }
 }
