@@ -1,13 +1,15 @@
 //! `KubeSchedulerConfiguration`, `kubescheduler.config.k8s.io/v1`.
 
+mod switches;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use jiff::SignedDuration;
+use scheduling::Profile;
 use scheduling::profile::{PluginSet, Point, ProfileConfig};
-use scheduling::{Profile, plugins};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -279,47 +281,24 @@ impl FileProfile {
         };
         for (point, set) in &self.plugins {
             let set = set.read();
-            check_point(point, &set).with_context(|| format!("plugins.{point}"))?;
             match point.as_str() {
                 "multiPoint" => config.multi_point = set,
                 "preEnqueue" => drop(config.points.insert(Point::PreEnqueue, set)),
                 "filter" => drop(config.points.insert(Point::Filter, set)),
                 "postFilter" => drop(config.points.insert(Point::PostFilter, set)),
                 "score" => drop(config.points.insert(Point::Score, set)),
-                // One plugin covers each of these, or none does; switching it means nothing.
-                "queueSort" | "preFilter" | "preScore" | "reserve" | "permit" | "preBind" | "bind" | "postBind" => {
-                    tracing::info!(point, "plugins of this extension point cannot be switched on their own");
-                }
+                // These follow the others.
+                "queueSort" | "preFilter" | "preScore" | "reserve" | "permit" | "preBind" | "bind" | "postBind" => {}
                 other => bail!("plugins: unknown extension point {other:?}"),
             }
         }
+        switches::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.read())).collect())?;
         for plugin in &self.plugin_config {
             let twice = config.args.insert(plugin.name.clone(), plugin.args.clone()).is_some();
             ensure!(!twice, "pluginConfig: Duplicate value: {:?}", plugin.name);
         }
         Ok(config)
     }
-}
-
-/// Nobody is to believe that a plugin runs which does not, or that one does not which is the scheduler itself.
-fn check_point(point: &str, set: &PluginSet) -> anyhow::Result<()> {
-    for (name, _) in &set.enabled {
-        ensure!(plugins::is_known(name), "plugin {name:?} does not exist");
-        let points = plugins::TABLE.iter().find(|row| row.name == name).map_or(&[][..], |row| row.points);
-        let extends = match point {
-            "preEnqueue" => points.contains(&Point::PreEnqueue),
-            "preFilter" | "filter" => points.contains(&Point::Filter),
-            "postFilter" => points.contains(&Point::PostFilter),
-            "preScore" | "score" => points.contains(&Point::Score) || name == "VolumeBinding",
-            _ => true,
-        };
-        ensure!(extends, "plugin {name:?} does not extend this point");
-    }
-    for (own, needed) in [("queueSort", "PrioritySort"), ("bind", "DefaultBinder")] {
-        let is_off = point == own && set.disabled.iter().any(|name| name == "*" || name == needed);
-        ensure!(!is_off || set.enabled.iter().any(|(name, _)| name == needed), "{needed} is needed: there is no other");
-    }
-    Ok(())
 }
 
 impl FilePluginSet {
@@ -384,12 +363,13 @@ profiles:
         assert!(!packing.filters().any(|p| p.name() == "PodTopologySpread"));
     }
 
+    fn check(text: &str, expected: &str) {
+        let error = format!("{:#}", load(text).err().expect("an error"));
+        assert!(error.contains(expected), "{error}");
+    }
+
     #[test]
     fn mistakes_are_named() {
-        let check = |text: &str, expected: &str| {
-            let error = format!("{:#}", load(text).err().expect("an error"));
-            assert!(error.contains(expected), "{error}");
-        };
         check("profilez: []", "profilez");
         check("profiles: [{plugins: {score: {enabled: [{name: Astrology}]}}}]", r#"plugin "Astrology" does not exist"#);
         check("profiles: [{plugins: {permit: {enabled: [{name: Coscheduling}]}}}]", "does not exist");
@@ -408,5 +388,23 @@ profiles:
         check("podInitialBackoffSeconds: 0", "must be greater than 0");
         let args = "profiles: [{pluginConfig: [{name: InterPodAffinity, args: {hardPodAffinityWeight: 101}}]}]";
         check(args, "hardPodAffinityWeight: not in valid range [0-100]");
+    }
+
+    #[test]
+    fn a_switch_that_cannot_work_is_refused() {
+        for (plugins, expected) in [
+            ("multiPoint: {disabled: [{name: '*'}]}", "PrioritySort is needed"),
+            ("preFilter: {disabled: [{name: NodePorts}]}", "on at filter"),
+            ("preScore: {disabled: [{name: '*'}]}", "on at score"),
+            ("preBind: {disabled: [{name: VolumeBinding}]}", "on at filter"),
+            ("permit: {enabled: [{name: NodePorts}]}", "does not extend"),
+            ("permit: {disabled: [{name: GangScheduling}]}", "feature gate"),
+            ("filter: {enabled: [{name: NodePorts}, {name: NodePorts}]}", "twice"),
+            ("score: {enabled: [{name: ImageLocality, weight: -1}]}", "out of range"),
+        ] {
+            check(&format!("profiles: [{{plugins: {{{plugins}}}}}]"), expected);
+        }
+        let unscored = "profiles: [{plugins: {preScore: {disabled: [{name: '*'}]}, score: {disabled: [{name: '*'}]}}}]";
+        assert!(load(unscored).is_ok());
     }
 }

@@ -1,0 +1,74 @@
+//! Which changes to the sets of plugins are taken. Nobody is to believe that a plugin runs which does not, or the reverse.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use scheduling::plugins;
+use scheduling::profile::{PluginSet, Point};
+
+const CLAIMING: &[&str] = &["VolumeBinding", "DynamicResources"];
+const PRE_FILTERING: &[&str] = &[
+    "NodePorts",
+    "NodeResourcesFit",
+    "VolumeRestrictions",
+    "VolumeBinding",
+    "PodTopologySpread",
+    "InterPodAffinity",
+    "DynamicResources",
+    "NodeDeclaredFeatures",
+];
+/// At the first point these plugins cannot work without the second. Others do the same with and without it.
+const NEEDS: [(&str, &str, &[&str]); 4] = [
+    ("filter", "preFilter", PRE_FILTERING),
+    ("score", "preScore", &["TaintToleration", "PodTopologySpread", "InterPodAffinity"]),
+    ("filter", "reserve", CLAIMING),
+    ("filter", "preBind", CLAIMING),
+];
+const ONLY: [(&str, &str); 2] = [("queueSort", "PrioritySort"), ("bind", "DefaultBinder")];
+
+/// The sets of one profile, by the name of their point.
+pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
+    for (point, set) in sets {
+        check_point(point, set).with_context(|| format!("plugins.{point}"))?;
+    }
+    let is_on = |point: &str, plugin: &str| {
+        let is_common = sets.get("multiPoint").is_none_or(|set| set.leaves_on(plugin, true));
+        sets.get(point).map_or(is_common, |set| set.leaves_on(plugin, is_common))
+    };
+    for (point, plugin) in ONLY {
+        ensure!(is_on(point, plugin), "plugins.{point}: {plugin} is needed: there is no other");
+    }
+    for (point, needed, names) in NEEDS {
+        for &plugin in names {
+            let is_whole = !is_on(point, plugin) || is_on(needed, plugin);
+            ensure!(is_whole, "plugins.{needed}: {plugin} is needed here as long as it is on at {point}");
+        }
+    }
+    Ok(())
+}
+
+fn check_point(point: &str, set: &PluginSet) -> anyhow::Result<()> {
+    let mut named = set.enabled.iter().map(|(name, _)| name).chain(&set.disabled);
+    ensure!(named.all(|name| name != "GangScheduling"), "GangScheduling is switched by its feature gate alone");
+    for (at, (name, weight)) in set.enabled.iter().enumerate() {
+        ensure!(plugins::is_known(name), "plugin {name:?} does not exist");
+        ensure!(extends(name, point), "plugin {name:?} does not extend this point");
+        ensure!(set.enabled[..at].iter().all(|(other, _)| other != name), "plugin {name:?} is enabled twice");
+        let is_in_range = (0..=i64::from(i32::MAX)).contains(&weight.unwrap_or(0));
+        ensure!(is_in_range, "plugin {name:?} has a weight that is out of range");
+    }
+    Ok(())
+}
+
+fn extends(plugin: &str, point: &str) -> bool {
+    let has = |point: Point| plugins::TABLE.iter().any(|row| row.name == plugin && row.points.contains(&point));
+    match point {
+        "multiPoint" => true,
+        "preEnqueue" => has(Point::PreEnqueue) || plugin == "DefaultPreemption",
+        "preFilter" | "filter" => has(Point::Filter),
+        "postFilter" => has(Point::PostFilter),
+        "preScore" | "score" => has(Point::Score) || plugin == "VolumeBinding",
+        "reserve" | "preBind" => CLAIMING.contains(&plugin),
+        _ => ONLY.contains(&(point, plugin)),
+    }
+}
