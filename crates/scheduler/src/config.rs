@@ -371,6 +371,8 @@ profiles:
     #[test]
     fn mistakes_are_named() {
         check("profilez: []", "profilez");
+        check("extenders: [{urlPrefix: 'http://x', managedResources: [{name: cpu}]}]", "invalid extended");
+        check("extenders: [{urlPrefix: 'http://x', managedResources: [{name: a/b}, {name: a/b}]}]", "Duplicate");
         check("profiles: [{plugins: {score: {enabled: [{name: Astrology}]}}}]", r#"plugin "Astrology" does not exist"#);
         check("profiles: [{plugins: {permit: {enabled: [{name: Coscheduling}]}}}]", "does not exist");
         check("profiles: [{plugins: {score: {enabled: [{name: NodePorts}]}}}]", "does not extend");

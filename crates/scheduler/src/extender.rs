@@ -105,6 +105,12 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
             "extenders[{at}].tlsConfig.caFile: Required value: it, or caData, says whom to believe; insecure is not supported"
         );
     }
+    let mut managed = BTreeSet::new();
+    for ManagedResource { name, .. } in all.iter().flat_map(|one| &one.managed_resources) {
+        let is_extended = name.contains('/') && !name.contains("kubernetes.io/");
+        ensure!(is_extended, "extenders: managedResources: {name:?} is an invalid extended resource name");
+        ensure!(managed.insert(name), "extenders: managedResources: Duplicate value: {name:?}");
+    }
     let binders = all.iter().filter(|one| !one.bind_verb.is_empty()).count();
     ensure!(binders < 2, "extenders: Invalid value: found multiple extenders implementing bind");
     Ok(())
@@ -126,7 +132,7 @@ impl ExtenderConfig {
 
     pub fn is_interested(&self, pod: &PodInfo) -> bool {
         let managed = &self.managed_resources;
-        managed.is_empty() || managed.iter().any(|resource| pod.requests.exact.get(&resource.name) > 0)
+        managed.is_empty() || managed.iter().any(|resource| pod.requests.exact.scalars.contains_key(&*resource.name))
     }
 
     pub fn preempts_for(&self, pod: &PodInfo) -> bool {
@@ -311,5 +317,14 @@ mod tests {
         check(json!({"Nodes": {"items": [{"metadata": {"name": "n"}}]}}), &["n"]);
         check(json!({"Nodes": {"items": null}}), &[]);
         assert!(fitting(json!({"Error": "broken"})).is_err());
+    }
+
+    #[test]
+    fn a_managed_resource_counts_in_any_quantity() {
+        let config = json!({"managedResources": [{"name": "a.b/c"}]});
+        let config: ExtenderConfig = serde_json::from_value(config).expect("an extender");
+        let pod = json!({"spec": {"containers": [{"name": "c", "resources": {"requests": {"a.b/c": "0"}}}]}});
+        assert!(config.is_interested(&PodInfo::new(&serde_json::from_value(pod).expect("a pod"))));
+        assert!(!config.is_interested(&PodInfo::default()));
     }
 }
