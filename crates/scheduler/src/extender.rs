@@ -234,7 +234,8 @@ impl Extenders {
                 return Ok(Choice::Unfit(failed));
             }
         }
-        for (config, client) in interested().filter(|(config, _)| !config.prioritize_verb.is_empty()) {
+        let has_choice = scores.len() > 1;
+        for (config, client) in interested().filter(|(config, _)| has_choice && !config.prioritize_verb.is_empty()) {
             let body = self.args(config, &pod, &scores).await?;
             let answer = post(config, client, &config.prioritize_verb, &body).await;
             let priorities = answer.and_then(|answer| Ok(serde_json::from_value::<Option<Vec<Priority>>>(answer)?));

@@ -364,3 +364,16 @@ async fn an_extender_chooses_among_victims() {
     assert_eq!(deletion["preconditions"]["uid"], "uid-on-b", "not the one of the lowest priority");
     running.stop().await;
 }
+
+#[tokio::test]
+async fn a_single_node_is_not_prioritized() {
+    let api = Api::default();
+    api.put("nodes", node("n", "1"));
+    let mute = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", mute.local_addr().expect("bound"));
+    let config = json!({"urlPrefix": url, "prioritizeVerb": "prioritize", "weight": 1, "httpTimeout": "1m"});
+    let running = start_with(&api, &[serde_json::from_value(config).expect("valid")]).await;
+    api.put("pods", pod("x", "100m", 0));
+    api.written(&format!("POST {PODS}/x/binding"), |_| true).await;
+    running.stop().await;
+}
