@@ -221,7 +221,7 @@ impl Core {
                 pod: pod.clone(),
                 snapshot: snapshot.clone(),
             }) {
-                tracing::info!(pod = pod.key(), "not recorded: too soon after the last decision that was");
+                tracing::info!(pod = pod.key(), "not recorded: too many decisions were lately");
             }
         }
         self.seed = seed.wrapping_add(1);

@@ -13,20 +13,24 @@ use scheduling::record::Record;
 const KEPT: usize = 32;
 /// Whoever makes pods can ask for records, and each takes a copy of the whole snapshot.
 const PACE: Duration = Duration::from_secs(2);
+/// So many may come at once after a quiet time.
+const BURST: u32 = 8;
 const SUFFIX: &str = ".decision.json";
 
 pub struct Records {
     writer: SyncSender<Record>,
-    last: Option<Instant>,
+    /// When those so far would be through, had they kept the pace.
+    due: Instant,
 }
 
 impl Records {
-    /// False if it has come too soon after the last one.
+    /// False if too many have come lately.
     pub fn keep(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
-        if self.last.is_some_and(|last| now < last + PACE) {
+        let due = self.due.max(now) + PACE;
+        if due > now + PACE * BURST {
             return false;
         }
-        self.last = Some(now);
+        self.due = due;
         self.writer.try_send(record()).is_ok()
     }
 }
@@ -34,7 +38,7 @@ impl Records {
 /// They are written on a thread of their own.
 pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
     fs::create_dir_all(&dir).with_context(|| format!("--record-decisions-dir: cannot make {}", dir.display()))?;
-    let (writer, waiting) = sync_channel::<Record>(1);
+    let (writer, waiting) = sync_channel::<Record>(BURST as usize);
     std::thread::spawn(move || {
         for record in waiting {
             match write(&dir, &record) {
@@ -43,7 +47,7 @@ pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
             }
         }
     });
-    Ok(Records { writer, last: None })
+    Ok(Records { writer, due: Instant::now() })
 }
 
 fn write(dir: &Path, record: &Record) -> std::io::Result<PathBuf> {
@@ -58,4 +62,24 @@ fn write(dir: &Path, record: &Record) -> std::io::Result<PathBuf> {
     all.sort();
     all.iter().rev().skip(KEPT).try_for_each(fs::remove_file)?;
     Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use scheduling::{PodInfo, Snapshot};
+
+    use super::*;
+
+    fn record() -> Record {
+        let (pod, snapshot) = (PodInfo::default(), Snapshot::default());
+        Record { outcome: String::new(), seed: 0, is_shared: false, pod, snapshot }
+    }
+
+    #[test]
+    fn a_burst_is_kept_and_then_the_pace() {
+        let ((writer, _waiting), now) = (sync_channel(KEPT), Instant::now());
+        let mut records = Records { writer, due: now };
+        let kept = [0, 1, 100].map(|paces: u32| (0..20).filter(|_| records.keep(now + PACE * paces, record)).count());
+        assert_eq!(kept, [8, 1, 8]);
+    }
 }
