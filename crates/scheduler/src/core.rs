@@ -145,6 +145,9 @@ impl Core {
     /// Decides for the next pod, if one is waiting.
     pub fn step(&mut self, now: Instant) -> Option<Effect> {
         self.queue.tick(now);
+        if let Some(report) = self.withdraw_nomination() {
+            return Some(Effect::Report(report));
+        }
         let taken = self.next(now)?;
         let effect = if let Some(why) = self.waits_in_vain(&taken.pod, now) {
             Effect::Report(self.volumes_failed(taken.pod, &why, now))

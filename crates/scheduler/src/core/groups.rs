@@ -19,6 +19,7 @@ use super::trial::Seat;
 use super::{Choice, Core, Effect, Hearing, Report};
 use crate::queue::{Failure, Place, Taken};
 
+const INCOMPLETE: &str = "pod group is missing or has too few pods";
 const AWAITS_CLAIMS: &str = "pod group is waiting for its claims";
 /// Whose hints wake a member that waits for that.
 const FOR_CLAIMS: [&str; 1] = ["VolumeBinding"];
@@ -28,6 +29,8 @@ pub struct Groups {
     /// Whether `minCount` is heeded.
     gangs: bool,
     by_name: HashMap<Key, Group>,
+    /// The uids of members whose status may name a node that is kept for them no longer.
+    to_review: BTreeSet<Box<str>>,
 }
 
 #[derive(Default)]
@@ -91,6 +94,7 @@ impl Core {
             }
         };
         self.change_group(key.clone(), change, now);
+        self.review_later(pod, is_member);
         // The others may have been waiting for this one. Any of them brings the rest along.
         let left = self.groups.iter().filter(|_| !is_member).filter_map(|groups| groups.by_name.get(&key));
         let waiting =
@@ -113,6 +117,7 @@ impl Core {
         for pod in told {
             let gated = self.is_gated(&pod);
             if gated {
+                self.review_later(&pod, true);
                 self.let_go(&pod, now);
             } else {
                 self.recall_nomination(&pod);
@@ -120,6 +125,27 @@ impl Core {
             self.queue.put(pod, gated, now);
         }
         self.metrics.queue(&mut self.queue);
+    }
+
+    /// Not at once: while pods are being listed, every gang is short of members.
+    fn review_later(&mut self, pod: &PodInfo, is_member: bool) {
+        let Some(groups) = &mut self.groups else { return };
+        if is_member && !pod.nominated_node.is_empty() {
+            groups.to_review.insert(pod.uid.clone());
+        } else {
+            groups.to_review.remove(&pod.uid);
+        }
+    }
+
+    /// For the next member that is held back and still names a node.
+    pub(super) fn withdraw_nomination(&mut self) -> Option<Report> {
+        loop {
+            let uid = self.groups.as_mut()?.to_review.pop_first()?;
+            if let Some(pod) = self.queue.get(&uid).filter(|pod| self.lacks_group(pod) && !self.has_seat(&uid)) {
+                let report = Report::new(pod.clone(), "Unschedulable", INCOMPLETE.to_owned());
+                return Some(Report { nomination: Nomination::Clear, ..report });
+            }
+        }
     }
 
     pub(super) fn lacks_group(&self, pod: &PodInfo) -> bool {

@@ -221,3 +221,15 @@ fn an_extender_may_spare_the_victims_of_a_gang() {
         assert_eq!(grouping(&mut rig).1[0].victims.len(), granted.len());
     }
 }
+
+#[test]
+fn a_gang_that_falls_below_its_count_names_no_nodes() {
+    let mut rig = rig(&["a"], 2);
+    rig.pod(&Arc::new(PodInfo { nominated_node: "a".into(), ..(*member("x", 600)).clone() }));
+    rig.pod(&member("y", 600));
+    grouping(&mut rig);
+    rig.core.pod_deleted(&member("y", 600), rig.now);
+    let report = rig.report();
+    assert_eq!((&*report.pod.name, &report.nomination), ("x", &Nomination::Clear));
+    assert!(rig.step().is_none());
+}
