@@ -110,8 +110,9 @@ impl Writer {
 
     async fn try_bind(&self, binding: &Binding) -> Result<Bound, String> {
         let pod = &binding.pod;
-        self.check_claims(binding).await?;
-        self.name_extended_claim(binding).await.map_err(|error| words(&error))?;
+        let before = |plugin: &str, why: String| format!("running PreBind plugin {plugin:?}: {why}");
+        self.check_claims(binding).await.map_err(|why| before("VolumeBinding", why))?;
+        self.name_extended_claim(binding).await.map_err(|error| before("DynamicResources", words(&error)))?;
         if let Some(outcome) = self.extenders.bind(binding).await {
             return outcome.map(|()| self.is_bound(binding));
         }
@@ -134,7 +135,7 @@ impl Writer {
         match result {
             Ok(_) => Ok(self.is_bound(binding)),
             Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Ok(Bound::Gone),
-            Err(error) => Err(words(&error)),
+            Err(error) => Err(format!("running Bind plugin \"DefaultBinder\": {}", words(&error))),
         }
     }
 
@@ -210,8 +211,8 @@ impl Writer {
             // Nothing can be said of a pod that cannot be seen.
             Err(_) => return Bound::No,
         }
-        let message = format!("running Bind plugin \"DefaultBinder\": {error}");
-        self.report(&Report::new(pod.clone(), "SchedulerError", message)).await;
+        let report = Report::new(pod.clone(), "SchedulerError", error.to_owned());
+        self.report(&Report { nomination: Nomination::Clear, ..report }).await;
         Bound::No
     }
 

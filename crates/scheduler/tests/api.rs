@@ -377,3 +377,18 @@ async fn a_single_node_is_not_prioritized() {
     api.written(&format!("POST {PODS}/x/binding"), |_| true).await;
     running.stop().await;
 }
+
+#[tokio::test]
+async fn a_failed_binding_is_told_in_the_binders_words_and_ends_the_nomination() {
+    let api = Api::default();
+    api.put("nodes", node("n", "1"));
+    let config = json!({"urlPrefix": extender(json!({"bind": {"Error": "busy"}})).await, "bindVerb": "bind"});
+    let running = start_with(&api, &[serde_json::from_value(config).expect("valid")]).await;
+    let mut nominated = pod("x", "100m", 0);
+    nominated["status"] = json!({"nominatedNodeName": "n"});
+    api.put("pods", nominated);
+    let patch = api.written(&format!("PATCH {PODS}/x/status"), |_| true).await;
+    assert_eq!(patch["status"]["conditions"][0]["message"], "busy");
+    assert_eq!(patch["status"].get("nominatedNodeName"), Some(&Value::Null));
+    running.stop().await;
+}

@@ -12,6 +12,7 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use scheduling::PodInfo;
 use scheduling::devices::Step;
+use scheduling::schedule::Nomination;
 use serde_json::json;
 
 use super::{Writer, words};
@@ -39,7 +40,8 @@ impl Writer {
         }
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) {
             let message = format!("running PreBind plugin \"DynamicResources\": {error}");
-            self.report(&Report::new(pod.clone(), "SchedulerError", message)).await;
+            let report = Report::new(pod.clone(), "SchedulerError", message);
+            self.report(&Report { nomination: Nomination::Clear, ..report }).await;
         }
         outcomes
     }
