@@ -243,7 +243,10 @@ impl Writer {
             "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler", "message": message,
             "lastTransitionTime": Time(Timestamp::now()), "observedGeneration": victim.generation,
         });
-        self.patch_status(victim, json!({"conditions": [condition]})).await;
+        // Without the condition its Job would take the end for a failure of its own.
+        if !self.patch_status(victim, json!({"conditions": [condition]})).await {
+            return false;
+        }
         self.turn().await;
         let preconditions = Preconditions { uid: Some(victim.uid.to_string()), resource_version: None };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
@@ -262,16 +265,20 @@ impl Writer {
         true
     }
 
-    /// The uid makes sure that a namesake created meanwhile is left alone.
-    async fn patch_status(&self, pod: &PodInfo, status: Value) {
+    /// The uid makes sure that a namesake created meanwhile is left alone. False if it is still to be written.
+    async fn patch_status(&self, pod: &PodInfo, status: Value) -> bool {
         self.turn().await;
         let patch = json!({"metadata": {"uid": &*pod.uid}, "status": status});
         let result = self.pods(pod).patch_status(&pod.name, &PatchParams::default(), &Patch::Strategic(patch)).await;
         match result {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => {}
-            Err(error) => tracing::warn!(pod = pod.key(), %error, "cannot update the status"),
+            Err(error) => {
+                tracing::warn!(pod = pod.key(), %error, "cannot update the status");
+                return false;
+            }
         }
+        true
     }
 }
 

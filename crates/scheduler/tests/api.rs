@@ -136,7 +136,11 @@ impl Api {
             self.put("pods", pod);
         }
         self.0.1.notify_waiters();
-        status(201, "Success", "")
+        match parts[..] {
+            [.., "unwritable", "status"] => status(500, "Failure", "InternalError"),
+            [.., "status"] => answer(200, &json!({"metadata": {}})),
+            _ => status(201, "Success", ""),
+        }
     }
 
     /// Waits for a write whose method and path start so, and whose body passes.
@@ -391,4 +395,18 @@ async fn a_failed_binding_is_told_in_the_binders_words_and_ends_the_nomination()
     assert_eq!(patch["status"]["conditions"][0]["message"], "busy");
     assert_eq!(patch["status"].get("nominatedNodeName"), Some(&Value::Null));
     running.stop().await;
+}
+
+#[tokio::test]
+async fn a_victim_that_cannot_be_marked_is_not_deleted() {
+    let api = Api::default();
+    api.put("nodes", node("n", "1"));
+    let mut low = pod("unwritable", "800m", 1);
+    low["spec"]["nodeName"] = json!("n");
+    api.put("pods", low);
+    api.put("pods", pod("high", "800m", 9));
+    let running = start(&api).await;
+    api.written(&format!("PATCH {PODS}/unwritable/status"), |_| true).await;
+    running.stop().await;
+    assert!(api.0.0.lock().writes.iter().all(|(what, _)| !what.starts_with("DELETE")));
 }
