@@ -49,6 +49,8 @@ struct Entry {
     pod: Arc<PodInfo>,
     place: Place,
     attempts: u32,
+    /// How many of them ended in an error.
+    errors: u32,
     /// When it was first put in the queue.
     since: Instant,
     /// When it last entered its place; older goes first.
@@ -130,6 +132,7 @@ impl Queue {
             pod,
             place: Place::InFlight,
             attempts: 0,
+            errors: 0,
             since: now,
             entered: now,
             serial: 0,
@@ -187,9 +190,11 @@ impl Queue {
     pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<Place> {
         let backoff = self.backoff;
         let entry = self.entries.get_mut(uid).filter(|e| e.place == Place::InFlight)?;
-        let factor = 1u32.checked_shl(entry.attempts.saturating_sub(1)).unwrap_or(u32::MAX);
-        entry.held_until = now + backoff.initial.saturating_mul(factor).min(backoff.max);
         entry.failed_with_error = failure == Failure::Error;
+        entry.errors += u32::from(entry.failed_with_error);
+        let failures = if entry.failed_with_error { entry.errors } else { entry.attempts };
+        let factor = 1u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
+        entry.held_until = now + backoff.initial.saturating_mul(factor).min(backoff.max);
         let place = match failure {
             Failure::Error => Place::Backoff,
             Failure::Unschedulable(_) if entry.is_outdated => Place::Backoff,
@@ -461,5 +466,16 @@ mod tests {
         let uid = &queue.pop(now).expect("a pod").pod.uid;
         queue.wait(uid, "VolumeBinding", now);
         assert_eq!(queue.take(uid, now).map(|taken| taken.attempts), Some(1));
+    }
+
+    #[test]
+    fn the_first_error_after_a_long_wait_backs_off_briefly() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        queue.put(pod("a", 0), false, now);
+        for failure in [Failure::Unschedulable(vec![]), Failure::Unschedulable(vec![]), Failure::Error] {
+            queue.take("a", now);
+            queue.fail("a", failure, now);
+        }
+        assert_eq!(queue.deadline(), Some(now + SECOND));
     }
 }
