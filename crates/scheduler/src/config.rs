@@ -18,6 +18,7 @@ use crate::queue::Backoff;
 
 pub const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 pub const KIND: &str = "KubeSchedulerConfiguration";
+const DEFAULT_BURST: i64 = 100;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -163,7 +164,8 @@ impl Config {
 }
 
 impl File {
-    fn check(self) -> anyhow::Result<Config> {
+    fn check(mut self) -> anyhow::Result<Config> {
+        self.leader_election.fill_in();
         extender::check(&self.extenders)?;
         let ignored: Vec<&str> = self.extenders.iter().flat_map(ExtenderConfig::ignored_resources).collect();
         ensure!(self.parallelism.is_none_or(|p| p > 0), "parallelism: Invalid value: must be greater than zero");
@@ -205,7 +207,26 @@ impl File {
 }
 
 impl LeaderElection {
+    /// Files that Go has written have zeros for what was left out.
+    fn fill_in(&mut self) {
+        fn fill<T: Default + PartialEq>(field: &mut T, usual: T) {
+            if *field == T::default() {
+                *field = usual;
+            }
+        }
+        let usual = Self::default();
+        fill(&mut self.lease_duration, usual.lease_duration);
+        fill(&mut self.renew_deadline, usual.renew_deadline);
+        fill(&mut self.retry_period, usual.retry_period);
+        fill(&mut self.resource_lock, usual.resource_lock);
+        fill(&mut self.resource_name, usual.resource_name);
+        fill(&mut self.resource_namespace, usual.resource_namespace);
+    }
+
     pub fn check(&self) -> anyhow::Result<()> {
+        if !self.leader_elect {
+            return Ok(());
+        }
         ensure!(
             self.resource_lock == "leases",
             r#"leaderElection.resourceLock: Unsupported value: supported values: "leases""#
@@ -226,10 +247,9 @@ impl LeaderElection {
 
 impl ClientConnection {
     fn rate(&self) -> anyhow::Result<Option<(f64, usize)>> {
-        let Some(qps) = self.qps.filter(|qps| *qps > 0.0) else { return Ok(None) };
-        let burst = usize::try_from(self.burst.unwrap_or(qps.ceil() as i64));
+        let burst = usize::try_from(self.burst.filter(|burst| *burst != 0).unwrap_or(DEFAULT_BURST));
         let burst = burst.context("clientConnection.burst: Invalid value: must be non-negative")?;
-        Ok(Some((qps, burst.max(1))))
+        Ok(self.qps.filter(|qps| *qps > 0.0).map(|qps| (qps, burst)))
     }
 }
 
@@ -251,7 +271,8 @@ fn profiles(given: &[FileProfile], common: Option<u8>, ignored: &[&str]) -> anyh
         let mut config = file.read(common).with_context(|| format!("profiles[{i}]"))?;
         ignore(&mut config, ignored);
         let profile = Profile::new(&config)?;
-        ensure!(!profile.scheduler_name.is_empty(), "profiles[{i}].schedulerName: Required value");
+        let is_named = file.scheduler_name.as_ref().map_or(given.len() == 1, |name| !name.is_empty());
+        ensure!(is_named, "profiles[{i}].schedulerName: Required value");
         let twice = profiles.iter().any(|p| p.scheduler_name == profile.scheduler_name);
         ensure!(!twice, "profiles[{i}].schedulerName: Duplicate value: {:?}", profile.scheduler_name);
         profiles.push(profile);
@@ -371,6 +392,7 @@ profiles:
     #[test]
     fn mistakes_are_named() {
         check("profilez: []", "profilez");
+        check("profiles: [{}, {schedulerName: b}]", "schedulerName: Required value");
         check("extenders: [{urlPrefix: 'http://x', managedResources: [{name: cpu}]}]", "invalid extended");
         check("extenders: [{urlPrefix: 'http://x', managedResources: [{name: a/b}, {name: a/b}]}]", "Duplicate");
         check("profiles: [{plugins: {score: {enabled: [{name: Astrology}]}}}]", r#"plugin "Astrology" does not exist"#);
@@ -408,5 +430,13 @@ profiles:
         }
         let unscored = "profiles: [{plugins: {preScore: {disabled: [{name: '*'}]}, score: {disabled: [{name: '*'}]}}}]";
         assert!(load(unscored).is_ok());
+    }
+
+    #[test]
+    fn zeros_are_defaults() {
+        let text = "leaderElection: {leaseDuration: 0s, resourceLock: ''}\nclientConnection: {qps: 5, burst: 0}";
+        let config = load(text).expect("valid");
+        assert_eq!((config.leader_election.lease_duration.as_secs(), config.rate), (15, Some((5.0, 100))));
+        assert!(load("leaderElection: {leaderElect: false, leaseDuration: 1s}").is_ok());
     }
 }
