@@ -315,10 +315,20 @@ impl FileProfile {
         }
         switches::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.read())).collect())?;
         for plugin in &self.plugin_config {
+            plugin.check()?;
             let twice = config.args.insert(plugin.name.clone(), plugin.args.clone()).is_some();
             ensure!(!twice, "pluginConfig: Duplicate value: {:?}", plugin.name);
         }
         Ok(config)
+    }
+}
+
+impl PluginConfig {
+    fn check(&self) -> anyhow::Result<()> {
+        let Self { name, args } = self;
+        let is_own = args["kind"].as_str().is_none_or(|kind| kind.strip_suffix("Args") == Some(name.as_str()));
+        ensure!(args.is_null() || (args.is_object() && is_own), "pluginConfig: args are not of type {name}Args");
+        Ok(())
     }
 }
 
@@ -438,5 +448,20 @@ profiles:
         let config = load(text).expect("valid");
         assert_eq!((config.leader_election.lease_duration.as_secs(), config.rate), (15, Some((5.0, 100))));
         assert!(load("leaderElection: {leaderElect: false, leaseDuration: 1s}").is_ok());
+    }
+
+    #[test]
+    fn arguments_that_would_do_nothing_are_refused() {
+        let term = "{weight: 1, preference: {matchExpressions: [{key: a, operator: in}]}}";
+        let added = format!("{{addedAffinity: {{preferredDuringSchedulingIgnoredDuringExecution: [{term}]}}}}");
+        for (name, args, expected) in [
+            ("NodeResourcesFit", "3", "not of type"),
+            ("NodeResourcesFit", "{kind: NodeAffinityArgs}", "not of type"),
+            ("NodeResourcesFit", "{ignoredResourceGroups: [a/b]}", "can't contain"),
+            ("NodeResourcesBalancedAllocation", "{resources: [{name: cpu, weight: 2}]}", "with weight 1"),
+            ("NodeAffinity", added.as_str(), "invalid operator"),
+        ] {
+            check(&format!("profiles: [{{pluginConfig: [{{name: {name}, args: {args}}}]}}]"), expected);
+        }
     }
 }

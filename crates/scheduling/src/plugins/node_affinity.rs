@@ -29,6 +29,10 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let added = args.added_affinity.unwrap_or_default();
     let required = added.required_during_scheduling_ignored_during_execution;
     let preferred = added.preferred_during_scheduling_ignored_during_execution.unwrap_or_default();
+    let terms = required.iter().flat_map(|r| &r.node_selector_terms).chain(preferred.iter().map(|p| &p.preference));
+    if let Some(bad) = terms.flat_map(|term| term.match_expressions.iter().flatten()).find(|of| !is_sound(of)) {
+        return Err(ArgsError::Invalid(format!("addedAffinity: invalid operator or values for {:?}", bad.key)));
+    }
     Ok(Box::new(NodeAffinity {
         added: Affinity {
             required: required.map(|r| r.node_selector_terms.iter().map(NodeTerm::new).collect()),
@@ -36,6 +40,15 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
             ..Affinity::default()
         },
     }))
+}
+
+/// No API server has validated what a configuration says.
+fn is_sound(requirement: &core::NodeSelectorRequirement) -> bool {
+    match (requirement.operator.as_str(), requirement.values.as_deref().unwrap_or_default()) {
+        ("In" | "NotIn", [_, ..]) | ("Exists" | "DoesNotExist", []) => true,
+        ("Gt" | "Lt", [bound]) => bound.parse::<i64>().is_ok(),
+        _ => false,
+    }
 }
 
 struct Required<'a> {

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::resource_scoring::{ResourceSpec, Usage, asks_for_nothing, default_resources, or_default, usages, validate};
+use super::resource_scoring::{ResourceSpec, Usage, asks_for_nothing, default_resources, or_default, usages};
 use super::{ArgsError, parse};
 use crate::framework::{Cycle, MAX_NODE_SCORE, Plugin, Score};
 use crate::node::NodeInfo;
@@ -24,7 +24,11 @@ impl Default for NodeResourcesBalancedAllocation {
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let plugin: NodeResourcesBalancedAllocation = parse(args)?;
-    validate(&plugin.resources)?;
+    for (at, ResourceSpec { name, weight }) in plugin.resources.iter().enumerate() {
+        if *weight != 1 || plugin.resources[..at].iter().any(|other| other.name == *name) {
+            return Err(ArgsError::Invalid(format!("resource {name:?}: must be named once, with weight 1")));
+        }
+    }
     Ok(Box::new(plugin))
 }
 

@@ -67,6 +67,9 @@ struct NodeResourcesFit {
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let args: Args = parse(args)?;
+    if args.ignored_resource_groups.iter().any(|group| group.contains('/')) {
+        return Err(ArgsError::Invalid("ignoredResourceGroups: resource group name can't contain '/'".into()));
+    }
     validate(&args.scoring_strategy.resources)?;
     let given = args.scoring_strategy.requested_to_capacity_ratio.as_ref();
     let shape = given.map(|s| s.shape.clone()).unwrap_or_default();
