@@ -100,7 +100,7 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_rea
 
 fn marked(pod: &Value, now: &str) -> Value {
     let mut pod = pod.clone();
-    let evicted = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
+    let evicted = json!({"type": "DisruptionTarget", "status": "True", "lastProbeTime": null, "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastTransitionTime": now});
     set_condition(&mut pod, evicted);
     pod
