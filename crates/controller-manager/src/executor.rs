@@ -24,6 +24,7 @@ use controllers::{Failure, Kind};
 use daemon::CancellationToken;
 use futures::stream::{self, StreamExt};
 use k8s_openapi::api::authorization::v1::{SubjectAccessReview, SubjectAccessReviewSpec};
+use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -184,7 +185,7 @@ impl Executor {
             let mut size = if group[0].is_create() { FIRST_BATCH } else { group.len() };
             while !rest.is_empty() && done.error.is_none() {
                 let (batch, later) = rest.split_at(size.min(rest.len()));
-                self.run_batch(batch, &mut done).await;
+                self.run_pods_last(batch, &mut done).await;
                 (rest, size) = (later, size * 2);
             }
             if done.error.is_some() {
@@ -193,6 +194,16 @@ impl Executor {
         }
         done.error = done.error.or(done.stale.take());
         done
+    }
+
+    /// A new pod needs what is made beside it, as a StatefulSet's does its claims.
+    async fn run_pods_last(&self, batch: &[&Op], done: &mut Done) {
+        let (pods, others): (Vec<&Op>, Vec<&Op>) =
+            batch.iter().copied().partition(|op| op.is_create() && op.target.kind == Kind::of::<Pod>());
+        self.run_batch(&others, done).await;
+        if done.error.is_none() {
+            self.run_batch(&pods, done).await;
+        }
     }
 
     async fn run_batch(&self, batch: &[&Op], done: &mut Done) {

@@ -1,7 +1,7 @@
 use super::*;
 use controllers::plan::{reference, warning};
 use http::{Method, Response};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -161,4 +161,13 @@ async fn only_a_404_that_names_the_object_says_that_it_is_gone() {
         assert_eq!(executor.send(&op).await.is_ok(), is_gone, "{details}");
         assert_eq!(executor.read(&op.target).await.is_ok(), is_gone, "{details}");
     }
+}
+
+#[tokio::test]
+async fn no_pod_is_made_beside_a_refused_claim() {
+    let (executor, log) = executor(2, 403);
+    let claim = Op::create(&PersistentVolumeClaim::default());
+    let ops = vec![claim.clone(), claim, Op::create(&Pod::default())];
+    assert!(executor.execute(&Plan { ops, ..Plan::default() }).await.error.is_some());
+    assert_eq!(*log.lock(), ["POST /api/v1/persistentvolumeclaims"; 2]);
 }
