@@ -267,6 +267,7 @@ impl Executor {
         }
         let result = if op.is_create() { self.create(op).await } else { self.send(op).await };
         match &result {
+            Ok(None) if op.exists_is_ok => {}
             Ok(written) => {
                 let name = written.as_ref().map_or(op.target.name.as_str(), |written| written.key.name.as_str());
                 op.announce.success.iter().for_each(|event| self.tell(event, name, ""));

@@ -171,3 +171,21 @@ async fn no_pod_is_made_beside_a_refused_claim() {
     assert!(executor.execute(&Plan { ops, ..Plan::default() }).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/persistentvolumeclaims"; 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn what_was_there_already_is_not_announced() {
+    let sent = Arc::new(Mutex::new(0));
+    let count = sent.clone();
+    let taken = tower::service_fn(move |_: http::Request<Body>| {
+        *count.lock() += 1;
+        let status = json!({"status": "Failure", "code": 409, "reason": "AlreadyExists", "message": "no"});
+        let response = Response::builder().status(409).body(Body::from(status.to_string().into_bytes()));
+        async move { Ok::<_, Infallible>(response.expect("a valid response")) }
+    });
+    let (client, pod) = (Client::new(taken, "default"), Pod::default());
+    let executor = Executor::new(client.clone(), client.clone(), Recorder::new(client, "test", None));
+    let op = Op::create(&pod).or_exists().on_success(warning(&reference(&pod), "Made", "made"));
+    assert!(executor.apply(&op).await.is_ok());
+    tokio::time::sleep(REQUEST_TIMEOUT).await;
+    assert_eq!(*sent.lock(), 1);
+}
