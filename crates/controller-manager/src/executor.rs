@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use client::kube::{self, Client};
@@ -25,6 +25,7 @@ use daemon::CancellationToken;
 use futures::stream::{self, StreamExt};
 use k8s_openapi::api::authorization::v1::{SubjectAccessReview, SubjectAccessReviewSpec};
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -38,6 +39,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const PARALLEL: usize = 16;
 /// Of all plans of a controller. The queues of its default priority level hold 300 of one namespace, and refuse more.
 const MAX_WRITES: usize = 256;
+/// One whose webhook hangs leaves the rest to the others.
+const MAX_WRITES_OF_NAMESPACE: usize = 208;
 /// Tried for one object, as the API server would.
 const NAMES: usize = 8;
 const FIRST_BATCH: usize = 1;
@@ -139,6 +142,8 @@ pub struct Executor {
     recorder: Recorder,
     rate: Option<Arc<Rate>>,
     slots: Arc<Semaphore>,
+    /// By namespace; each lasts while a write holds or awaits it.
+    shares: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
     term: CancellationToken,
     tenure: Tenure,
 }
@@ -151,6 +156,7 @@ impl Executor {
             recorder,
             rate: None,
             slots: Arc::new(Semaphore::new(MAX_WRITES)),
+            shares: Arc::default(),
             term: CancellationToken::new(),
             tenure: Tenure::default(),
         }
@@ -257,11 +263,23 @@ impl Executor {
         found.map_err(|source| Error::Transport { what, source: Box::new(source) })
     }
 
+    fn share(&self, namespace: &str) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock();
+        if let Some(share) = shares.get(namespace).and_then(Weak::upgrade) {
+            return share;
+        }
+        shares.retain(|_, share| share.strong_count() > 0);
+        let share = Arc::new(Semaphore::new(MAX_WRITES_OF_NAMESPACE));
+        shares.insert(namespace.to_owned(), Arc::downgrade(&share));
+        share
+    }
+
     async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
         if let Some(rate) = &self.rate {
             self.term.run_until_cancelled(rate.turn()).await;
         }
-        let _slot = self.slots.acquire().await;
+        let share = self.share(op.target.namespace.as_deref().unwrap_or_default());
+        let _slots = (share.acquire().await, self.slots.acquire().await);
         if self.term.is_cancelled() {
             return Err(Error::Resigned);
         }

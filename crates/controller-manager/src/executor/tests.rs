@@ -135,7 +135,7 @@ async fn a_plan_ends_with_the_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_plans_together_have_a_bound() {
+async fn all_plans_together_have_a_bound_and_each_namespace_a_lower_one() {
     let sent = Arc::new(Mutex::new(0));
     let count = sent.clone();
     let silent = tower::service_fn(move |_: http::Request<Body>| {
@@ -143,8 +143,13 @@ async fn all_plans_together_have_a_bound() {
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });
     let (executor, plan) = (Executor { client: Client::new(silent, "default"), ..executor(0, 403).0 }, creates(1));
-    let all = futures::future::join_all((0..2 * MAX_WRITES).map(|_| executor.execute(&plan)));
-    assert!(tokio::time::timeout(REQUEST_TIMEOUT / 2, all).await.is_err());
+    let mut hanging = Box::pin(futures::future::join_all((0..2 * MAX_WRITES).map(|_| executor.execute(&plan))));
+    assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, &mut hanging).await.is_err());
+    assert_eq!(*sent.lock(), MAX_WRITES_OF_NAMESPACE);
+    let mut elsewhere = creates(1);
+    elsewhere.ops[0].target.namespace = Some("other".into());
+    let others = futures::future::join_all((0..MAX_WRITES).map(|_| executor.execute(&elsewhere)));
+    assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, others).await.is_err());
     assert_eq!(*sent.lock(), MAX_WRITES);
 }
 
