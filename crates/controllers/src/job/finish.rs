@@ -176,7 +176,10 @@ impl View<'_> {
         let old = self.job.status.clone().unwrap_or_default();
         if old != self.status {
             let changed = Job { status: Some(self.status.clone()), ..self.job.clone() };
-            self.plan.push(Op::update_status(&changed).counted(super::tally::progress(self.job, &changed)));
+            let mut op = Op::update_status(&changed).counted(super::tally::progress(self.job, &changed));
+            // The last event tells of a new condition, which is not so before it is written.
+            op.announce.success = self.plan.events.pop();
+            self.plan.push(op);
         }
         self.release_noted();
         self.plan.ops.extend(later);

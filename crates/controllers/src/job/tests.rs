@@ -80,6 +80,7 @@ fn the_deadline_ends_a_job_in_two_steps() {
     let last = run(&late(verdict), &[]);
     assert_eq!(status(&last).expect("written")["conditions"][1]["type"], "Failed");
     assert_eq!(said(&last), ["DeadlineExceeded: Job was active longer than specified deadline"]);
+    assert!(last.events.is_empty(), "it is said only if the status is written");
 }
 
 #[test]
