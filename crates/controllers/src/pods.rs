@@ -78,14 +78,18 @@ pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) 
     Op::patch_status(Target::of(pod), PatchType::Strategic, patch)
 }
 
-pub fn restarts(pod: &Pod) -> i32 {
-    let status = pod.status.as_ref();
-    status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().flatten())
-        .map(|status| status.restart_count)
-        .max()
-        .unwrap_or_default()
+/// The most of any container, and of any sidecar.
+pub fn restarts(pod: &Pod) -> (i32, i32) {
+    let Some(status) = &pod.status else { return (0, 0) };
+    let is_sidecar = |name: &str| {
+        let mut all = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+        all.any(|container| container.name == name && container.restart_policy.as_deref() == Some("Always"))
+    };
+    let sidecars = status.init_container_statuses.iter().flatten().filter(|container| is_sidecar(&container.name));
+    (
+        status.container_statuses.iter().flatten().map(|container| container.restart_count).max().unwrap_or_default(),
+        sidecars.map(|container| container.restart_count).max().unwrap_or_default(),
+    )
 }
 
 /// A pod stamped from a template, owned by `owner`.
@@ -149,4 +153,24 @@ fn age_bucket(since: Option<jiff::Timestamp>, now: jiff::Timestamp) -> i64 {
     let Some(since) = since else { return -1 };
     let seconds = seconds_since(since, now).max(0.0);
     if seconds < 1.0 { 0 } else { seconds.log2() as i64 + 1 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{at, object};
+
+    #[test]
+    fn restarts_of_sidecars_break_a_tie() {
+        for (policy, expected) in [(Some("Always"), Ordering::Less), (None, Ordering::Equal)] {
+            let restarted: Pod = object(json!({
+                "metadata": {},
+                "spec": {"containers": [], "initContainers": [{"name": "s", "restartPolicy": policy}]},
+                "status": {"initContainerStatuses": [
+                    {"name": "s", "image": "", "imageID": "", "ready": true, "restartCount": 1},
+                ]},
+            }));
+            assert_eq!(deletion_order((&restarted, 0), (&Pod::default(), 0), at(0)), expected);
+        }
+    }
 }
