@@ -198,11 +198,10 @@ impl View<'_> {
     }
 
     fn follow(&mut self, schedule: &Schedule, zone: &TimeZone) {
-        let due = self.latest_due(schedule, zone);
-        if let Some(due) = due {
+        if let Some(due) = self.latest_due(schedule, zone) {
             self.start(due);
         }
-        match self.next_time(schedule, zone, due) {
+        match schedule.next(schedule.skip(self.last_start(), self.now), zone) {
             Some(next) => self.plan.requeue_at(next, self.now),
             None => {
                 let why = "time difference between two schedules is less than 1 second";
@@ -216,19 +215,13 @@ impl View<'_> {
         self.status.last_schedule_time.as_ref().map_or(self.cron_job.created(), |time| time.0)
     }
 
-    /// The period of `@every` runs from its last time, not from whenever somebody looks.
-    fn next_time(&self, schedule: &Schedule, zone: &TimeZone, due: Option<Timestamp>) -> Option<Timestamp> {
-        let last = due.unwrap_or_else(|| self.last_start());
-        [last, self.now].into_iter().filter_map(|from| schedule.next(from, zone)).find(|next| *next > self.now)
-    }
-
     /// The latest time that passed since the last start. A far past is skipped in one step: only the last matters.
     fn latest_due(&mut self, schedule: &Schedule, zone: &TimeZone) -> Option<Timestamp> {
         let mut earliest = self.last_start();
         if let Some(deadline) = self.spec.starting_deadline_seconds
             && after_seconds(earliest, deadline) < self.now
         {
-            earliest = after_seconds(self.now, -deadline);
+            earliest = schedule.skip(earliest, after_seconds(self.now, -deadline));
         }
         let (mut latest, mut missed) = (None, 0);
         let mut at = earliest;
@@ -248,7 +241,7 @@ impl View<'_> {
     fn skip_ahead(&self, schedule: &Schedule, zone: &TimeZone, from: Timestamp) -> Timestamp {
         let mut back = 60;
         loop {
-            let start = after_seconds(self.now, -back);
+            let start = schedule.skip(from, after_seconds(self.now, -back));
             if start <= from {
                 return from;
             }
@@ -446,5 +439,15 @@ mod tests {
     fn a_schedule_may_begin_with_its_zone() {
         let spec = json!({"schedule": "CRON_TZ=Asia/Tokyo 10 9 * * *"});
         check(spec, &[], "2026-01-01T00:10:00Z", &["create jobs/c-29453770"]);
+    }
+
+    #[test]
+    fn a_period_stays_in_step_however_much_is_missed() {
+        for deadline in [None, Some(600)] {
+            let spec = json!({"schedule": "@every 1h", "startingDeadlineSeconds": deadline});
+            let plan = run(spec, &[], "2026-02-01T00:07:00Z");
+            assert_eq!(status(&plan).expect("written")["lastScheduleTime"], "2026-02-01T00:05:00Z");
+            assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(58 * 60));
+        }
     }
 }

@@ -84,6 +84,14 @@ impl Schedule {
         Fields::parse(fields).map(Self::Fields)
     }
 
+    /// From where to look for the times after `to`, so that a period which has begun at `from` stays in step.
+    pub fn skip(&self, from: Timestamp, to: Timestamp) -> Timestamp {
+        let Self::Every(period) = self else { return to };
+        let period = i64::try_from(period.as_secs()).unwrap_or(i64::MAX).max(1);
+        let begun = (to.as_second() - from.as_second()).max(0) % period;
+        Timestamp::from_second(to.as_second() - begun).unwrap_or(to)
+    }
+
     /// The first time it fires strictly after `after`.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match self {
