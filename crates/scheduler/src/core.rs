@@ -415,7 +415,12 @@ impl Core {
         if !gated {
             self.recall_nomination(&pod);
         }
-        let event = if self.queue.get(&pod.uid).is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
+        let was_nominated = self.queue.get(&pod.uid).map(|known| !known.nominated_node.is_empty());
+        // Not as soon as it is demoted: it would look again itself, and its next nomination be erased with the last.
+        if was_nominated == Some(true) && pod.nominated_node.is_empty() {
+            self.wake(Event::AssignedPodDeleted(&pod), now);
+        }
+        let event = if was_nominated.is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {
             self.metrics.woken(event, &[place]);
         }

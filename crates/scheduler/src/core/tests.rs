@@ -184,6 +184,21 @@ fn a_higher_promise_takes_over_a_lower_one() {
 }
 
 #[test]
+fn room_that_was_kept_for_a_demoted_pod_goes_to_others() {
+    let mut rig = Rig::new(&["n"]);
+    rig.pod(&on(&pod("victim", 600, 1), "n"));
+    let mid = pod("mid", 900, 5);
+    rig.pod(&Arc::new(PodInfo { nominated_node: "n".into(), ..(*mid).clone() }));
+    rig.report();
+    rig.pod(&pod("small", 300, 3));
+    assert!(rig.report().victims.is_empty());
+    rig.pod(&pod("top", 500, 9));
+    assert_eq!(rig.report().demoted.len(), 1);
+    rig.pod(&mid);
+    assert_eq!(rig.core.queue.place("small"), Some(Place::Backoff));
+}
+
+#[test]
 fn pods_of_others_and_finished_pods_are_left_alone() {
     let mut rig = Rig::new(&["n"]);
     let foreign = PodInfo { scheduler_name: "other".into(), ..(*pod("a", 1, 0)).clone() };
