@@ -200,6 +200,13 @@ impl Extenders {
         Self { client, all: Vec::new() }
     }
 
+    /// An extender that binds writes for the scheduler, and must not be asked by one that leads no more.
+    #[must_use]
+    pub fn behind(self, fence: impl Fn(Client) -> Client) -> Self {
+        let all = self.all.into_iter().map(|(config, client)| (config, fence(client))).collect();
+        Self { client: self.client, all }
+    }
+
     pub fn connect(configs: &[ExtenderConfig], client: Client) -> anyhow::Result<Self> {
         let connect = |config: &ExtenderConfig| Ok((config.clone(), config.connect()?));
         let all = configs.iter().map(connect).collect::<anyhow::Result<_>>()?;
@@ -318,6 +325,20 @@ mod tests {
         check(json!({"Nodes": {"items": [{"metadata": {"name": "n"}}]}}), &["n"]);
         check(json!({"Nodes": {"items": null}}), &[]);
         assert!(fitting(json!({"Error": "broken"})).is_err());
+    }
+
+    #[tokio::test]
+    async fn after_the_lease_nothing_is_bound_but_all_can_be_read() {
+        let agree = |_: http::Request<kube::client::Body>| async {
+            Ok::<_, std::convert::Infallible>(http::Response::new(kube::client::Body::from(b"{}".to_vec())))
+        };
+        let client = Client::new(tower::service_fn(agree), "default");
+        for has_lapsed in [false, true] {
+            let open = Extenders { client: client.clone(), all: vec![(ExtenderConfig::default(), client.clone())] };
+            let (config, fenced) = open.behind(|client| crate::fenced(client, move || has_lapsed)).all.remove(0);
+            assert_eq!(post(&config, &fenced, "bind", &json!({})).await.is_err(), has_lapsed);
+            assert!(fenced.request::<Value>(http::Request::new(Vec::new())).await.is_ok());
+        }
     }
 
     #[test]

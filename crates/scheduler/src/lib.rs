@@ -47,7 +47,11 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let rate = flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
     let extenders = Extenders::connect(&config.extenders, client.clone()).context("extenders")?;
     let tenure = Tenure::default();
-    let writer = Arc::new(Writer::new(fenced(client.clone(), tenure.clone()), names, rate).with_extenders(extenders));
+    let fence = |client| {
+        let tenure = tenure.clone();
+        fenced(client, move || tenure.has_lapsed())
+    };
+    let writer = Arc::new(Writer::new(fence(client.clone()), names, rate).with_extenders(extenders.behind(fence)));
     let metrics = Metrics::new(health.metrics());
     let core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
@@ -76,11 +80,11 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
 }
 
 /// Decisions that still wait for their turn when the lease has run out are not written: the next leader gives the same room away.
-fn fenced(client: kube::Client, tenure: Tenure) -> kube::Client {
+fn fenced(client: kube::Client, has_lapsed: impl Fn() -> bool + Clone + Send + 'static) -> kube::Client {
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let (client, tenure) = (client.clone(), tenure.clone());
+        let (client, has_lapsed) = (client.clone(), has_lapsed.clone());
         async move {
-            if request.method() != http::Method::GET && tenure.has_lapsed() {
+            if request.method() != http::Method::GET && has_lapsed() {
                 return Err(kube::Error::Service("this scheduler leads no more".into()));
             }
             client.send(request).await
