@@ -47,6 +47,8 @@ async fn scrape(pods: &Api<Pod>) -> kube::Result<String> {
 }
 
 fn write(mut pod: Pod, families: &mut [String; 2]) {
+    // What is asked for, as with the limits; not what the node keeps for it during a resize.
+    pod.status = None;
     let (requests, spec) = (Requests::new(&pod).exact, pod.spec.take().unwrap_or_default());
     let [node, scheduler] =
         [&spec.node_name, &spec.scheduler_name].map(|name| escaped(name.as_deref().unwrap_or_default()));
@@ -73,6 +75,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_resize_shows_at_once() {
+        let spec = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "1"}}});
+        let pod = json!({"spec": spec, "status": {"allocatedResources": {"cpu": "2"}}});
+        let mut families = <[String; 2]>::default();
+        write(serde_json::from_value(pod).expect("a pod"), &mut families);
+        assert!(families[0].ends_with("} 1\n"), "{families:?}");
+    }
 
     #[test]
     fn the_overhead_adds_to_the_limits_that_there_are() {
