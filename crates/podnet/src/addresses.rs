@@ -1,6 +1,6 @@
 //! Addresses of services on this node's interface, by netlink. Whatever is out of the pool there is ours.
 //!
-//! They are leased: the kernel takes away what is not renewed, so a node whose daemon has died does not answer beside the next.
+//! They outlast the daemon: nobody takes over from a node that is ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,9 +14,7 @@ use rtnetlink::{Handle, new_connection};
 
 use crate::arp;
 
-/// Long enough for the daemon to start again.
-const LEASE_SECONDS: u32 = 60;
-pub const RENEWAL_SECONDS: u32 = 10;
+const FOR_EVER: u32 = u32::MAX;
 
 pub struct Addresses(Handle);
 
@@ -29,28 +27,18 @@ fn address(message: &AddressMessage) -> Option<IpAddr> {
     })
 }
 
-fn lease(message: &mut AddressMessage) {
+fn mark(message: &mut AddressMessage) {
     // It is preferred for no time at all, or the node's own connections would come from it.
     let mut lifetimes = CacheInfo::default();
-    lifetimes.ifa_valid = LEASE_SECONDS;
+    lifetimes.ifa_valid = FOR_EVER;
     message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
     // The last node may still have it, and IPv6 never uses what it has once found to be a duplicate.
     let is_ipv6 = address(message).is_some_and(|ip| ip.is_ipv6());
     message.header.flags.set(AddressHeaderFlags::Nodad, is_ipv6);
 }
 
-/// The seconds that are left of its lease, if it has one of ours.
-fn remaining(message: &AddressMessage) -> Option<u32> {
-    message.attributes.iter().find_map(|attribute| match attribute {
-        AddressAttribute::CacheInfo(left) if left.ifa_preferred == 0 && left.ifa_valid <= LEASE_SECONDS => {
-            Some(left.ifa_valid)
-        }
-        _ => None,
-    })
-}
-
-fn is_due(message: &AddressMessage) -> bool {
-    remaining(message).is_none_or(|left| left <= LEASE_SECONDS - RENEWAL_SECONDS)
+fn is_preferred(message: &AddressMessage) -> bool {
+    !message.attributes.iter().any(|one| matches!(one, AddressAttribute::CacheInfo(left) if left.ifa_preferred == 0))
 }
 
 impl Addresses {
@@ -63,32 +51,38 @@ impl Addresses {
     /// Makes the addresses out of the pool exactly `wanted`. They go where the node has its own.
     pub async fn sync(&self, wanted: &BTreeSet<IpAddr>, pool: &[Range], own: &[IpAddr]) -> anyhow::Result<()> {
         let present = self.list().await?;
-        // One that fails must not cost the others their leases.
+        // One that fails must not hold up the others.
         let mut outcome = Ok(());
+        let pooled = |ip: &IpAddr| pool.iter().any(|range| range.contains(ip)) && !own.contains(ip);
+        for (ip, message) in present.iter().filter(|(ip, _)| pooled(ip) && !wanted.contains(ip)) {
+            outcome = outcome.and(self.remove(message, *ip).await);
+        }
         for ip in wanted.iter().filter(|ip| !own.contains(ip)) {
             let home = own.iter().filter(|own| own.is_ipv4() == ip.is_ipv4()).find_map(|own| present.get(own));
             let held = match present.get(ip) {
-                Some(message) if is_due(message) => self.hold(message.header.index, *ip).await,
-                Some(_) => Ok(()),
+                Some(message) => self.mend(message, *ip).await,
                 None => self.take(home, *ip).await,
             };
             outcome = outcome.and(held);
         }
-        let pooled = |ip: &IpAddr| pool.iter().any(|range| range.contains(ip)) && !own.contains(ip);
-        for (ip, message) in present.iter().filter(|(ip, _)| pooled(ip) && !wanted.contains(ip)) {
-            self.0.address().del(message.clone()).execute().await.with_context(|| format!("cannot remove {ip}"))?;
-            tracing::info!(address = %ip, "another node answers for the address now, or nobody");
-        }
         outcome
     }
 
-    /// Renews what an earlier run has leased.
-    pub async fn keep(&self, pool: &[Range]) -> anyhow::Result<()> {
-        for (ip, message) in self.list().await? {
-            if remaining(&message).is_some() && pool.iter().any(|range| range.contains(&ip)) {
-                self.hold(message.header.index, ip).await?;
-            }
+    /// An earlier release added addresses without [`mark`].
+    async fn mend(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
+        if message.header.flags.contains(AddressHeaderFlags::Dadfailed) {
+            // Replacing it would leave that flag.
+            self.remove(message, ip).await?;
+            self.take(Some(message), ip).await?;
+        } else if is_preferred(message) {
+            self.hold(message.header.index, ip).await?;
         }
+        Ok(())
+    }
+
+    async fn remove(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
+        self.0.address().del(message.clone()).execute().await.with_context(|| format!("cannot remove {ip}"))?;
+        tracing::info!(address = %ip, "no longer answering for the address of a service");
         Ok(())
     }
 
@@ -107,7 +101,7 @@ impl Addresses {
 
     async fn hold(&self, link: u32, ip: IpAddr) -> anyhow::Result<()> {
         let mut request = self.0.address().add(link, ip, if ip.is_ipv4() { 32 } else { 128 }).replace();
-        lease(request.message_mut());
+        mark(request.message_mut());
         request.execute().await.with_context(|| format!("cannot add {ip}"))
     }
 
@@ -131,15 +125,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_of_use_at_once_but_no_source_and_not_for_ever() {
+    fn an_address_is_of_use_at_once_and_for_ever_but_no_source() {
         let mut message = AddressMessage::default();
         message.attributes.push(AddressAttribute::Local("fd00::1".parse().expect("an address")));
-        assert!(is_due(&message));
-        lease(&mut message);
-        assert!(message.header.flags.contains(AddressHeaderFlags::Nodad) && !is_due(&message));
-        assert_eq!(remaining(&message), Some(LEASE_SECONDS));
-        let AddressAttribute::CacheInfo(left) = &mut message.attributes[1] else { panic!("it has lifetimes") };
-        left.ifa_valid -= RENEWAL_SECONDS;
-        assert!(is_due(&message));
+        assert!(is_preferred(&message));
+        mark(&mut message);
+        assert!(message.header.flags.contains(AddressHeaderFlags::Nodad) && !is_preferred(&message));
+        assert!(matches!(&message.attributes[1], AddressAttribute::CacheInfo(left) if left.ifa_valid == u32::MAX));
     }
 }

@@ -15,10 +15,11 @@ use kube::{Api, Client};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::addresses::{Addresses, RENEWAL_SECONDS};
+use crate::addresses::Addresses;
 use crate::plan::internal_ips;
 
-const CHECK_PERIOD: Duration = Duration::from_secs(RENEWAL_SECONDS as u64);
+/// Somebody else may take an address away, and the kernel does not tell.
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
 
 pub struct Balancers {
@@ -57,7 +58,8 @@ impl Balancers {
 
     /// Does not return.
     pub async fn run(self) {
-        self.keep_until_synced().await;
+        // Before that, an address could seem to be nobody's.
+        tokio::join!(self.nodes.synced(), self.services.synced(), self.slices.synced());
         loop {
             let wait = match self.sync().await {
                 Ok(()) => CHECK_PERIOD,
@@ -70,19 +72,6 @@ impl Balancers {
             tokio::select! {
                 () = self.wake.notified() => {}
                 () = tokio::time::sleep(wait) => {}
-            }
-        }
-    }
-
-    /// Until then an address could seem to be nobody's; and the API server may be away for longer than a lease.
-    async fn keep_until_synced(&self) {
-        loop {
-            if let Err(error) = self.addresses.keep(&self.pool).await {
-                tracing::error!(error = format!("{error:#}"), "cannot keep the addresses of services; will retry");
-            }
-            let synced = futures::future::join3(self.nodes.synced(), self.services.synced(), self.slices.synced());
-            if tokio::time::timeout(CHECK_PERIOD, synced).await.is_ok() {
-                return;
             }
         }
     }

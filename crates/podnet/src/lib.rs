@@ -2,8 +2,7 @@
 //!
 //! [`plan`] decides, from the Nodes, what the CNI configuration, the routes and the rules shall be; the rest carries it
 //! out. Everything is found again by its own name or number (configuration file, route protocol, chain names), so that
-//! what is stale can be removed and what is foreign is left alone. Nothing is undone when the daemon stops,
-//! but [`addresses`] run out.
+//! what is stale can be removed and what is foreign is left alone. Nothing is undone when the daemon stops.
 
 pub mod addresses;
 pub mod arp;
