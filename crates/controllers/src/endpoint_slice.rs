@@ -36,6 +36,8 @@ pub struct Observed<'a> {
     pub nodes: &'a dyn Fn() -> Vec<Arc<Node>>,
     /// Of one slice; at least 1.
     pub max_endpoints: usize,
+    /// Whether it had `topology-mode: Auto` at the last plan: hints do not say what they were given for.
+    pub was_auto: bool,
 }
 
 type Endpoints = BTreeMap<String, Endpoint>;
@@ -98,9 +100,7 @@ fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<
     }
     if topology::is_auto(observed.service) {
         share_out(observed, family, &mut wanted, plan);
-    } else if is_hinted(observed, family)
-        && observed.service.spec.iter().all(|spec| spec.traffic_distribution.is_none())
-    {
+    } else if observed.was_auto && is_hinted(observed, family) {
         let message = format!("Topology Aware Hints has been disabled, addressType: {family}");
         plan.events.push(warning(&reference(observed.service), "TopologyAwareHintsDisabled", message));
     }
@@ -365,8 +365,20 @@ mod tests {
         Arc::new(pod)
     }
 
+    fn observed<'a>(service: &'a Service, slices: &'a [Arc<EndpointSlice>], pods: &'a [Arc<Pod>]) -> Observed<'a> {
+        Observed {
+            max_endpoints: 100,
+            was_auto: false,
+            service,
+            slices,
+            pods,
+            node: &|_| Some(Arc::default()),
+            nodes: &Vec::new,
+        }
+    }
+
     fn run(service: &Service, slices: &[Arc<EndpointSlice>], pods: &[Arc<Pod>]) -> Plan {
-        plan(&Observed { max_endpoints: 100, service, slices, pods, node: &|_| Some(Arc::default()), nodes: &Vec::new })
+        plan(&observed(service, slices, pods))
     }
 
     /// The slices a plan leaves behind, from nothing.
@@ -443,7 +455,8 @@ mod tests {
             let service = service(json!({"trafficDistribution": distribution}));
             let (service, pods) = (&service, &[Arc::new(pod)]);
             let node = &|_: &str| Some(node.clone());
-            let observed = Observed { max_endpoints: 100, service, slices: &[], pods, node, nodes: &Vec::new };
+            let observed =
+                Observed { max_endpoints: 100, was_auto: false, service, slices: &[], pods, node, nodes: &Vec::new };
             let endpoint = &created(&plan(&observed))[0].endpoints.as_ref().expect("one")[0].clone();
             assert_eq!(serde_json::to_value(&endpoint.hints).expect("plain data"), expected, "{distribution}");
         };
@@ -468,6 +481,7 @@ mod tests {
             let (service, pods) = (&service(json!({"publishNotReadyAddresses": publishes})), &[pod(1, true)]);
             let slices = created(&plan(&Observed {
                 max_endpoints: 100,
+                was_auto: false,
                 service,
                 slices: &[],
                 pods,
@@ -515,6 +529,7 @@ mod tests {
             node: &|_| Some(Arc::default()),
             nodes: &Vec::new,
             max_endpoints: 2,
+            was_auto: false,
         };
         let slices = &created(&plan(&first));
         assert_eq!(slices.len(), 3);
@@ -529,5 +544,15 @@ mod tests {
         service.metadata.deletion_timestamp = Some(crate::meta::time(crate::testing::at(1)));
         assert_eq!(writes(&run(&service, &slices, &[pod(1, false)])), ["update endpointslices/web-0"]);
         assert!(run(&service, &[], &[pod(1, true)]).ops.is_empty());
+    }
+
+    #[test]
+    fn only_the_end_of_the_topology_mode_is_warned_of() {
+        let (plain, pods) = (service(json!({})), [pod(1, true)]);
+        let slices = created(&run(&service(json!({"trafficDistribution": "PreferSameNode"})), &[], &pods));
+        for was_auto in [false, true] {
+            let plan = plan(&Observed { was_auto, ..observed(&plain, &slices, &pods) });
+            assert_eq!((plan.ops.len(), plan.events.len()), (1, usize::from(was_auto)));
+        }
     }
 }

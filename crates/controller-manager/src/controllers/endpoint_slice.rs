@@ -1,5 +1,6 @@
 //! Woken by Services, the pods behind them, the nodes of those, and changes of their slices by others.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use client::{Change, Key};
@@ -10,6 +11,7 @@ use controllers::{Failure, Plan, service_pods, topology};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use parking_lot::Mutex;
 
 use super::endpoints::{on_pods, selected};
 use super::{Built, Setup, built};
@@ -19,6 +21,8 @@ use crate::work::{Controller, Work};
 struct Shell {
     caches: Caches,
     max_endpoints: usize,
+    /// Services that had `topology-mode: Auto` at their last plan.
+    auto: Mutex<HashSet<Key>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -41,11 +45,9 @@ pub fn build(setup: &mut Setup) -> Built {
             services.iter().filter(|s| topology::is_auto(s)).for_each(|s| waker.add(Key::of(s.as_ref())));
         }
     });
-    built(
-        work,
-        setup.flags.concurrent_service_endpoint_syncs,
-        Shell { caches: setup.caches.clone(), max_endpoints: setup.flags.max_endpoints_per_slice.into() },
-    )
+    let max_endpoints = setup.flags.max_endpoints_per_slice.into();
+    let shell = Shell { caches: setup.caches.clone(), max_endpoints, auto: Mutex::default() };
+    built(work, setup.flags.concurrent_service_endpoint_syncs, shell)
 }
 
 /// Slices with this manager's mark wake the Service they name, before or after the change.
@@ -72,7 +74,9 @@ fn is_ours(slice: &EndpointSlice) -> bool {
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
+        let was_auto = self.auto.lock().remove(key);
         let Some(service) = self.caches.services.get(key) else { return Plan::default() };
+        self.auto.lock().extend(topology::is_auto(&service).then(|| key.clone()));
         let of_service = |slice: &&Arc<EndpointSlice>| is_ours(slice) && slice.label(SERVICE_NAME) == Some(&key.name);
         let mut slices: Vec<Arc<EndpointSlice>> =
             self.caches.endpoint_slices.list_in(&key.namespace).iter().filter(of_service).cloned().collect();
@@ -84,6 +88,7 @@ impl Controller for Shell {
             node: &|name| self.caches.nodes.get(&Key::new("", name)),
             nodes: &|| self.caches.nodes.list(),
             max_endpoints: self.max_endpoints,
+            was_auto,
         };
         endpoint_slice::plan(&observed)
     }
