@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{SLICE_ADDED, SLICE_CHANGES, SLICE_REMOVED, SLICE_WRITES};
-use crate::plan::{Op, Plan, normal, reference, warning};
+use crate::plan::{Event, Op, Plan, normal, reference, warning};
 use crate::pods;
 use crate::selector::Labels;
 use crate::service_pods::{self, HEADLESS_LABEL, Port};
@@ -53,8 +53,9 @@ pub fn plan(observed: &Observed) -> Plan {
     let is_own =
         |slice: &Arc<EndpointSlice>| slice.controlled_by(service.uid()) && families.contains(&slice.address_type);
     let (own, others): (Vec<_>, Vec<_>) = observed.slices.iter().cloned().partition(is_own);
+    let pods = &listed(observed, &mut plan);
     for family in families {
-        plan_family(&Observed { slices: &own, ..*observed }, &family, &mut plan);
+        plan_family(&Observed { slices: &own, pods, ..*observed }, &family, &mut plan);
     }
     if service.deleting() {
         // It has traffic until it is gone, but what the collector has deleted or orphaned stays so.
@@ -70,6 +71,21 @@ pub fn plan(observed: &Observed) -> Plan {
         .with("topology", if topology::is_auto(service) { "Auto" } else { "Disabled" });
     plan.samples.push(writes.with("traffic_distribution", distribution));
     plan
+}
+
+/// The pods that are endpoints. Nobody will say that the pod of a node that was deleted is not ready.
+fn listed(observed: &Observed, plan: &mut Plan) -> Vec<Arc<Pod>> {
+    let service = observed.service;
+    let is_gone = |node: &str| !node.is_empty() && (observed.node)(node).is_none();
+    let is_lost = |pod: &Arc<Pod>| !service_pods::publishes_not_ready(service) && is_gone(pods::node_name(pod));
+    let all = observed.pods.iter().filter(|pod| service_pods::has_endpoint(pod, true));
+    let (lost, listed): (Vec<_>, Vec<_>) = all.cloned().partition(is_lost);
+    if let Some(pod) = lost.first() {
+        let (namespace, name, node) = (service.namespace(), service.name(), pods::node_name(pod));
+        let why = format!("skipping Pod {} for Service {namespace}/{name}: Node {node} Not Found", pod.name());
+        plan.events.push(failure(service, &why));
+    }
+    listed
 }
 
 /// How many endpoints are added to these slices, removed from them, and changed.
@@ -91,7 +107,7 @@ fn families(service: &Service) -> Vec<String> {
 
 fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<Port>, Endpoints> {
     let mut wanted: BTreeMap<Vec<Port>, Endpoints> = BTreeMap::new();
-    for pod in observed.pods.iter().filter(|pod| service_pods::has_endpoint(pod, true)) {
+    for pod in observed.pods {
         if let Some(endpoint) = endpoint(observed, pod, family) {
             let mut ports = service_pods::ports(observed.service, pod);
             ports.sort();
@@ -245,10 +261,6 @@ fn endpoint(observed: &Observed, pod: &Pod, family: &str) -> Option<Endpoint> {
     let ready = service_pods::publishes_not_ready(observed.service) || serving && !terminating;
     let node = Some(pods::node_name(pod)).filter(|name| !name.is_empty());
     let known = node.and_then(observed.node);
-    // Nobody will say that the pod of a node that was deleted is not ready.
-    if node.is_some() && known.is_none() && !service_pods::publishes_not_ready(observed.service) {
-        return None;
-    }
     let zone = known.and_then(|node| node.label(ZONE).map(str::to_owned));
     Some(Endpoint {
         addresses,
@@ -341,9 +353,13 @@ fn delete(service: &Service, slice: &EndpointSlice) -> Op {
 }
 
 fn failing(op: Op, service: &Service) -> Op {
+    op.on_failure(failure(service, "{error}"))
+}
+
+fn failure(service: &Service, why: &str) -> Event {
     let message =
-        format!("Error updating Endpoint Slices for Service {}/{}: {{error}}", service.namespace(), service.name());
-    op.on_failure(warning(&reference(service), "FailedToUpdateEndpointSlices", message))
+        format!("Error updating Endpoint Slices for Service {}/{}: {why}", service.namespace(), service.name());
+    warning(&reference(service), "FailedToUpdateEndpointSlices", message)
 }
 
 #[cfg(test)]
@@ -479,15 +495,9 @@ mod tests {
     fn a_pod_whose_node_is_gone_is_no_endpoint() {
         for (publishes, expected) in [(false, 0), (true, 1)] {
             let (service, pods) = (&service(json!({"publishNotReadyAddresses": publishes})), &[pod(1, true)]);
-            let slices = created(&plan(&Observed {
-                max_endpoints: 100,
-                was_auto: false,
-                service,
-                slices: &[],
-                pods,
-                node: &|_| None,
-                nodes: &Vec::new,
-            }));
+            let plan = plan(&Observed { node: &|_| None, ..observed(service, &[], pods) });
+            assert_eq!(plan.events.iter().any(|event| event.message.contains("skipping Pod p1")), !publishes);
+            let slices = created(&plan);
             assert_eq!(slices[0].endpoints.iter().flatten().count(), expected);
         }
     }
