@@ -249,11 +249,11 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
     }
 }
 
-/// Region and zone in one; empty for a node with neither.
+/// Region and zone in one; empty for a node with neither. The older labels prevail, as upstream.
 pub fn zone_of(node: &Node) -> String {
-    match ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"]
-        .map(|key| node.label(key).unwrap_or_default())
-    {
+    let label = |domain: &str, part: &str| node.label(&format!("{domain}.kubernetes.io/{part}"));
+    let either = |part| label("failure-domain.beta", part).or_else(|| label("topology", part));
+    match ["region", "zone"].map(either).map(Option::unwrap_or_default) {
         ["", ""] => String::new(),
         [region, zone] => format!("{region}:{zone}"),
     }
@@ -361,5 +361,11 @@ mod tests {
     fn a_node_that_never_reported_takes_no_turn() {
         assert!(needs_turn(&node("Unknown", json!([]))));
         assert!(!needs_turn(&Node::default()));
+    }
+
+    #[test]
+    fn the_older_labels_name_zones_too() {
+        let labels = json!({"topology.kubernetes.io/region": "r", "failure-domain.beta.kubernetes.io/zone": "z"});
+        assert_eq!(zone_of(&object(json!({"metadata": {"labels": labels}}))), "r:z");
     }
 }
