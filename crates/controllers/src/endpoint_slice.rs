@@ -285,7 +285,7 @@ fn hints(service: &Service, node: Option<&str>, zone: Option<&str>) -> Option<En
         "PreferSameNode" => node,
         _ => return None,
     };
-    let for_zones = zone.map(|zone| vec![ForZone { name: zone.to_owned() }]);
+    let for_zones = zone.filter(|zone| !zone.is_empty()).map(|zone| vec![ForZone { name: zone.to_owned() }]);
     let for_nodes = near.map(|node| vec![ForNode { name: node.to_owned() }]);
     (for_zones.is_some() || for_nodes.is_some()).then_some(EndpointHints { for_nodes, for_zones })
 }
@@ -564,5 +564,10 @@ mod tests {
             let plan = plan(&Observed { was_auto, ..observed(&plain, &slices, &pods) });
             assert_eq!((plan.ops.len(), plan.events.len()), (1, usize::from(was_auto)));
         }
+    }
+
+    #[test]
+    fn an_empty_zone_is_no_hint() {
+        assert_eq!(hints(&service(json!({"trafficDistribution": "PreferSameZone"})), None, Some("")), None);
     }
 }

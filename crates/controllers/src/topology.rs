@@ -28,7 +28,10 @@ pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
         return None;
     }
     let processors = status.and_then(|status| status.allocatable.as_ref()).and_then(|all| all.get("cpu"));
-    Some((node.label(ZONE).map(str::to_owned), processors.map(|amount| amount.0.clone())))
+    Some((
+        node.label(ZONE).filter(|zone| !zone.is_empty()).map(str::to_owned),
+        processors.map(|amount| amount.0.clone()),
+    ))
 }
 
 /// The processors of each zone, as parts of all.
@@ -144,6 +147,7 @@ mod tests {
         check(&even, &["a"], Err("Insufficient number of endpoints (1 endpoints, 2 zones)"));
         check(&even, &["a", "a", "b"], Err("overload threshold (3 endpoints, 2 zones)"));
         check(&nodes(&[("a", "4")]), &["a", "a", "a"], Err("only ready in one zone"));
+        check(&nodes(&[("a", "4"), ("", "4")]), &["a", "a"], Err("Insufficient Node information"));
         check(&nodes(&[("a", "4"), ("b", "x")]), &["a", "b"], Err("Insufficient Node information"));
     }
 }
