@@ -37,8 +37,9 @@ fn mark(message: &mut AddressMessage) {
     message.header.flags.set(AddressHeaderFlags::Nodad, is_ipv6);
 }
 
+/// By its flag: the kernel reports both lifetimes of a permanent IPv4 address as endless.
 fn is_preferred(message: &AddressMessage) -> bool {
-    !message.attributes.iter().any(|one| matches!(one, AddressAttribute::CacheInfo(left) if left.ifa_preferred == 0))
+    !message.header.flags.contains(AddressHeaderFlags::Deprecated)
 }
 
 impl Addresses {
@@ -130,7 +131,11 @@ mod tests {
         message.attributes.push(AddressAttribute::Local("fd00::1".parse().expect("an address")));
         assert!(is_preferred(&message));
         mark(&mut message);
-        assert!(message.header.flags.contains(AddressHeaderFlags::Nodad) && !is_preferred(&message));
-        assert!(matches!(&message.attributes[1], AddressAttribute::CacheInfo(left) if left.ifa_valid == u32::MAX));
+        assert!(message.header.flags.contains(AddressHeaderFlags::Nodad));
+        let AddressAttribute::CacheInfo(left) = &message.attributes[1] else { panic!("it has lifetimes") };
+        assert_eq!((left.ifa_preferred, left.ifa_valid), (0, u32::MAX));
+        let mut reported = AddressMessage::default();
+        reported.header.flags = AddressHeaderFlags::Deprecated;
+        assert!(!is_preferred(&reported));
     }
 }
