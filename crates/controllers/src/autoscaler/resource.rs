@@ -5,6 +5,8 @@ use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ResourceMetricStatus,
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
+use registry::amounts::Amounts;
+use registry::pod_amounts::{self, Count};
 
 use super::replicas::{Aim, Reading, Share, counts, is_ready, milli, propose};
 use super::{Failed, Proposal, Text, Usage, View, parsed};
@@ -92,9 +94,12 @@ fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) ->
 }
 
 pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, String> {
-    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get(resource));
-    if of_pod.is_some() && container.is_none() {
-        return Ok(parsed(of_pod));
+    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
+    if of_pod.is_some_and(|requests| !requests.is_empty()) && container.is_none() {
+        let mut whole = pod_amounts::of(pod, Count::Asked).requests;
+        whole.add(&Amounts::of(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref())));
+        let asked = whole.get(resource).map(|asked| asked.as_f64());
+        return asked.ok_or_else(|| format!("missing pod-level request for {resource} in Pod {}", pod.name()));
     }
     let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let sidecars = init.filter(|init| init.restart_policy.as_deref() == Some("Always"));

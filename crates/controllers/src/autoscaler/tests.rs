@@ -157,6 +157,11 @@ fn a_pod_requests_what_all_that_keeps_running_does() {
     assert_eq!((asked(&spec, None), asked(&spec, Some("s"))), (Ok(2.0), Ok(1.0)));
     spec["resources"] = json!({"requests": {"cpu": "5"}});
     assert_eq!((asked(&spec, None), asked(&spec, Some("c"))), (Ok(5.0), Ok(1.0)));
+    spec["overhead"] = json!({"cpu": "2"});
+    assert_eq!(asked(&spec, None), Ok(7.0));
+    spec["resources"] = json!({"requests": {"memory": "1Gi"}});
+    spec["containers"] = json!([{"name": "c"}]);
+    assert_eq!(asked(&spec, None), Ok(3.0), "not every container has to ask");
 }
 
 #[test]
