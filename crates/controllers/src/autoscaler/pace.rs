@@ -63,7 +63,8 @@ impl Memory {
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
         }
-        self.recommended.retain(|(at, _)| *at > now - LONGEST);
+        let oldest = since(now, self.down_window.unwrap_or(DOWN_WINDOW)).min(now - LONGEST);
+        self.recommended.retain(|(at, _)| *at > oldest);
         self.changes.retain(|(at, _)| *at > now - LONGEST);
         let within = |rules: &HPAScalingRules| {
             let from = since(now, rules.stabilization_window_seconds.unwrap_or_default());
@@ -159,5 +160,11 @@ mod tests {
         memory.pace(None, 8, 8, at(0));
         assert_eq!(memory.pace(None, 5, 3, at(15)), (8, 8));
         assert_eq!(memory.pace(Some(&HorizontalPodAutoscalerBehavior::default()), 5, 3, at(30)), (5, 5));
+    }
+
+    #[test]
+    fn the_usual_window_may_be_longer_than_any_of_a_behaviour() {
+        let mut memory = Memory::new(std::time::Duration::from_secs(7000));
+        assert_eq!([0, 6999, 7000].map(|second| memory.pace(None, 8, 1, at(second)).0), [8, 8, 1]);
     }
 }
