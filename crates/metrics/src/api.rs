@@ -1,6 +1,6 @@
 //! `metrics.k8s.io/v1beta1`: its documents, and lists that are made when they are asked for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Context;
 use client::kube::{self, Client};
@@ -140,6 +140,16 @@ impl Metrics {
         Ok(list.items)
     }
 
+    /// A list of all of them also tells which are no more.
+    async fn list_nodes(&self, query: &str) -> anyhow::Result<Vec<Object>> {
+        let nodes = self.list("/api/v1/nodes", query).await?;
+        if !query.contains("Selector=") {
+            let names: HashSet<&str> = nodes.iter().map(|node| node.metadata.name.as_str()).collect();
+            self.collector.retain(|known| names.contains(known));
+        }
+        Ok(nodes)
+    }
+
     /// What these nodes have used, as far as they answer.
     async fn windows(&self, nodes: Vec<Object>) -> BTreeMap<String, Window> {
         let ask = |node: Object| async move {
@@ -150,10 +160,7 @@ impl Metrics {
     }
 
     async fn nodes(&self, name: Option<&str>, query: &str) -> anyhow::Result<Option<Value>> {
-        let mut nodes = self.list("/api/v1/nodes", query).await?;
-        if name.is_none() && query.is_empty() {
-            self.collector.retain(|known| nodes.iter().any(|node| node.metadata.name == known));
-        }
+        let mut nodes = self.list_nodes(query).await?;
         nodes.retain(|node| name.is_none_or(|name| node.metadata.name == name));
         let windows = self.windows(nodes.clone()).await;
         let items = nodes.iter().filter_map(|node| {
@@ -167,7 +174,7 @@ impl Metrics {
         let path = namespace.map_or("/api/v1/pods".to_owned(), |name| format!("/api/v1/namespaces/{name}/pods"));
         let mut pods = self.list(&path, query).await?;
         pods.retain(|pod| pod.status.phase == "Running" && name.is_none_or(|name| pod.metadata.name == name));
-        let mut nodes = self.list("/api/v1/nodes", "").await?;
+        let mut nodes = self.list_nodes("").await?;
         nodes.retain(|node| pods.iter().any(|pod| pod.spec.node_name == node.metadata.name));
         let windows = self.windows(nodes).await;
         let items = pods.iter().filter_map(|pod| {
@@ -237,6 +244,8 @@ fn one_or_all(kind: &str, items: Vec<Value>, name: Option<&str>) -> Option<Value
 mod tests {
     use std::sync::Arc;
 
+    use client::kube::client::Body;
+
     use super::*;
     use crate::sample::Sample;
 
@@ -282,5 +291,19 @@ mod tests {
             json!({"metadata": {"name": "n"}, "status": {"addresses": [{"type": "ExternalIP", "address": "::2"}]}});
         let url = resource_url(&serde_json::from_value(node).expect("a node"));
         assert_eq!(url.as_deref(), Some("https://[::2]:10250/metrics/resource"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_node_is_forgotten_though_only_pods_are_asked_for() {
+        let service = tower::service_fn(|_: Request<Body>| {
+            std::future::ready(http::Response::builder().body(Body::from(br#"{"items": []}"#.to_vec())))
+        });
+        let client = Client::new(service, "default");
+        let served = Metrics { collector: Collector::new(client.clone()), client };
+        let (sample, _) = served.collector.window("n", "https://n/metrics/resource").await.expect("it answers");
+        served.nodes(None, "labelSelector=a").await.expect("a list");
+        assert_eq!(Arc::strong_count(&sample), 2);
+        served.pods(None, None, "labelSelector=a").await.expect("a list");
+        assert_eq!(Arc::strong_count(&sample), 1);
     }
 }
