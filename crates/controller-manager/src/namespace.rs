@@ -154,15 +154,7 @@ impl Namespaces {
         if found.is_empty() {
             return Ok(());
         }
-        let one_by_one = found.into_iter().map(|item| Target { name: item.metadata.name, ..collection.clone() });
-        let targets = if served.can(&["deletecollection"]) { vec![collection.clone()] } else { one_by_one.collect() };
-        for target in targets {
-            let request = request::build(&target, &delete_all()).map_err(kube::Error::HttpError)?;
-            match client.request::<serde_json::Value>(request).await {
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                answer => drop(answer?),
-            }
-        }
+        delete_found(client, &collection, found, served.can(&["deletecollection"])).await?;
         let remaining = list(client, &collection).await?;
         if !remaining.is_empty() {
             findings.remaining.insert(discovery::name(&served.kind), remaining.len());
@@ -179,13 +171,33 @@ fn undiscovered(errors: &[String]) -> Option<String> {
     (!errors.is_empty()).then(|| format!("Discovery failed for some groups, {} failing: {why}", errors.len()))
 }
 
-fn delete_all() -> Verb {
-    Verb::Delete {
-        uid: None,
-        resource_version: None,
-        propagation: Some(Propagation::Background),
-        grace_period_seconds: None,
+/// One by one also where discovery has promised more than its server keeps.
+async fn delete_found(
+    client: &Client,
+    collection: &Target,
+    found: Vec<Item>,
+    at_once: bool,
+) -> Result<(), kube::Error> {
+    if at_once {
+        match delete(client, collection).await {
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => {}
+            answer => return answer,
+        }
     }
+    for item in found {
+        match delete(client, &Target { name: item.metadata.name, ..collection.clone() }).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            answer => answer?,
+        }
+    }
+    Ok(())
+}
+
+async fn delete(client: &Client, target: &Target) -> Result<(), kube::Error> {
+    let propagation = Some(Propagation::Background);
+    let verb = Verb::Delete { uid: None, resource_version: None, propagation, grace_period_seconds: None };
+    let request = request::build(target, &verb).map_err(kube::Error::HttpError)?;
+    client.request::<serde_json::Value>(request).await.map(drop)
 }
 
 async fn list(client: &Client, collection: &Target) -> Result<Vec<Item>, kube::Error> {
@@ -210,6 +222,9 @@ fn wait(namespace: &Namespace, now: Timestamp) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use client::kube::client::Body;
+    use k8s_openapi::api::core::v1::Pod;
+
     use super::*;
 
     #[test]
@@ -217,5 +232,21 @@ mod tests {
         assert_eq!(undiscovered(&[]), None);
         let said = undiscovered(&["a/v1: stale".to_owned()]).expect("a failure");
         assert!(said.ends_with("1 failing: unable to retrieve the complete list of server APIs: a/v1: stale"));
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_deleted_at_once_goes_one_by_one() {
+        for (of_all, is_done, singly) in [(200_u16, true, 0), (404, true, 1), (405, true, 1), (403, false, 0)] {
+            let (sent, paths) = std::sync::mpsc::channel::<String>();
+            let service = tower::service_fn(move |request: Request<Body>| {
+                let code = if request.uri().path().ends_with("/a") { 200 } else { of_all };
+                sent.send(request.uri().path().to_owned()).expect("the test listens");
+                let status = serde_json::json!({"status": "Failure", "code": code}).to_string();
+                std::future::ready(http::Response::builder().status(code).body(Body::from(status.into_bytes())))
+            });
+            let found = vec![Item { metadata: ItemMeta { name: "a".to_owned(), finalizers: Vec::new() } }];
+            let done = delete_found(&Client::new(service, "default"), &Target::of(&Pod::default()), found, true).await;
+            assert_eq!((done.is_ok(), paths.try_iter().count()), (is_done, 1 + singly), "{of_all}");
+        }
     }
 }
