@@ -66,6 +66,12 @@ fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
 }
 
 fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
+    let message = format!(
+        "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
+         administrator. If volume creation is delayed, please verify that the provisioner is running and correctly \
+         registered."
+    );
+    plan.events.push(normal(&reference(claim), "ExternalProvisioning", message));
     if ASKED.iter().all(|annotation| claim.annotation(annotation) == Some(provisioner)) {
         return;
     }
@@ -77,12 +83,6 @@ fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
             .else_counted([tally::operation(&VOLUME_ERRORS, "provision", provisioner)])
             .on_failure(warning(&reference(claim), "ProvisioningFailed", "Error saving claim: {error}")),
     );
-    let message = format!(
-        "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
-         administrator. If volume creation is delayed, please verify that the provisioner is running and correctly \
-         registered."
-    );
-    plan.events.push(normal(&reference(claim), "ExternalProvisioning", message));
 }
 
 fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &str) -> PersistentVolume {
@@ -156,5 +156,13 @@ mod tests {
             plan(&object(json!({"spec": spec})), &class, Some("n"), &mut made);
             assert!(made.ops.is_empty() && said(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
         }
+    }
+
+    #[test]
+    fn a_claim_that_has_asked_already_says_whom_it_waits_for() {
+        let annotations = BTreeMap::from(ASKED.map(|name| (name, "example.com/p")));
+        let mut made = Plan::default();
+        ask(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut made);
+        assert!(made.ops.is_empty() && said(&made)[0].starts_with("ExternalProvisioning"), "{made:?}");
     }
 }
