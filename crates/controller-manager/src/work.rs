@@ -51,6 +51,9 @@ pub trait Controller: Send + Sync + 'static {
         None
     }
 
+    /// After a plan: whether all of its writes went through.
+    fn executed(&self, _key: &Key, _is_done: bool) {}
+
     /// What counts the plans that are put off because a cache lags.
     fn skips(&self) -> Option<&'static Metric> {
         None
@@ -282,6 +285,7 @@ impl Runner {
             return Outcome::Retry;
         }
         let done = self.executor.execute(&plan).await;
+        self.controller.executed(&key, done.error.is_none());
         let tally = self.controller.tally(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
         done.samples.iter().chain(&tally).for_each(|sample| self.samples.take(sample));
         let creates = plan.ops.iter().any(Op::is_create);

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::meta::Meta as _;
-use controllers::metrics::Sample;
 use controllers::resource_quota::{self, DEVICE_CLAIMS, Observed, Subject};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -49,6 +48,12 @@ impl Waker {
             settled.insert(key.clone(), (Instant::now(), false));
         }
         has_cause
+    }
+
+    fn settle(&self, key: &Key, is_done: bool) {
+        if let Some((_, is_written)) = self.settled.lock().get_mut(key) {
+            *is_written |= is_done;
+        }
     }
 }
 
@@ -141,10 +146,31 @@ impl Controller for Shell {
         resource_quota::plan(&quota, &observed, self.sync_period, now)
     }
 
-    fn tally(&self, key: &Key, _plan: &Plan, code: u16, _took: Duration) -> Vec<Sample> {
-        if let Some((_, is_written)) = self.waker.settled.lock().get_mut(key) {
-            *is_written |= code == 200;
-        }
-        Vec::new()
+    fn executed(&self, key: &Key, is_done: bool) {
+        self.waker.settle(key, is_done);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::work::Metrics;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cause_lasts_until_its_count_is_written() {
+        let queues = Metrics::register(daemon::health::Health::new().metrics());
+        let waker = Waker { work: Work::new("quota", &queues), settled: Arc::default() };
+        let (key, period) = (Key::new("n", "q"), Duration::from_secs(100));
+        let count = |is_done: bool| {
+            let has_cause = waker.take_cause(&key, period);
+            waker.settle(&key, is_done);
+            has_cause
+        };
+        assert_eq!([false, true, false, true].map(count), [true, true, false, false]);
+        tokio::time::advance(period).await;
+        assert!(waker.take_cause(&key, period));
+        waker.add(key.clone());
+        waker.settle(&key, true);
+        assert!(waker.take_cause(&key, period), "another has come during the write");
     }
 }
