@@ -32,8 +32,7 @@ pub fn nodes_report_what_they_are(c: &Cluster) -> anyhow::Result<()> {
 pub fn top_tells_what_is_used(c: &Cluster) -> anyhow::Result<()> {
     c.apply(&client("busy"))?;
     c.k("wait pod/busy --for=condition=Ready --timeout=60s")?;
-    let nodes = eventually(PATIENCE, || c.k("top nodes"))?;
-    contains(&nodes, &["node-1", "node-2", "%"])?;
+    eventually(PATIENCE, || contains(&c.k("top nodes")?, &["node-1", "node-2", "%"]))?;
     let pods = eventually(PATIENCE, || c.k("top pod busy --containers --no-headers"))?;
     contains(&pods, &["busy", "shell", "Mi"])?;
     contains(&c.refused(&["top", "pod", "nobody"])?, &["not found"])?;
