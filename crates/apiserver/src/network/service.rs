@@ -20,6 +20,7 @@ use super::addresses;
 use super::allocator::{self, Allocator};
 use super::turn::Turn;
 use crate::catalog::Kind;
+use crate::rest::own;
 use crate::rest::write;
 use crate::state::Api;
 
@@ -105,12 +106,16 @@ impl Services {
         Ok((pool, turn))
     }
 
-    /// Gives back what a deleted service had.
+    /// Gives back what a deleted service had. Its Endpoints go, too: a namesake must not inherit those that were written by hand.
     pub async fn release(&self, api: &Api, kind: &Kind, service: &Value, dry_run: bool) {
         if dry_run || !kind.is("", "services") {
             return;
         }
         addresses::release(api, &addresses::of(service)).await;
+        let (namespace, name) = (meta::namespace(service), meta::name(service));
+        if let Err(error) = Box::pin(own::remove(api, api.kind("", "v1", "endpoints"), namespace, name)).await {
+            tracing::warn!(namespace, name, %error, "the Endpoints of a deleted service are left");
+        }
     }
 
     /// Completes a service with addresses and ports.

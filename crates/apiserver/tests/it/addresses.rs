@@ -158,3 +158,15 @@ async fn a_service_has_an_address_of_each_family_while_it_asks_for_both() {
     assert_eq!(c.delete(&one, &json!({})).await.0, 200);
     assert_eq!(held().await, json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn endpoints_go_with_their_service() {
+    let h = Harness::start().await;
+    let (c, endpoints) = (h.admin(), "/api/v1/namespaces/default/endpoints");
+    assert_eq!(c.post(SERVICES, &service("a", Value::Null)).await.0, 201);
+    assert_eq!(c.post(endpoints, &json!({"metadata": {"name": "a"}})).await.0, 201);
+    for (options, then) in [(json!({"dryRun": ["All"]}), 200), (json!({}), 404)] {
+        assert_eq!(c.delete(&format!("{SERVICES}/a"), &options).await.0, 200);
+        assert_eq!(c.get(&format!("{endpoints}/a")).await.0, then);
+    }
+}
