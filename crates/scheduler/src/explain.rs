@@ -7,8 +7,9 @@ use anyhow::{Context, anyhow, ensure};
 use daemon::CancellationToken;
 use daemon::metrics::Metrics as Registry;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use kube::Api;
-use scheduling::explain::Explanation;
+use scheduling::explain::{Explanation, Objection};
 use scheduling::record::Record;
 use scheduling::{PodInfo, Profile};
 
@@ -49,8 +50,32 @@ pub async fn explain(
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
-    let explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod);
+    let mut explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod);
+    let group = match &pod.group {
+        Some(name) => {
+            Api::<PodGroup>::namespaced(client, namespace).get_opt(name).await.context("cannot read the pod's group")?
+        }
+        None => None,
+    };
+    explanation.anywhere.extend(beside_plugins(&config, &pod, group.as_ref()));
     Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
+}
+
+/// What else may hold a pod back, and what the scheduler, which has asked them all, has last said then.
+fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>) -> Vec<Objection> {
+    let of_group = pod.group.as_ref().and_then(|name| {
+        let Some(group) = group else { return Some(format!("there is no PodGroup {name:?}")) };
+        let count = group.spec.scheduling_policy.gang.as_ref()?.min_count;
+        Some(format!("only once {count} pods of PodGroup {name:?} are there and fit"))
+    });
+    let extenders = config.extenders.iter().filter(|extender| extender.is_interested(pod));
+    let extenders =
+        extenders.map(|extender| ("Extender", format!("{} has a say, and is not asked here", extender.url())));
+    let mut all = Vec::from_iter(of_group.map(|why| ("GangScheduling", why)).into_iter().chain(extenders));
+    if let Some(waiting) = pod.waiting.as_ref().filter(|_| !all.is_empty()) {
+        all.push(("PodScheduled", waiting.message.to_string()));
+    }
+    all
 }
 
 /// Makes a recorded decision again: what it has come to, and why. Another outcome than the recorded one is an error.
@@ -67,4 +92,25 @@ pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Exp
 fn profile<'a>(config: &'a Config, pod: &PodInfo) -> anyhow::Result<&'a Profile> {
     let profile = config.profiles.iter().find(|profile| profile.scheduler_name == pod.scheduler_name);
     profile.ok_or_else(|| anyhow!("the pod is for another scheduler, {:?}", &*pod.scheduler_name))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn groups_and_extenders_are_told_of() {
+        let mut config = Config::load(None).expect("the defaults");
+        let said = json!({"type": "PodScheduled", "status": "False", "message": "no"});
+        let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));
+        assert_eq!(beside_plugins(&config, &pod, None), []);
+        pod.group = Some("g".into());
+        assert_eq!(beside_plugins(&config, &pod, None)[0].1, r#"there is no PodGroup "g""#);
+        config.extenders.push(from_value(json!({"urlPrefix": "http://x"})).expect("an extender"));
+        let group = from_value(json!({"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})).expect("a group");
+        let who = Vec::from_iter(beside_plugins(&config, &pod, Some(&group)).into_iter().map(|(who, _)| who));
+        assert_eq!(who, ["GangScheduling", "Extender", "PodScheduled"]);
+    }
 }

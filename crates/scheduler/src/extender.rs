@@ -121,7 +121,7 @@ impl ExtenderConfig {
         self.enable_https || self.url_prefix.starts_with("https:")
     }
 
-    fn url(&self) -> String {
+    pub fn url(&self) -> String {
         if self.enable_https { self.url_prefix.replacen("http:", "https:", 1) } else { self.url_prefix.clone() }
     }
 

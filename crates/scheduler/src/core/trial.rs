@@ -86,7 +86,9 @@ impl Core {
         match &outcome {
             Outcome::Bind(node) => {
                 supposed.push(self.suppose(pod, node, &[]));
-                Seat::Shared(node.clone())
+                // Without victims it has only needed a member that comes after it.
+                let is_free = supposed.iter().all(|other| other.victims.is_empty());
+                if is_free { Seat::Free(node.clone()) } else { Seat::Shared(node.clone()) }
             }
             Outcome::Unfit(_, post) => match &post.nomination {
                 Nomination::Set(node) => {

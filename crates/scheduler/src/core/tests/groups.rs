@@ -233,3 +233,18 @@ fn a_gang_that_falls_below_its_count_names_no_nodes() {
     assert_eq!((&*report.pod.name, &report.nomination), ("x", &Nomination::Clear));
     assert!(rig.step().is_none());
 }
+
+#[test]
+fn a_member_may_need_one_that_comes_after_it() {
+    let mut rig = rig(&[], 2);
+    let status = json!({"allocatable": {"cpu": "1", "memory": "1Gi", "pods": "10"}});
+    let node = json!({"metadata": {"name": "a", "labels": {"zone": "z"}}, "status": status});
+    rig.core.node_changed(&NodeInfo::new(&serde_json::from_value(node).expect("a node")), rig.now);
+    let term = json!({"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "y"}}});
+    let affinity = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    let near = json!({"metadata": {"namespace": "default"}, "spec": {"containers": [], "affinity": affinity}});
+    let pod_affinity = PodInfo::new(&serde_json::from_value(near).expect("a pod")).pod_affinity;
+    rig.pod(&Arc::new(PodInfo { pod_affinity, ..(*member("x", 100)).clone() }));
+    rig.pod(&Arc::new(PodInfo { labels: [("app", "y")].into(), ..(*member("y", 100)).clone() }));
+    assert_eq!(grouping(&mut rig).0.len(), 2);
+}
