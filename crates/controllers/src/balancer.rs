@@ -85,8 +85,8 @@ pub fn is_waiting(service: &Service) -> bool {
     let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_balanced(service)), ingress(service)) else {
         return false;
     };
-    let asked: Option<IpAddr> = spec.load_balancer_ip.as_ref().and_then(|asked| asked.parse().ok());
-    asked.is_some_and(|asked| !shown.contains(&asked)) || shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
+    asked_for(service).is_some_and(|asked| !shown.contains(&asked))
+        || shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
 }
 
 fn has_class(service: &Service) -> bool {
@@ -123,9 +123,23 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         Err(why) => {
             let message = format!("Error syncing load balancer: failed to ensure load balancer: {why}");
             plan.events.push(warning(&reference(service), "SyncLoadBalancerFailed", message));
+            plan.ops.extend(give_way(observed));
         }
     }
     plan
+}
+
+fn asked_for(service: &Service) -> Option<IpAddr> {
+    service.spec.as_ref()?.load_balancer_ip.as_ref()?.parse().ok()
+}
+
+/// Who waits for another address keeps its old one, unless somebody waits for that: two that swap would wait for ever.
+fn give_way(Observed { service, services, .. }: &Observed) -> Option<Op> {
+    let asked = asked_for(service)?;
+    let is_awaited = |own: &IpAddr| services.iter().any(|other| is_balanced(other) && asked_for(other) == Some(*own));
+    let goes = |own: &IpAddr| *own != asked && own.is_ipv4() == asked.is_ipv4() && is_awaited(own);
+    let (gone, kept): (Vec<_>, Vec<_>) = ingress(service).into_iter().partition(goes);
+    (!gone.is_empty()).then(|| show(service, &kept))
 }
 
 fn show(service: &Service, addresses: &[IpAddr]) -> Op {
@@ -342,5 +356,14 @@ mod tests {
         assert!(!is_able(&object(json!({"status": {"conditions": conditions}}))));
         let draining = json!({"addresses": [], "nodeName": "a", "conditions": {"ready": false, "serving": true}});
         assert!(has_serving_endpoint(&object(json!({"addressType": "IPv4", "endpoints": [draining]})), "a"));
+    }
+
+    #[test]
+    fn two_services_can_swap_their_addresses() {
+        let asking = |name, asked: &str, shown: &[&str]| service(name, json!({"loadBalancerIP": asked}), shown);
+        let (one, two, reserved) = ("10.0.0.1", "10.0.0.2", &mut Reserved::new());
+        check(&[asking("a", two, &[one]), asking("b", two, &[two])], reserved, None);
+        check(&[asking("a", two, &[one]), asking("b", one, &[two])], reserved, Some(&[]));
+        check(&[asking("b", one, &[two]), asking("a", two, &[])], reserved, Some(&[one]));
     }
 }
