@@ -122,6 +122,10 @@ pub struct Done {
 }
 
 impl Done {
+    fn spares(&self, op: &Op) -> bool {
+        op.needs.iter().chain([&op.target]).any(|target| self.spared.contains(target))
+    }
+
     fn fail(&mut self, op: &Op, error: Error) {
         match error {
             Error::Conflict { .. } if op.stale_is_ok => self.stale = Some(error),
@@ -187,7 +191,7 @@ impl Executor {
                     self.check(guard, &mut guards).await.unwrap_or_else(|error| done.fail(op, error));
                 }
             }
-            let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.spared.contains(&op.target)))[..];
+            let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.spares(op)))[..];
             let mut size = if group[0].is_create() { FIRST_BATCH } else { group.len() };
             while !rest.is_empty() && done.error.is_none() {
                 let (batch, later) = rest.split_at(size.min(rest.len()));

@@ -203,9 +203,9 @@ impl Graph {
     /// Dependents first, then the finalizer: a crash in between repeats what is left.
     fn release_dependents(&self, node: &Node, plan: &mut Plan) {
         for dependent in self.dependents(&node.uid) {
-            plan.push(drop_owners(dependent, &[node.uid.as_str()]));
+            plan.push(drop_owners(dependent, &[node.uid.as_str()]).aside());
         }
-        plan.push(drop_finalizer(node, ORPHAN));
+        plan.push(drop_finalizer(node, ORPHAN).after(self.dependents(&node.uid).map(|it| it.target.clone())));
     }
 
     fn await_dependents(&self, node: &Node, plan: &mut Plan) -> Vec<Uid> {
@@ -275,6 +275,7 @@ fn op(node: &Node, verb: Verb) -> Op {
         exists_is_ok: false,
         stale_is_ok: false,
         is_aside: false,
+        needs: Vec::new(),
     }
 }
 

@@ -170,6 +170,8 @@ pub struct Op {
     pub stale_is_ok: bool,
     /// If it is refused, only what else the plan has for the same object is left out.
     pub is_aside: bool,
+    /// It is left out, too, if such a write to one of these was refused.
+    pub needs: Vec<Target>,
 }
 
 impl Op {
@@ -185,6 +187,7 @@ impl Op {
             exists_is_ok: false,
             stale_is_ok: false,
             is_aside: false,
+            needs: Vec::new(),
         }
     }
 
@@ -280,6 +283,11 @@ impl Op {
 
     pub fn aside(mut self) -> Self {
         self.is_aside = true;
+        self
+    }
+
+    pub fn after(mut self, others: impl IntoIterator<Item = Target>) -> Self {
+        self.needs.extend(others);
         self
     }
 

@@ -111,11 +111,16 @@ fn guards_look_at_what_is_there() {
 }
 
 #[tokio::test]
-async fn a_refusal_aside_spares_only_its_own_object() {
+async fn a_refusal_aside_spares_only_its_own_object_and_what_needs_it() {
     let (executor, log) = executor(1, 403);
     let target = |name: &str| Target { kind: controllers::Kind::of::<Pod>(), namespace: None, name: name.into() };
     let patch = |name| Op::patch(target(name), controllers::plan::PatchType::Merge, json!({}));
-    let ops = vec![Op { target: target("a"), ..Op::create(&Pod::default()) }, patch("a"), patch("b")];
+    let ops = vec![
+        Op { target: target("a"), ..Op::create(&Pod::default()) },
+        patch("a"),
+        patch("b").after([target("d")]),
+        patch("c").after([target("a")]),
+    ];
     assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_aside()).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
 }

@@ -127,7 +127,7 @@ impl View<'_> {
     /// Pods that are only too many have not failed: they go uncounted.
     fn dismiss(&mut self, pods: &[Arc<Pod>]) {
         let tracked = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER));
-        self.plan.ops.extend(tracked.map(|pod| untrack(pod)));
+        self.plan.ops.extend(tracked.map(|pod| untrack(pod).aside()));
         self.delete(pods);
     }
 

@@ -254,3 +254,9 @@ fn a_pod_has_ended_when_its_sidecars_have() {
     let pod: Pod = object(json!({"status": {"containerStatuses": ended(5), "initContainerStatuses": ended(35)}}));
     assert_eq!(manage::finished_at(&pod), at(35));
 }
+
+#[test]
+fn a_pod_that_cannot_be_dismissed_keeps_no_other_alive() {
+    let plan = run(&job(json!({"suspend": true}), json!({})), &[pod("a", "Running", true)]);
+    assert!(plan.ops.iter().any(|op| op.target.name == "a" && !op.is_delete() && op.is_aside), "{plan:?}");
+}

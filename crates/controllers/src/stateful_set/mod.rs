@@ -226,6 +226,7 @@ impl<'a> View<'a> {
         let about = reference(self.set);
         let subject = format!("delete Pod {} in StatefulSet {}", pod.name(), self.set.name());
         Op::delete(pod)
+            .after(self.claims_of(pod))
             .on_success(normal(&about, "SuccessfulDelete", format!("{subject} successful")))
             .on_failure(warning(&about, "FailedDelete", format!("{subject} failed error: {{error}}")))
     }

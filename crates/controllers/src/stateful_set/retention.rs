@@ -37,7 +37,21 @@ impl View<'_> {
         let mut claim = claim.clone();
         claim.metadata.owner_references = Some(owners);
         // A set that is deleted with `--cascade=orphan` must not take its claims back.
-        Some(Op::update(&claim).guarded(Guard::Alive { target: Target::of(self.set), uid: self.set.uid().to_owned() }))
+        let alive = Guard::Alive { target: Target::of(self.set), uid: self.set.uid().to_owned() };
+        let (set, pod) = (self.set.name(), identity::pod_name(self.set.name(), ordinal));
+        let why = format!("could not update claim {} for delete policy ownerRefs: {{error}}", claim.name());
+        let message = format!("update Pod {pod} in StatefulSet {set} failed error: {why}");
+        Some(Op::update(&claim).guarded(alive).aside().on_failure(warning(
+            &reference(self.set),
+            "FailedUpdate",
+            message,
+        )))
+    }
+
+    /// Those that must have the right owners before a pod goes.
+    pub(super) fn claims_of(&self, pod: &Pod) -> impl Iterator<Item = Target> {
+        let names = self.spec.volume_claim_templates.iter().flatten().map(|of| format!("{}-{}", of.name(), pod.name()));
+        names.filter_map(|name| self.claims.get(&*name)).map(|claim| Target::of(*claim))
     }
 
     /// The spelling is upstream's.

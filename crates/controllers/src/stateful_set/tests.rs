@@ -228,3 +228,14 @@ fn without_a_partition_a_pod_lost_before_its_turn_comes_back_as_it_was() {
         assert_eq!(made.label("version"), Some(expected));
     }
 }
+
+#[test]
+fn a_claim_that_cannot_be_owned_holds_up_only_its_own_pod() {
+    let spec = json!({"replicas": 0, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
+        "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}});
+    let claim = Arc::new(object(json!({"metadata": {"name": "d-db-0"}})));
+    let plan = run(spec, &[(0, "Running", true, "new")], &[claim]);
+    let [owning, deletion] =
+        ["d-db-0", "db-0"].map(|name| plan.ops.iter().rfind(|op| op.target.name == name).expect("a write"));
+    assert!(owning.is_aside && deletion.needs.contains(&owning.target), "{plan:?}");
+}
