@@ -73,8 +73,9 @@ fn main() -> ExitCode {
 async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     let client = client::connect(&flags.kubeconfig, "hollow")?;
     let run_for = Duration::from_millis(flags.run_milliseconds);
-    let pods = tokio::spawn(pods::run(client.clone(), format!("{}-", flags.prefix), run_for, token.clone()));
-    let nodes = Arc::new(nodes::Nodes { client, flags });
+    let nodes = Arc::new(nodes::Nodes { client: client.clone(), flags });
+    let names = (0..nodes.flags.nodes).map(|index| nodes.name(index)).collect();
+    let pods = tokio::spawn(pods::run(client, names, run_for, token.clone()));
     nodes.register().await?;
     tracing::info!(nodes = nodes.flags.nodes, "registered");
     tokio::select! { () = nodes.live() => {}, () = token.cancelled() => {} }

@@ -33,7 +33,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    fn name(&self, index: usize) -> String {
+    pub fn name(&self, index: usize) -> String {
         format!("{}-{index}", self.flags.prefix)
     }
 

@@ -1,5 +1,6 @@
 //! Pods that start as soon as they have a node, and are gone as soon as they are deleted.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -36,14 +37,14 @@ struct Pods {
     addresses: AtomicU32,
 }
 
-pub async fn run(client: Client, prefix: String, run_for: Duration, token: CancellationToken) {
+pub async fn run(client: Client, nodes: HashSet<String>, run_for: Duration, token: CancellationToken) {
     let queue: Queue<Key> = Queue::new();
     let waker = queue.clone();
     let assigned = watcher::Config::default().fields("spec.nodeName!=");
     let informer = Informer::builder(Api::<Pod>::all(client.clone()), assigned)
         .on_change(move |change| {
             let pod = change.object();
-            if pod.spec.node_name.starts_with(&prefix) {
+            if nodes.contains(&pod.spec.node_name) {
                 waker.add(Key::of(pod.as_ref()));
             }
         })
