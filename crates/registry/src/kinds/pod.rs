@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodIP, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodIP, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::defaults::{fill_text, label_keys, pod_spec as defaults};
+use crate::defaults::{fill_text, label_keys, pod_spec as defaults, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::pod_annotations::MIRROR;
 use crate::validation::{
@@ -26,6 +26,7 @@ impl Strategy for Rules {
         defaults::pod_only(spec);
         let status = object.status.get_or_insert_with(PodStatus::default);
         drop_gated(status);
+        round_amounts(status);
         // `podIP` is the first of `podIPs`; where they differ, the client knew only the singular field.
         let first = status.pod_ips.iter().flatten().next().map(|first| first.ip.clone());
         match status.pod_ip.clone().filter(|ip| !ip.is_empty()) {
@@ -97,13 +98,13 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Pod, old: &Pod, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         pod_annotations::update(&new.metadata.annotations, &old.metadata.annotations, &mut errs);
+        let empty = PodSpec::default();
+        let pod = if ctx.status { old } else { new }.spec.as_ref().unwrap_or(&empty);
+        pod_annotations::annotations(&new.metadata.annotations, pod, &Path::new("metadata.annotations"), &mut errs);
         if ctx.status {
             pod_update::status_update(new, old, &mut errs);
             return errs;
         }
-        let empty = PodSpec::default();
-        let pod = new.spec.as_ref().unwrap_or(&empty);
-        pod_annotations::annotations(&new.metadata.annotations, pod, &Path::new("metadata.annotations"), &mut errs);
         // Whoever asks for the faults of a stored pod compares it with itself.
         if new.spec != old.spec || std::ptr::eq(new, old) {
             pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
@@ -149,12 +150,23 @@ impl Strategy for Rules {
     }
 }
 
+fn containers(status: &mut PodStatus) -> impl Iterator<Item = &mut ContainerStatus> {
+    let lists =
+        [&mut status.container_statuses, &mut status.init_container_statuses, &mut status.ephemeral_container_statuses];
+    lists.into_iter().flatten().flatten()
+}
+
+fn round_amounts(status: &mut PodStatus) {
+    for container in containers(status) {
+        round([&mut container.allocated_resources]);
+        container.resources.iter_mut().for_each(|of| round([&mut of.limits, &mut of.requests]));
+    }
+}
+
 /// Fields whose feature gates are off in 1.36.
 fn drop_gated(status: &mut PodStatus) {
     status.node_allocatable_resource_claim_statuses = None;
-    let lists =
-        [&mut status.container_statuses, &mut status.init_container_statuses, &mut status.ephemeral_container_statuses];
-    for container in lists.into_iter().flatten().flatten() {
+    for container in containers(status) {
         container.volume_mounts.iter_mut().flatten().for_each(|mount| mount.volume_status = None);
     }
 }
@@ -198,4 +210,24 @@ pub fn validate_ephemeral_containers(new: &Pod, old: &Pod) -> ErrorList {
     }
     pod_update::ephemeral_update(now, before, &spec().child("ephemeralContainers"), &mut errs);
     errs
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_status_has_its_amounts_rounded_and_its_annotations_checked() {
+        let sent = json!({"metadata": {"annotations": {"controller.kubernetes.io/pod-deletion-cost": "x"}},
+            "status": {"containerStatuses": [{"name": "a", "allocatedResources": {"cpu": "100u"}}]}});
+        let mut new: Pod = serde_json::from_value(sent).expect("a pod");
+        Rules.default(&mut new);
+        assert_eq!(json!(new.status)["containerStatuses"][0]["allocatedResources"]["cpu"], "1m");
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
+        let errors = Rules.validate_update(&new, &Pod::default(), &ctx);
+        assert!(errors.iter().any(|error| error.to_string().contains("must be a 32bit integer")));
+    }
 }
