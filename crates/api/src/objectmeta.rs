@@ -136,28 +136,22 @@ fn validate_namespace(namespace: &str, scope: Scope, path: &Path) -> ErrorList {
 
 fn validate_owners(owners: &[OwnerReference], path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mut controller: Option<&str> = None;
-    for owner in owners {
-        errors.extend(validate_owner(owner, path));
-        if owner.controller != Some(true) {
-            continue;
-        }
-        if let Some(first) = controller {
-            let detail = format!(
-                "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {}",
-                owner.name
-            );
-            errors.push(Error::invalid(path, json(&owners), &detail));
-        }
-        controller = Some(&owner.name);
+    owners.iter().for_each(|owner| errors.extend(validate_owner(owner, path)));
+    let mut controllers = owners.iter().filter(|owner| owner.controller == Some(true));
+    // Said once, as it shows the whole list.
+    if let (Some(first), Some(second)) = (controllers.next(), controllers.next()) {
+        let both = [first, second].map(|of| format!("{}/{}", of.kind, of.name)).join(" and ");
+        let detail =
+            format!("Only one reference can have Controller set to true. Found \"true\" in references for {both}");
+        errors.push(Error::invalid(path, json(&owners), &detail));
     }
     errors
 }
 
 fn validate_owner(owner: &OwnerReference, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
-    let version = owner.api_version.rsplit('/').next().unwrap_or_default();
-    if version.is_empty() {
+    let (group, version) = owner.api_version.split_once('/').unwrap_or(("", &owner.api_version));
+    if version.is_empty() || version.contains('/') {
         let detail = "version must not be empty";
         errors.push(Error::invalid(&path.child("apiVersion"), owner.api_version.as_str(), detail));
     }
@@ -166,7 +160,7 @@ fn validate_owner(owner: &OwnerReference, path: &Path) -> ErrorList {
             errors.push(Error::invalid(&path.child(field), value.as_str(), "must not be empty"));
         }
     }
-    if owner.api_version == "v1" && owner.kind == "Event" {
+    if group.is_empty() && version == "v1" && owner.kind == "Event" {
         let detail = "/v1, Kind=Event is disallowed from being an owner";
         errors.push(Error::invalid(path, json(owner), detail));
     }
@@ -204,11 +198,11 @@ fn validate_finalizers(finalizers: &[String], path: &Path) -> ErrorList {
 }
 
 fn validate_no_new_finalizers(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> ErrorList {
-    let mut added: Vec<&String> = new.finalizers.iter().flatten().filter(|f| !old.has_finalizer(f)).collect();
+    let had: BTreeSet<&String> = old.finalizers.iter().flatten().collect();
+    let added: BTreeSet<&String> = new.finalizers.iter().flatten().filter(|f| !had.contains(f)).collect();
     if added.is_empty() {
         return ErrorList::new();
     }
-    added.sort();
     let listed = added.iter().map(|f| format!("{f:?}")).collect::<Vec<_>>().join(", ");
     let detail = format!(
         "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{listed}}}"

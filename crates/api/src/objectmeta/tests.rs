@@ -52,10 +52,10 @@ fn on_create() {
 #[test]
 fn two_controllers_are_refused() {
     let owner = |name: &str| json!({"apiVersion": "v1", "kind": "K", "name": name, "uid": name, "controller": true});
-    let errors =
-        created(json!({"name": "a", "namespace": "b", "ownerReferences": [owner("p"), owner("q")]}), Scope::Namespaced);
+    let owners = ["p", "q", "r"].map(owner);
+    let errors = created(json!({"name": "a", "namespace": "b", "ownerReferences": owners}), Scope::Namespaced);
     assert_eq!(errors.len(), 1);
-    let end = "Only one reference can have Controller set to true. Found \"true\" in references for p and q";
+    let end = "Only one reference can have Controller set to true. Found \"true\" in references for K/p and K/q";
     assert!(errors[0].ends_with(end), "{}", errors[0]);
 }
 
@@ -93,4 +93,16 @@ fn an_owner_that_is_named_twice_is_kept_once() {
     assert!(drop_repeated_owners(&mut object).is_some_and(|warning| warning.ends_with("observed: a")));
     assert_eq!(object["metadata"]["ownerReferences"], json!([{"uid": "a"}, {"uid": "b"}]));
     assert_eq!(drop_repeated_owners(&mut object), None);
+}
+
+#[test]
+fn an_owner_has_one_group_and_one_version() {
+    for (version, faults) in [("a/v1", 0), ("a/b/v1", 1), ("/v1", 1)] {
+        let owner = json!({"apiVersion": version, "kind": "Event", "name": "n", "uid": "u"});
+        assert_eq!(
+            created(json!({"name": "a", "ownerReferences": [owner]}), Scope::Cluster).len(),
+            faults,
+            "{version}"
+        );
+    }
 }
