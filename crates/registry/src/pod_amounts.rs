@@ -74,11 +74,10 @@ fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
         if text(&container.restart_policy) == "Always" {
             together.add(&own);
             sidecars.add(&own);
-            peak.raise(&sidecars);
         } else {
-            let mut here = sidecars.clone();
-            here.add(&own);
-            peak.raise(&here);
+            // What only sidecars have is counted in `together`.
+            let here = own.iter().map(|(name, own)| (name.to_owned(), sidecars.get(name).unwrap_or_default() + own));
+            peak.raise(&here.collect());
         }
     }
     together.raise(&peak);

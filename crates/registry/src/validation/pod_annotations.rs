@@ -1,5 +1,6 @@
 //! Annotations of pods and templates that mean something to the system.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec, SeccompProfile};
@@ -16,9 +17,10 @@ const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let containers = LazyCell::new(|| container_names(spec));
     for (key, value) in all.iter().flatten() {
         let value = value.as_str();
-        if let Some(name) = key.strip_prefix(APP_ARMOR).filter(|name| !has_container(spec, name)) {
+        if let Some(name) = key.strip_prefix(APP_ARMOR).filter(|name| !containers.contains(*name)) {
             errs.push(Error::invalid(&path.key(key), name, "container not found"));
         }
         if key == TOLERATIONS {
@@ -134,9 +136,9 @@ fn is_cost(value: &str) -> bool {
     value == "0" || (!value.starts_with(['+', '0']) && value.parse::<i32>().is_ok())
 }
 
-fn has_container(spec: &PodSpec, name: &str) -> bool {
-    spec.init_containers.iter().flatten().chain(&spec.containers).any(|c| c.name == name)
-        || spec.ephemeral_containers.iter().flatten().any(|c| c.name == name)
+fn container_names(spec: &PodSpec) -> BTreeSet<&str> {
+    let lasting = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| c.name.as_str());
+    lasting.chain(spec.ephemeral_containers.iter().flatten().map(|c| c.name.as_str())).collect()
 }
 
 pub(crate) fn app_armor_profile(all: &Labels, container: &str) -> Option<AppArmorProfile> {

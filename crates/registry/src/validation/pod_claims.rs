@@ -69,16 +69,16 @@ pub fn used(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &P
         if !request.is_empty() {
             each(names::dns_label(request), request, &path.child("request"), errs);
         }
-        let parts = || seen.iter().filter(|(used, _)| *used == name);
-        if parts().any(|(_, part)| part.is_empty()) {
+        if seen.contains(&(name, "")) {
             errs.push(Error::duplicate(&path, name));
         } else if seen.contains(&(name, request)) {
             errs.push(Error::duplicate(&path, format!("{name}/{request}")));
         } else if request.is_empty() {
-            parts().for_each(|_| errs.push(Error::duplicate(&path, name)));
+            let parts = seen.range((name, "")..).take_while(|(used, _)| *used == name);
+            parts.for_each(|_| errs.push(Error::duplicate(&path, name)));
         }
         seen.insert((name, request));
-        if !of_pod.contains(name) {
+        if !of_pod.contains(name) && !errs.is_full() {
             let known = of_pod.iter().copied().collect::<Vec<_>>().join(", ");
             let known = if known.is_empty() { " which is empty".to_owned() } else { format!(": {known}") };
             let detail = format!("must be one of the names in pod.spec.resourceClaims{known}");

@@ -1,5 +1,7 @@
 //! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{
     Affinity, Container, ContainerRestartRuleOnExitCodes, ContainerStatus, NodeSelectorRequirement, NodeSelectorTerm,
     Pod, PodSpec, PodStatus, Toleration,
@@ -64,14 +66,11 @@ fn deadline(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 fn tolerations(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    let kept = |t: &Toleration| {
-        let again = |n: &Toleration| Toleration { toleration_seconds: None, ..n.clone() };
-        new.tolerations
-            .iter()
-            .flatten()
-            .any(|n| n == t || (t.effect.as_deref() == Some("NoExecute") && again(n) == again(t)))
-    };
-    if !old.tolerations.iter().flatten().all(kept) {
+    fn fixed(t: &Toleration) -> [&str; 4] {
+        [&t.key, &t.operator, &t.value, &t.effect].map(text)
+    }
+    let kept: BTreeSet<_> = new.tolerations.iter().flatten().map(fixed).collect();
+    if !old.tolerations.iter().flatten().all(|t| kept.contains(&fixed(t))) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         errs.push(Error::forbidden(path, detail));
     }
@@ -79,9 +78,9 @@ fn tolerations(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) 
 
 /// A gate may be taken away, never added.
 fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    let was = |name: &str| old.scheduling_gates.iter().flatten().any(|g| g.name == name);
+    let was: BTreeSet<_> = old.scheduling_gates.iter().flatten().map(|gate| &gate.name).collect();
     for (i, gate) in new.scheduling_gates.iter().flatten().enumerate() {
-        if !was(&gate.name) {
+        if !was.contains(&gate.name) {
             let detail = "only deletion is allowed, but found new scheduling gate '".to_owned() + &gate.name + "'";
             errs.push(Error::forbidden(&path.index(i).child("name"), &detail));
         }
