@@ -31,7 +31,7 @@ pub fn volume(v: &mut Volume) {
     }
     if let Some(template) = v.ephemeral.as_mut().and_then(|e| e.volume_claim_template.as_mut()) {
         fill(&mut template.metadata, ObjectMeta::default());
-        claim_spec(&mut template.spec);
+        claim_storage(&mut template.spec);
     }
     if let Some(image) = &mut v.image {
         let policy = super::container::pull_policy_of(image.reference.as_deref().unwrap_or_default());
@@ -64,12 +64,6 @@ fn downward_item(item: &mut DownwardAPIVolumeFile) {
     if let Some(resource) = &mut item.resource_field_ref {
         fill(&mut resource.divisor, super::zero());
     }
-}
-
-/// Of a template of claims.
-pub fn claim_spec(spec: &mut PersistentVolumeClaimSpec) {
-    claim_storage(spec);
-    data_sources(spec);
 }
 
 pub fn claim_storage(spec: &mut PersistentVolumeClaimSpec) {

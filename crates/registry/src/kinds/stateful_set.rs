@@ -48,7 +48,7 @@ impl Strategy for Rules {
         fill(&mut spec.revision_history_limit, 10);
         template::template(&mut spec.template);
         for claim in spec.volume_claim_templates.iter_mut().flatten() {
-            volume::claim_spec(claim.spec.get_or_insert_default());
+            volume::claim_storage(claim.spec.get_or_insert_default());
             let status = claim.status.get_or_insert_with(PersistentVolumeClaimStatus::default);
             fill_text(&mut status.phase, "Pending");
         }
