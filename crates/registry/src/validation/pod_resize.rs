@@ -95,11 +95,12 @@ fn put_back(new: &Container, old: &Container) -> Container {
         Some(all)
     };
     let (now, before) = (new.resources.as_ref(), old.resources.as_ref());
-    let resources = ResourceRequirements {
+    let mut resources = ResourceRequirements {
         limits: list(now.and_then(|r| r.limits.as_ref()), before.and_then(|r| r.limits.as_ref())),
         requests: list(now.and_then(|r| r.requests.as_ref()), before.and_then(|r| r.requests.as_ref())),
         claims: now.and_then(|r| r.claims.clone()),
     };
+    resources::respell_all(Some(&mut resources), before);
     Container { resources: Some(resources), ..new.clone() }
 }
 

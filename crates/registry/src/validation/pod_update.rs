@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
     Pod, PodSpec, PodStatus, Toleration,
 };
 
-use super::{Error, ErrorList, Path, each, items, names, pod_claims, pod_status, shown, text};
+use super::{Error, ErrorList, Path, each, items, names, pod_claims, pod_status, resources, shown, text};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -90,6 +90,7 @@ fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
 /// The new spec with everything that may change put back to what it was; what still differs may not.
 fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     let mut spec = new.clone();
+    respell(&mut spec, old);
     let images = |new: &mut [Container], old: &[Container]| {
         for (new, old) in new.iter_mut().zip(old) {
             new.image.clone_from(&old.image);
@@ -112,6 +113,19 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
         spec.termination_grace_period_seconds = old.termination_grace_period_seconds;
     }
     spec
+}
+
+fn respell(new: &mut PodSpec, old: &PodSpec) {
+    let containers = new.containers.iter_mut().chain(new.init_containers.iter_mut().flatten());
+    for (new, old) in containers.zip(old.containers.iter().chain(old.init_containers.iter().flatten())) {
+        resources::respell_all(new.resources.as_mut(), old.resources.as_ref());
+    }
+    resources::respell_all(new.resources.as_mut(), old.resources.as_ref());
+    resources::respell_list(&mut new.overhead, &old.overhead);
+    let volumes = new.volumes.iter_mut().flatten().zip(old.volumes.iter().flatten());
+    for (new, old) in volumes.filter_map(|(new, old)| new.empty_dir.as_mut().zip(old.empty_dir.as_ref())) {
+        resources::respell(new.size_limit.as_mut(), old.size_limit.as_ref());
+    }
 }
 
 fn is_gated(spec: &PodSpec) -> bool {

@@ -51,6 +51,25 @@ pub(crate) fn value(text: &str) -> Option<Amount> {
     text.parse().ok()
 }
 
+/// Writes an amount as it was written before, if it is the same: `1Ki` to `1024` is no change.
+pub(super) fn respell(new: Option<&mut Quantity>, old: Option<&Quantity>) {
+    if let Some((new, old)) = new.zip(old).filter(|(new, old)| value(&new.0) == value(&old.0)) {
+        new.clone_from(old);
+    }
+}
+
+pub(super) fn respell_list(new: &mut Option<ResourceList>, old: &Option<ResourceList>) {
+    for (name, amount) in new.iter_mut().flatten() {
+        respell(Some(amount), old.as_ref().and_then(|old| old.get(name)));
+    }
+}
+
+pub(super) fn respell_all(new: Option<&mut ResourceRequirements>, old: Option<&ResourceRequirements>) {
+    let Some((new, old)) = new.zip(old) else { return };
+    respell_list(&mut new.limits, &old.limits);
+    respell_list(&mut new.requests, &old.requests);
+}
+
 /// Names without a domain, or in Kubernetes' own, are its own.
 pub(crate) fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
