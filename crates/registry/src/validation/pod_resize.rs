@@ -15,6 +15,9 @@ pub fn pod_resize(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     }
     let empty = PodSpec::default();
     let (spec, before) = (new.spec.as_ref().unwrap_or(&empty), old.spec.as_ref().unwrap_or(&empty));
+    if before.os.as_ref().is_some_and(|os| os.name == "windows") {
+        return errs.push(Error::forbidden(&Path::new(""), "windows pods cannot be resized"));
+    }
     let path = Path::new("spec");
     let class = old.status.as_ref().and_then(|s| s.qos_class.as_deref());
     let class = class.unwrap_or_else(|| resources::qos_class(before));
@@ -175,5 +178,13 @@ mod tests {
             &able,
             "spec: Forbidden: only cpu and memory resources are mutable",
         );
+    }
+
+    #[test]
+    fn not_on_windows() {
+        let pod: Pod = serde_json::from_value(json!({"spec": {"os": {"name": "windows"}}})).expect("a pod");
+        let mut errs = ErrorList::new();
+        pod_resize(&pod, &pod, &mut errs);
+        assert!(errs.to_string().ends_with("windows pods cannot be resized"));
     }
 }
