@@ -13,6 +13,8 @@ use super::{
 pub(crate) const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 const RESTART_POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
+const MAX_RESTART_RULES: usize = 20;
+const MAX_EXIT_CODES: usize = 255;
 
 /// The main containers.
 pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
@@ -179,12 +181,19 @@ fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
         let detail = "must specify restartPolicy when restart rules are used";
         errs.push(Error::required(&path.child("restartPolicy"), detail));
     }
+    if let Some(rules) = c.restart_policy_rules.as_ref().filter(|rules| rules.len() > MAX_RESTART_RULES) {
+        errs.push(Error::too_many(&path.child("restartPolicyRules"), rules.len(), MAX_RESTART_RULES));
+    }
     for (i, rule) in c.restart_policy_rules.iter().flatten().enumerate() {
         let path = path.child("restartPolicyRules").index(i);
         supported(&rule.action, &["Restart", "RestartAllContainers"], &path.child("action"), errs);
         match &rule.exit_codes {
             Some(codes) => supported(&codes.operator, &["In", "NotIn"], &path.child("exitCodes.operator"), errs),
             None => errs.push(Error::required(&path.child("exitCodes"), "must be specified")),
+        }
+        let codes = rule.exit_codes.as_ref().and_then(|codes| codes.values.as_ref()).map_or(0, Vec::len);
+        if codes > MAX_EXIT_CODES {
+            errs.push(Error::too_many(&path.child("exitCodes.values"), codes, MAX_EXIT_CODES));
         }
     }
 }

@@ -113,6 +113,12 @@ fn pods() {
 }
 
 #[test]
+fn sizes_of_restart_rules() {
+    let rules = json!(vec![json!({"exitCodes": {"values": vec![1; 256]}}); 21]);
+    check(&format!("Pod create /spec/containers/0/restartPolicyRules={rules} => Too many: 21 & Too many: 256"));
+}
+
+#[test]
 fn network() {
     check(include_str!("answers/network.txt"));
 }
