@@ -81,6 +81,9 @@ impl Strategy for Rules {
             volume::claims_made(name, &pod.volumes, &spec().child("volumes"), &mut errs);
             pod_claims::made(name, &pod.resource_claims, &spec().child("resourceClaims"), &mut errs);
         }
+        if text(&pod.service_account_name).is_empty() {
+            volume::no_tokens(&pod.volumes, &spec().child("volumes"), &mut errs);
+        }
         if pod.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
             errs.push(Error::forbidden(&spec().child("ephemeralContainers"), "cannot be set on create"));
         }

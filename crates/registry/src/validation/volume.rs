@@ -103,6 +103,16 @@ pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mu
     }
 }
 
+/// A token is that of the pod's account. A template's pods may still be given one by admission.
+pub fn no_tokens(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
+    for (path, of) in items(list, path).filter_map(|(path, v)| Some((path, v.projected.as_ref()?))) {
+        for (path, source) in items(&of.sources, &path.child("projected.sources")) {
+            let set = [(source.service_account_token.is_some(), "serviceAccountToken")];
+            forbid_set(&set, "must not be specified when serviceAccountName is not set", &path, errs);
+        }
+    }
+}
+
 fn source(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     let sources = sources(v);
     if sources.is_empty() {
