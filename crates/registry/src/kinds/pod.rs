@@ -8,9 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::defaults::{fill_text, label_keys, pod_spec as defaults, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::pod_annotations::MIRROR;
-use crate::validation::{
-    Error, ErrorList, Path, pod_annotations, pod_claims, pod_spec, pod_update, resources, spec, text, volume,
-};
+use crate::validation::{Error, ErrorList, Path, pod_annotations, pod_spec, pod_update, resources, spec, text, volume};
 use crate::warnings;
 
 pub struct Rules;
@@ -79,7 +77,6 @@ impl Strategy for Rules {
         pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
         if let Some(name) = &object.metadata.name {
             volume::claims_made(name, &pod.volumes, &spec().child("volumes"), &mut errs);
-            pod_claims::made(name, &pod.resource_claims, &spec().child("resourceClaims"), &mut errs);
         }
         if text(&pod.service_account_name).is_empty() {
             volume::no_tokens(&pod.volumes, &spec().child("volumes"), &mut errs);
@@ -94,6 +91,10 @@ impl Strategy for Rules {
         let (annotations, at) = (&object.metadata.annotations, Path::new("metadata.annotations"));
         pod_annotations::annotations(annotations, pod, &at, &mut errs);
         pod_annotations::mirror(annotations, pod, &at, &mut errs);
+        let is_static = annotations.as_ref().is_some_and(|all| all.contains_key(MIRROR));
+        if is_static && pod.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
+            errs.push(Error::forbidden(&Path::default(), "static pods do not support resource claims"));
+        }
         pod_annotations::same_profiles(annotations, pod, &spec(), &mut errs);
         errs
     }

@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus, Resou
 
 use super::{Error, ErrorList, Path, each, items, names, shown, text};
 
-/// A template makes a claim that is named after the pod, which the name of one in a workload says nothing of.
 pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, claim) in items(list, path) {
@@ -40,20 +39,6 @@ fn source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
     ];
     for (name, field) in named.into_iter().filter_map(|(name, field)| Some((name.as_ref()?, field))) {
         each(names::dns_subdomain(name), name, &path.child(field), errs);
-    }
-}
-
-/// The names that claims of a pod's templates will start with.
-pub fn made(pod: &str, list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut ErrorList) {
-    for (path, claim) in items(list, path).filter(|(_, claim)| claim.resource_claim_template_name.is_some()) {
-        if !names::dns_label(&claim.name).is_empty() {
-            continue;
-        }
-        let name = format!("{pod}-{}", claim.name);
-        for detail in names::dns_subdomain(&name) {
-            let detail = format!("final ResourceClaim name: {detail}");
-            errs.push(Error::invalid(&path.child("name"), name.as_str(), &detail));
-        }
     }
 }
 

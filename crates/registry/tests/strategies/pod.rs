@@ -197,3 +197,9 @@ fn only_a_pod_on_a_node_needs_time_to_end() {
     assert_eq!(grace(with(bound.clone(), "/spec/terminationGracePeriodSeconds", json!(-1))), Some(1));
     assert_eq!(grace(with(bound, "/status/phase", json!("Succeeded"))), Some(0));
 }
+
+#[test]
+fn a_long_name_does_not_hinder_claims() {
+    let pod = with(pod(), "/spec/resourceClaims", json!([{"name": "a", "resourceClaimTemplateName": "a"}]));
+    check("Pod", with(pod, "/metadata/name", json!("a".repeat(253))), "");
+}
