@@ -52,7 +52,8 @@ fn whole(spec: &mut PodSpec) {
     }
     let containers = pod_amounts::of_containers(spec);
     let whole = spec.resources.get_or_insert_default();
-    let pages = containers.limits.filter(|name, _| name.starts_with("hugepages-"));
+    let is_open = |name: &str| whole.requests.as_ref().is_none_or(|asked| !asked.contains_key(name));
+    let pages = containers.limits.filter(|name, _| name.starts_with("hugepages-") && is_open(name));
     if !pages.is_empty() {
         fill_list(whole.limits.get_or_insert_default(), pages.into());
     }

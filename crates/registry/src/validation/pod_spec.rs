@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{HostAlias, PodDNSConfig, PodReadinessGate, PodSpec};
+use k8s_openapi::api::core::v1::{HostAlias, PodDNSConfig, PodReadinessGate, PodSpec, ResourceRequirements};
 
 use super::{
     Error, ErrorList, Path, affinity, container, each, items, json, maybe_one_of, names, one_of, pod_claims, pod_os,
@@ -82,10 +82,9 @@ pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut Error
     deadline(spec, path, errs);
     host_aliases(&spec.host_aliases, &path.child("hostAliases"), errs);
     preemption(spec, path, errs);
-    for (name, quantity) in spec.overhead.iter().flatten() {
-        let at = path.child("overhead.limits").key(name);
-        resources::container_resource_name(name, &at, errs);
-        resources::quantity(name, quantity, &at, errs);
+    if spec.overhead.is_some() {
+        let overhead = ResourceRequirements { limits: spec.overhead.clone(), ..Default::default() };
+        resources::requirements(&overhead, &path.child("overhead"), errs);
     }
     pod_resources::pod_resources(spec, &path.child("resources"), errs);
     operating_system(spec, path, errs);

@@ -185,7 +185,8 @@ fn huge_pages(r: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
 
 fn splits_a_page(name: &str, quantity: &Quantity) -> bool {
     let Some(size) = name.strip_prefix(HUGE_PAGES) else { return false };
-    value(&quantity.0).zip(value(size)).and_then(|(amount, size)| amount.value().checked_rem(size.value())) != Some(0)
+    let size = value(size).filter(|size| size.is_whole() && !size.is_negative());
+    value(&quantity.0).zip(size).and_then(|(amount, size)| amount.value().checked_rem(size.value())) != Some(0)
 }
 
 /// The quality of service that a pod's requests and limits earn it.
