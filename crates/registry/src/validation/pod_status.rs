@@ -1,6 +1,8 @@
 //! What a pod's status must be, whatever it was before.
 
-use k8s_openapi::api::core::v1::PodStatus;
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
 
 use super::shown::{self, Show};
 use super::{Error, ErrorList, Path, each, items, names, repeated, required_name, security, text};
@@ -23,6 +25,27 @@ pub fn reported(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::required(&path.child("requestMappings"), "at least one request mapping is required"));
         }
         required_name(&claim.resource_claim_name, names::dns_subdomain, &path.child("resourceClaimName"), errs);
+    }
+}
+
+/// The claim for extended resources serves only what containers ask for.
+pub fn mappings(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    const CONTAINER: &str = "must match the name of an entry in spec.initContainers.name or spec.containers.name";
+    const RESOURCE: &str = "must match the extended resource name of an entry in \
+        spec.initContainers.resources.requests or spec.containers.resources.requests";
+    let Some(claim) = &now.extended_resource_claim_status else { return };
+    let path = path.child("extendedResourceClaimStatus");
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let asked: BTreeMap<_, _> =
+        containers.map(|c| (&c.name, c.resources.as_ref().and_then(|of| of.requests.as_ref()))).collect();
+    for (i, of) in claim.request_mappings.iter().enumerate() {
+        let at = path.child("requestMappings").index(i);
+        match asked.get(&of.container_name) {
+            Some(Some(requests)) if requests.contains_key(&of.resource_name) => {}
+            Some(_) => errs.push(Error::invalid(&at.child("resourceName"), of.resource_name.as_str(), RESOURCE)),
+            None => errs.push(Error::invalid(&at.child("containerName"), of.container_name.as_str(), CONTAINER)),
+        }
+        each(names::dns_label(&of.request_name), &of.request_name, &path.child("requestName"), errs);
     }
 }
 
@@ -49,6 +72,14 @@ fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
                 [(user.uid, "uid"), (user.gid, "gid")].into_iter().filter(|(id, _)| u32::try_from(*id).is_err())
             {
                 security::id(Some(id), &path.child(field).index(i).child("user.linux").child(name), errs);
+            }
+            let groups = user.supplemental_groups.iter().flatten().copied().enumerate();
+            for (nth, id) in groups.filter(|(_, id)| u32::try_from(*id).is_err()) {
+                security::id(
+                    Some(id),
+                    &path.child(field).index(i).child("user.linux.supplementalGroups").index(nth),
+                    errs,
+                );
             }
         }
     }

@@ -194,6 +194,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
     old.spec.iter().for_each(|spec| restarts(now, &before, spec, &path, errs));
     pod_status::reported(now, &path, errs);
+    old.spec.iter().for_each(|spec| pod_status::mappings(now, spec, &path, errs));
     old.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
 }
 
