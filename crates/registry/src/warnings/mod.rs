@@ -183,8 +183,9 @@ fn addresses(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
 /// The same port and protocol twice in one pod: within a container it is dropped by apply, across them it clashes.
 fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     let (mut by_number, mut by_name) = (BTreeMap::new(), BTreeMap::new());
-    for (i, c) in spec.containers.iter().enumerate() {
-        for (at, p) in items(&c.ports, &path.child("containers").index(i).child("ports")) {
+    let init = spec.init_containers.iter().flatten().enumerate().map(|one| ("initContainers", one));
+    for (list, (i, c)) in init.chain(spec.containers.iter().enumerate().map(|one| ("containers", one))) {
+        for (at, p) in items(&c.ports, &path.child(list).index(i).child("ports")) {
             found.extend(lone_host_ip(p, &at));
             let earlier: &mut Vec<(Path, &ContainerPort)> =
                 by_number.entry((p.container_port, &p.protocol)).or_default();
