@@ -129,9 +129,8 @@ impl Summary {
                 self.ready += 1;
             }
         }
-        if self.reason == "Completed" && running {
-            let ready = condition_is_true(pod, "Ready");
-            self.reason = if ready { "Running" } else { "NotReady" }.to_owned();
+        if self.reason == "Completed" {
+            self.reason = beside_completed(pod, running);
         }
     }
 
@@ -139,6 +138,17 @@ impl Summary {
         self.restarts += number(status, "/restartCount");
         let finished = meta::time(text(status, "/lastState/terminated/finishedAt"));
         self.last_restart = self.last_restart.max(finished);
+    }
+}
+
+/// A container that has done its work does not hide one that runs or has failed.
+fn beside_completed(pod: &Value, running: bool) -> String {
+    let mut ends = list(pod, "/status/containerStatuses").iter().filter_map(|of| of.pointer("/state/terminated"));
+    match (running, ends.find(|end| number(end, "/exitCode") != 0)) {
+        (true, _) if condition_is_true(pod, "Ready") => "Running".to_owned(),
+        (_, Some(failure)) => exit_reason(failure),
+        (true, None) => "NotReady".to_owned(),
+        (false, None) => "Completed".to_owned(),
     }
 }
 

@@ -224,6 +224,8 @@ fn services_and_endpoints() {
 
 #[test]
 fn cells_that_changed_after_1_34() {
+    let ended = |code: i32, reason: &str| json!({"state": {"terminated": {"exitCode": code, "reason": reason}}});
+    check_pod(pod("Failed", json!([]), json!([ended(0, "Completed"), ended(1, "Error")])), ["0/2", "Error", "0"]);
     check(("", "v1", "ServiceAccount"), json!({"secrets": [{"name": "s"}]}), &["x", "3m20s"].map(Value::from));
     let node = json!({"status": {"nodeInfo": {"kernelVersion": "6.1", "architecture": "arm64"}}});
     assert_eq!(cells(("", "v1", "Node"), &node)[8], "6.1 (arm64)");
