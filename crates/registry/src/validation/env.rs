@@ -114,14 +114,13 @@ pub(crate) fn field_ref(field: &ObjectFieldSelector, allowed: &[&str], path: &Pa
 }
 
 /// Every pod field that has a label, whatever may select it.
-const KNOWN_FIELDS: [&str; 16] = [
+const KNOWN_FIELDS: [&str; 15] = [
     "metadata.annotations",
     "metadata.labels",
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
     "spec.host",
-    "spec.hostNetwork",
     "spec.nodeName",
     "spec.restartPolicy",
     "spec.schedulerName",
@@ -167,7 +166,7 @@ fn divisor_fits(resource: &str, divisor: &str) -> bool {
         true => &["1m", "1"],
         false => &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"],
     };
-    allowed.iter().any(|text| resources::value(text).is_some_and(|v| v == value))
+    allowed.contains(&value.to_string().as_str())
 }
 
 fn key_ref(name: &str, key: &str, path: &Path, errs: &mut ErrorList) {

@@ -161,7 +161,7 @@ fn host_namespaces(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::invalid(&path.child("securityContext").child("shareProcessNamespace"), true, detail));
     }
     if spec.host_users == Some(false) {
-        let shared = [(spec.host_network, "hostNetwork"), (spec.host_pid, "hostPID"), (spec.host_ipc, "HostIPC")];
+        let shared = [(spec.host_network, "hostNetwork"), (spec.host_pid, "HostPID"), (spec.host_ipc, "HostIPC")];
         for (_, name) in shared.into_iter().filter(|(set, _)| *set == Some(true)) {
             errs.push(Error::forbidden(&path.child(name), "when `hostUsers` is false"));
         }

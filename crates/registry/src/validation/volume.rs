@@ -178,6 +178,7 @@ fn ephemeral(e: &EphemeralVolumeSource, path: &Path, errs: &mut ErrorList) {
             (!text(&of.name).is_empty(), "name"),
             (!text(&of.generate_name).is_empty(), "generateName"),
             (!text(&of.namespace).is_empty(), "namespace"),
+            (!text(&of.self_link).is_empty(), "selfLink"),
             (!text(&of.uid).is_empty(), "uID"),
             (!text(&of.resource_version).is_empty(), "resourceVersion"),
             (of.generation.is_some_and(|generation| generation != 0), "generation"),
@@ -186,6 +187,7 @@ fn ephemeral(e: &EphemeralVolumeSource, path: &Path, errs: &mut ErrorList) {
             (of.deletion_grace_period_seconds.is_some(), "deletionGracePeriodSeconds"),
             (of.owner_references.as_ref().is_some_and(|all| !all.is_empty()), "ownerReferences"),
             (of.finalizers.as_ref().is_some_and(|all| !all.is_empty()), "finalizers"),
+            (of.managed_fields.as_ref().is_some_and(|all| !all.is_empty()), "managedFields"),
         ];
         forbid_set(&set, "cannot be set", &path.child("metadata"), errs);
     }
