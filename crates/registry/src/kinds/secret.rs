@@ -2,6 +2,7 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use serde_json::Value;
 
 use super::config_map::{FROZEN, MAX_BYTES};
 use crate::defaults::fill_text;
@@ -105,8 +106,15 @@ fn docker(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&at.key(key), ""));
         return;
     };
-    if let Err(error) = serde_json::from_slice::<Option<serde_json::Map<String, serde_json::Value>>>(&value.0) {
-        let why = schema::syntax_error(&value.0).unwrap_or_else(|| error.to_string());
-        errs.push(Error::invalid(&at.key(key), "<secret contents redacted>", &why));
-    }
+    // Serde's words for a wrong type would quote the secret.
+    let misfit = |sort: &str| format!("json: cannot unmarshal {sort} into Go value of type map[string]interface {{}}");
+    let why = match serde_json::from_slice::<Value>(&value.0) {
+        Ok(Value::Null | Value::Object(_)) => return,
+        Ok(Value::String(_)) => misfit("string"),
+        Ok(Value::Number(_)) => misfit("number"),
+        Ok(Value::Bool(_)) => misfit("bool"),
+        Ok(Value::Array(_)) => misfit("array"),
+        Err(error) => schema::syntax_error(&value.0).unwrap_or_else(|| error.to_string()),
+    };
+    errs.push(Error::invalid(&at.key(key), "<secret contents redacted>", &why));
 }
