@@ -45,10 +45,10 @@ impl Strategy for Rules {
         let Some(data) = object.data.as_ref().filter(|_| text(&object.type_) == "kubernetes.io/tls") else {
             return Vec::new();
         };
-        let is_pem =
-            |key: &str| data.get(key).is_some_and(|value| String::from_utf8_lossy(&value.0).contains("-----BEGIN "));
-        let lacking = [("tls.crt", "certificate"), ("tls.key", "key")].into_iter().find(|(key, _)| !is_pem(key));
-        Vec::from_iter(lacking.map(|(_, what)| format!("tls: failed to find any PEM data in {what} input")))
+        let pem =
+            |key: &str| data.get(key).map(|value| String::from_utf8_lossy(&value.0).into_owned()).unwrap_or_default();
+        let pair = pki::Pair { cert_pem: pem("tls.crt"), key_pem: pem("tls.key") };
+        Vec::from_iter(unusable(&pair).map(|why| format!("tls: {why}")))
     }
 
     fn validate_update(&self, new: &Secret, old: &Secret, ctx: &Context) -> ErrorList {
@@ -65,6 +65,27 @@ impl Strategy for Rules {
         errs.extend(Strategy::validate_create(self, new, ctx));
         errs
     }
+}
+
+/// Why no server could present it.
+fn unusable(pair: &pki::Pair) -> Option<&'static str> {
+    const ANY: &str = "-----BEGIN ";
+    const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
+    const KEY: &str = "PRIVATE KEY-----";
+    const SWITCHED: &str = "failed to find certificate PEM data in certificate input, but did find a private key; \
+        PEM inputs may have been switched";
+    let (cert, key) = (&pair.cert_pem, &pair.key_pem);
+    let faults = [
+        (!cert.contains(ANY), "failed to find any PEM data in certificate input"),
+        (!cert.contains(CERTIFICATE) && cert.contains(KEY), SWITCHED),
+        (!key.contains(ANY), "failed to find any PEM data in key input"),
+        (
+            !key.contains(KEY) && key.contains(CERTIFICATE),
+            "found a certificate rather than a key in the PEM for the private key",
+        ),
+        (!pair.is_matched() && pki::inspect::facts(cert).is_ok(), "private key does not match public key"),
+    ];
+    faults.into_iter().find_map(|(found, why)| found.then_some(why))
 }
 
 fn by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {

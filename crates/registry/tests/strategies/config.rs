@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{check, check_update, defaulted, prepared, with};
+use crate::support::{check, check_update, check_warnings, context, defaulted, prepared, with};
 
 fn map(data: Value) -> Value {
     json!({"metadata": {"name": "m"}, "data": data})
@@ -77,4 +77,15 @@ fn an_accounts_secrets_are_names() {
     let account =
         json!({"metadata": {"name": "a"}, "secrets": [{"name": "s", "namespace": "other", "kind": "Secret"}]});
     assert_eq!(prepared("ServiceAccount", account)["secrets"], json!([{"name": "s"}]));
+}
+
+#[test]
+fn a_key_that_is_not_the_certificates_is_warned_of() {
+    let [a, b] = ["a", "b"].map(|name| pki::Authority::create(name, context().now).expect("a pair"));
+    let one = |cert: &str, key: &str, expected: &[&str]| {
+        check_warnings("Secret", secret("kubernetes.io/tls", json!({"tls.crt": cert, "tls.key": key})), expected);
+    };
+    one(&a.cert_pem, &a.key_pem, &[]);
+    one(&a.cert_pem, &b.key_pem, &["tls: private key does not match public key"]);
+    one(&a.cert_pem, &a.cert_pem, &["tls: found a certificate rather than a key in the PEM for the private key"]);
 }
