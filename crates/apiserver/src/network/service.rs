@@ -286,26 +286,37 @@ fn allocate_ports(
     }
     let wanted = wants_ports(&service["spec"]);
     let Some(ports) = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut) else { return };
-    let number = |port: &Value| port["nodePort"].as_u64().and_then(|n| u32::try_from(n).ok()).filter(|n| *n != 0);
-    let had: Vec<u32> = old.and_then(|old| old["ports"].as_array()).into_iter().flatten().filter_map(number).collect();
-    for at in 0..ports.len() {
-        // The protocols of one port of a new service share their node port.
-        let shared = || ports.iter().filter(|other| other["port"] == ports[at]["port"]).find_map(number);
-        let given = number(&ports[at]).or_else(|| (wanted && old.is_none()).then(shared).flatten());
+    let mut held =
+        BTreeSet::from_iter(old.and_then(|old| old["ports"].as_array()).into_iter().flatten().filter_map(node_port));
+    // The protocols of one port of a new service share their node port.
+    let mut shared: HashMap<_, _> =
+        ports.iter().rev().filter_map(|port| Some((port["port"].as_i64(), node_port(port)?))).collect();
+    for (at, port) in ports.iter_mut().enumerate() {
+        let (key, path) = (port["port"].as_i64(), Path::new("spec.ports").index(at).child("nodePort"));
+        let given = node_port(port).or(shared.get(&key).copied().filter(|_| wanted && old.is_none()));
+        // No range has what is negative.
+        let asked = given.map(|number| u32::try_from(number).unwrap_or(u32::MAX));
         let allocated = match given {
             None if !wanted => continue,
-            Some(own) if had.contains(&own) || taken.contains(&own) => Ok(own),
-            _ => take(pool, given).inspect(|number| taken.push(*number)),
+            Some(own) if held.contains(&own) => Ok(own),
+            _ => take(pool, asked).inspect(|number| taken.push(*number)).map(i64::from),
         };
-        let path = Path::new("spec").child("ports").index(at).child("nodePort");
         match (allocated, given) {
-            (Ok(number), _) => ports[at]["nodePort"] = number.into(),
+            (Ok(number), _) => {
+                held.insert(number);
+                shared.entry(key).or_insert(number);
+                port["nodePort"] = number.into();
+            }
             (Err(why), Some(given)) => errors.push(Error::invalid(&path, given, &why)),
             (Err(why), None) => {
                 return errors.push(Error::internal(&path, &format!("failed to allocate a nodePort: {why}")));
             }
         }
     }
+}
+
+fn node_port(port: &Value) -> Option<i64> {
+    port["nodePort"].as_i64().filter(|number| *number != 0)
 }
 
 /// That one or any.

@@ -4,7 +4,7 @@
 mod check;
 pub mod families;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     ClientIPConfig, LoadBalancerStatus, Service, ServicePort, ServiceSpec, ServiceStatus, SessionAffinityConfig,
@@ -243,9 +243,9 @@ fn node_ports(s: &ServiceSpec) -> BTreeSet<i32> {
 /// A port is known by its name.
 fn keep_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     let used = node_ports(new);
+    let before: BTreeMap<_, _> = old.ports.iter().flatten().map(|p| (text(&p.name), p.node_port)).collect();
     for p in new.ports.iter_mut().flatten().filter(|p| p.node_port.unwrap_or(0) == 0) {
-        let before = old.ports.iter().flatten().find(|o| o.name == p.name);
-        p.node_port = before.and_then(|o| o.node_port).filter(|n| !used.contains(n));
+        p.node_port = before.get(text(&p.name)).copied().flatten().filter(|n| !used.contains(n));
     }
 }
 

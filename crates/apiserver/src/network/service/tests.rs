@@ -51,3 +51,12 @@ fn load_balancers_ask_on_a_port_of_its_own() {
     let outside = "provided port is not in the valid range. The range of valid ports is 30000-30001";
     check("Local", 9, &[], Err(&format!("requested HealthCheck NodePort 9: {outside}")));
 }
+
+#[test]
+fn a_negative_node_port_is_refused_however_many_share_it() {
+    let mut ports = vec![json!({"port": 80}); 20_000];
+    ports.push(json!({"port": 80, "nodePort": -1}));
+    let (mut service, mut errors) = (json!({"spec": {"type": "NodePort", "ports": ports}}), ErrorList::new());
+    allocate_ports(&mut Allocator::new(30000, 30001), &mut service, None, &mut Vec::new(), &mut errors);
+    assert!(errors.to_string().contains("Invalid value: -1: provided port is not in the valid range"));
+}
