@@ -257,11 +257,11 @@ fn allocate_health_check(
     if !wants_health_check(spec) {
         return Ok(());
     }
-    // What is no port is left for validation to refuse.
+    // What is no port, or another than before, is left for validation to refuse.
     let Ok(given) = u16::try_from(spec["healthCheckNodePort"].as_i64().unwrap_or(0)).map(u32::from) else {
         return Ok(());
     };
-    if given != 0 && old.is_some_and(|old| old["healthCheckNodePort"] == given) {
+    if given != 0 && old.is_some_and(|old| old["healthCheckNodePort"].as_u64() > Some(0)) {
         return Ok(());
     }
     let number = take(pool, (given != 0).then_some(given)).map_err(|why| {

@@ -45,6 +45,7 @@ fn load_balancers_ask_on_a_port_of_its_own() {
     check("Cluster", 0, &[], Ok(0));
     check("Local", 30001, &[], Ok(30001));
     check("Local", 30001, &[30001], Ok(30001));
+    check("Local", 30001, &[30000], Ok(30001));
     check("Local", 30001, &[], Err("requested HealthCheck NodePort 30001: provided port is already allocated"));
     check("Local", 0, &[], Ok(30000));
     check("Local", 0, &[], Err("a HealthCheck NodePort 0: range is full"));
