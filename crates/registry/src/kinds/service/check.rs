@@ -129,7 +129,7 @@ fn node_port<'a>(
     }
     match text(&s.type_) {
         "ClusterIP" => errs.push(Error::forbidden(path, "may not be used when `type` is 'ClusterIP'")),
-        "NodePort" | "LoadBalancer" if !seen.insert((text(&p.protocol), number)) => {
+        _ if !seen.insert((text(&p.protocol), number)) => {
             errs.push(Error::duplicate(path, number));
         }
         _ => {}
