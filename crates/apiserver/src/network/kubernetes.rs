@@ -22,7 +22,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// As upstream.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 
-/// Makes what is missing, once, at start.
+/// Makes what is missing.
 pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
     for namespace in NAMESPACES {
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
@@ -107,17 +107,28 @@ pub async fn keep_addresses(api: &Api, stop: CancellationToken) {
     }
 }
 
-/// Keeps the `kubernetes` service and its endpoints as they should be.
+/// Keeps the `kubernetes` service and its endpoints as they should be, and makes again what the cluster began with.
 pub async fn keep(api: &Api, stop: CancellationToken) {
     let kept = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
+            if is_incomplete(api)
+                && let Err(error) = Box::pin(bootstrap(api)).await
+            {
+                tracing::warn!(%error, "making the system's namespaces and range again");
+            }
             if let Err(error) = reconcile(api).await {
                 tracing::warn!(%error, "keeping the kubernetes service");
             }
         }
     };
     stop.run_until_cancelled(Box::pin(kept)).await;
+}
+
+/// Without its namespace no node could renew its lease, and without the range no service would get an address.
+fn is_incomplete(api: &Api) -> bool {
+    NAMESPACES.iter().any(|name| api.cached("namespaces").get(name).is_none())
+        || api.cached("servicecidrs").get(addresses::DEFAULT_RANGE).is_none()
 }
 
 /// When the server is told to stop, pods are sent to the others, if there are any.

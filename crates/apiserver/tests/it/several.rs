@@ -31,6 +31,16 @@ async fn all_servers_are_endpoints_and_no_node_port_is_given_twice() {
     b.drain().await;
     until("who stops is no endpoint", async || endpoints(&a).await == json!([{"ip": "10.77.0.1"}])).await;
     assert_eq!(clients[0].post(SERVICES, &service).await.0, 201, "what the other has given back is free");
+    the_namespace_of_leases_comes_back(&a).await;
+}
+
+async fn the_namespace_of_leases_comes_back(h: &Harness) {
+    const PATH: &str = "/api/v1/namespaces/kube-node-lease";
+    let c = h.admin();
+    let (_, mut namespace) = c.delete(PATH, &json!({})).await;
+    namespace["spec"] = json!({});
+    assert_eq!(c.put(&format!("{PATH}/finalize"), &namespace).await.0, 200);
+    until("it is made again", async || c.get(PATH).await.1["status"]["phase"] == "Active").await;
 }
 
 #[tokio::test]
