@@ -3,7 +3,7 @@
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, JobSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::defaults::{fill, fill_text, template};
+use crate::defaults::{fill, fill_text};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, cron, maybe_non_negative, metadata, one_of, spec, text};
 
@@ -22,8 +22,8 @@ impl Strategy for Rules {
         fill(&mut spec.successful_jobs_history_limit, 3);
         fill(&mut spec.failed_jobs_history_limit, 1);
         fill(&mut spec.job_template.metadata, ObjectMeta::default());
-        // The job's own defaults are its own when it is made; only its pods are filled in here.
-        template::template(&mut spec.job_template.spec.get_or_insert_with(JobSpec::default).template);
+        // The job's own defaults are its own when it is made; only its parts are filled in here.
+        super::job::part_defaults(spec.job_template.spec.get_or_insert_with(JobSpec::default));
         object.status.get_or_insert_default();
     }
 

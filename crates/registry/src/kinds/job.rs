@@ -118,6 +118,11 @@ fn defaults(spec: &mut JobSpec) {
     fill(&mut spec.manual_selector, false);
     let replacement = if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
     fill(&mut spec.pod_replacement_policy, replacement.to_owned());
+    part_defaults(spec);
+}
+
+/// Also of a CronJob's template.
+pub(super) fn part_defaults(spec: &mut JobSpec) {
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|p| &mut p.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
             fill_text(&mut pattern.status, "True");
