@@ -42,14 +42,14 @@ impl Strategy for Rules {
             let detail = format!("must be no more than {MAX_NAME} characters");
             errs.push(Error::invalid(&metadata().child("name"), name, &detail));
         }
-        validate(&object.spec, &mut errs);
+        validate(&object.spec, false, &mut errs);
         errs
     }
 
-    fn validate_update(&self, new: &CronJob, _old: &CronJob, ctx: &Context) -> ErrorList {
+    fn validate_update(&self, new: &CronJob, old: &CronJob, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if !ctx.status {
-            validate(&new.spec, &mut errs);
+            validate(&new.spec, old.spec.schedule.contains("TZ"), &mut errs);
         }
         errs
     }
@@ -67,12 +67,12 @@ impl Strategy for Rules {
     }
 }
 
-fn validate(s: &CronJobSpec, errs: &mut ErrorList) {
+fn validate(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
     let at = spec().child("schedule");
     if s.schedule.is_empty() {
         errs.push(Error::required(&at, ""));
     } else {
-        schedule(s, errs);
+        schedule(s, had_zone, errs);
     }
     time_zone(s, errs);
     maybe_non_negative(s.starting_deadline_seconds, &spec().child("startingDeadlineSeconds"), errs);
@@ -96,15 +96,17 @@ fn validate(s: &CronJobSpec, errs: &mut ErrorList) {
     super::job::job_spec(&job, &path, errs);
 }
 
-fn schedule(s: &CronJobSpec, errs: &mut ErrorList) {
+/// One that was stored with its zone, when that was allowed, may go on so.
+fn schedule(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
     let at = spec().child("schedule");
     if let Err(why) = cron::parse(without_zone(&s.schedule)) {
         errs.push(Error::invalid(&at, s.schedule.as_str(), &why));
     }
     if s.schedule.contains("TZ") {
-        let detail = match s.time_zone {
-            Some(_) => "cannot use both timeZone field and TZ or CRON_TZ in schedule",
-            None => "cannot use TZ or CRON_TZ in schedule, use timeZone field instead",
+        let detail = match (had_zone, &s.time_zone) {
+            (true, None) => return,
+            (true, Some(_)) => "cannot use both timeZone field and TZ or CRON_TZ in schedule",
+            (false, _) => "cannot use TZ or CRON_TZ in schedule, use timeZone field instead",
         };
         errs.push(Error::invalid(&at, s.schedule.as_str(), detail));
     }
