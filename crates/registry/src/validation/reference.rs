@@ -18,6 +18,10 @@ pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
     match value.split_once('/') {
         Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
             each(names::dns_subdomain(domain), domain, path, errs);
+            if !rest.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c)) {
+                let detail = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
+                errs.push(Error::invalid(path, rest, detail));
+            }
         }
         _ => {
             let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
