@@ -50,10 +50,13 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut PersistentVolume, old: &PersistentVolume, ctx: &Context) {
         keep_other_half!(new, old, ctx);
-        let phase = |pv: &PersistentVolume| pv.status.as_ref().and_then(|s| s.phase.clone());
-        if ctx.status && phase(new) != phase(old) {
-            let time = k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(ctx.now);
-            new.status.get_or_insert_default().last_phase_transition_time = Some(time);
+        let (Some(now), Some(was)) = (&mut new.status, &old.status) else { return };
+        // A time of the client's own is believed.
+        if now.last_phase_transition_time.is_none() {
+            now.last_phase_transition_time.clone_from(&was.last_phase_transition_time);
+        }
+        if now.phase != was.phase && now.last_phase_transition_time == was.last_phase_transition_time {
+            now.last_phase_transition_time = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(ctx.now));
         }
     }
 
