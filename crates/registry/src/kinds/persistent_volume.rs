@@ -90,10 +90,7 @@ impl Strategy for Rules {
             let detail = "update from non-nil value to nil is forbidden";
             errs.push(Error::forbidden(&spec().child("volumeAttributesClassName"), detail));
         }
-        if old.node_affinity.is_some()
-            && new.node_affinity != old.node_affinity
-            && new.node_affinity != with_new_labels(&old)
-        {
+        if old.node_affinity.is_some() && new.node_affinity != with_new_labels(&old, &new) {
             let detail = "field is immutable, except for updating from beta label to GA";
             errs.push(shown::invalid(&Path::new("nodeAffinity"), &new.node_affinity, detail));
         }
@@ -127,12 +124,15 @@ fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
     }
 }
 
-fn with_new_labels(s: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
-    let mut affinity = s.node_affinity.clone()?;
+/// The old affinity, with those of its beta labels replaced that the new one replaces.
+fn with_new_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
+    let mut affinity = old.node_affinity.clone()?;
+    let asked = new.node_affinity.iter().flat_map(|of| &of.required).flat_map(|nodes| &nodes.node_selector_terms);
+    let asked = asked.flat_map(|term| term.match_expressions.iter().flatten());
     let terms = affinity.required.iter_mut().flat_map(|nodes| &mut nodes.node_selector_terms);
-    for requirement in terms.flat_map(|term| term.match_expressions.iter_mut().flatten()) {
-        if let Some((.., new)) = OLD_NODE_LABELS.iter().find(|(old, ..)| *old == requirement.key) {
-            requirement.key = (*new).to_owned();
+    for (was, now) in terms.flat_map(|term| term.match_expressions.iter_mut().flatten()).zip(asked) {
+        if OLD_NODE_LABELS.iter().any(|(beta, .., stable)| *beta == was.key && *stable == now.key) {
+            was.key.clone_from(&now.key);
         }
     }
     Some(affinity)
