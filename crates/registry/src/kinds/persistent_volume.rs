@@ -244,7 +244,7 @@ pub(super) fn access_modes(modes: &Option<Vec<String>>, path: &Path, errs: &mut 
             errs.push(Error::not_supported(path, mode.as_str(), &ACCESS_MODES));
         }
     }
-    if list.len() > 1 && list.iter().any(|m| m == "ReadWriteOncePod") {
+    if list.iter().any(|m| m != "ReadWriteOncePod") && list.iter().any(|m| m == "ReadWriteOncePod") {
         errs.push(Error::forbidden(path, "may not use ReadWriteOncePod with other access modes"));
     }
 }
