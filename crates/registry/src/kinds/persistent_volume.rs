@@ -64,6 +64,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
         old_options(object, &mut errs);
+        iscsi_interface(object, &mut errs);
         errs
     }
 
@@ -109,6 +110,16 @@ impl Strategy for Rules {
         }
         found.extend(warnings::gone_drivers!(s, spec()));
         found
+    }
+}
+
+/// An initiator of the volume's own gets an interface that is named after the volume and its portal.
+fn iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
+    const WHY: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if \
+        iscsi.initiatorName is specified.";
+    let Some(of) = object.spec.as_ref().and_then(|s| s.iscsi.as_ref()) else { return };
+    if of.initiator_name.is_some() && text(&object.metadata.name).len() + of.target_portal.len() >= 64 {
+        errs.push(Error::invalid(&spec().child("iscsi.targetportal"), of.target_portal.as_str(), WHY));
     }
 }
 
