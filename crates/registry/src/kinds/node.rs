@@ -11,6 +11,7 @@ use crate::validation::{
 };
 
 const AVOIDED: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+const MAX_FEATURE_BYTES: usize = 253;
 
 pub struct Rules;
 
@@ -55,6 +56,8 @@ impl Strategy for Rules {
             errs.push(shown::duplicate(&status().child("addresses").index(i), addresses[i], ""));
         }
         if ctx.status {
+            annotations(new, &mut errs);
+            features(new, &mut errs);
             capacity(new, &mut errs);
             return errs;
         }
@@ -75,6 +78,7 @@ impl Strategy for Rules {
 /// Kubelets are no longer configured through the API.
 fn drop_config_source(node: &mut Node) {
     node.spec.iter_mut().for_each(|spec| spec.config_source = None);
+    node.status.iter_mut().for_each(|status| status.config = None);
 }
 
 /// No scheduler heeds the annotation any more, but its form is still held to.
@@ -98,7 +102,7 @@ fn avoided(json: &str, errs: &mut ErrorList) {
     }
 }
 
-fn validate(object: &Node, errs: &mut ErrorList) {
+fn annotations(object: &Node, errs: &mut ErrorList) {
     const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
     if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(TAINTS)) {
         let path = Path::new("metadata.annotations");
@@ -111,6 +115,11 @@ fn validate(object: &Node, errs: &mut ErrorList) {
     if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(AVOIDED)) {
         avoided(json, errs);
     }
+}
+
+fn validate(object: &Node, errs: &mut ErrorList) {
+    annotations(object, errs);
+    features(object, errs);
     let Some(node) = &object.spec else { return };
     scheduling::taints(&node.taints, &Path::new("metadata").child("taints"), errs);
     for (path, cidr) in items(&node.pod_cidrs, &spec().child("podCIDRs")) {
@@ -121,6 +130,34 @@ fn validate(object: &Node, errs: &mut ErrorList) {
         errs.push(Error::invalid(&spec().child("podCIDRs"), json(&node.pod_cidrs), detail));
     }
     capacity(object, errs);
+}
+
+fn features(object: &Node, errs: &mut ErrorList) {
+    let all = object.status.as_ref().and_then(|of| of.declared_features.as_deref()).unwrap_or_default();
+    let at = |i: usize| status().child("declaredFeatures").index(i);
+    for (i, name) in all.iter().enumerate() {
+        if let Some(why) = misnamed(name) {
+            errs.push(Error::invalid(&at(i), name.as_str(), &format!("invalid feature name {name:?}: {why}")));
+        }
+        match all[..i].last() {
+            Some(before) if before == name => errs.push(Error::duplicate(&at(i), name.as_str())),
+            Some(before) if before > name => {
+                errs.push(Error::invalid(&at(i), name.as_str(), "list must be sorted alphabetically"))
+            }
+            _ => {}
+        }
+    }
+}
+
+fn misnamed(feature: &str) -> Option<String> {
+    const FORM: &str = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., \
+        MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes";
+    if feature.len() > MAX_FEATURE_BYTES {
+        return Some(format!("must be no more than {MAX_FEATURE_BYTES} characters"));
+    }
+    let is_word = |part: &str| part.starts_with(char::is_alphabetic) && part.bytes().all(|b| b.is_ascii_alphanumeric());
+    let fits = feature.starts_with(char::is_uppercase) && feature.split('/').all(is_word);
+    (!fits).then(|| FORM.to_owned())
 }
 
 fn capacity(object: &Node, errs: &mut ErrorList) {
