@@ -63,6 +63,12 @@ impl Strategy for Rules {
         immutable(&scopes(new), &scopes(old), &spec().child("scopes"), &mut errs);
         errs
     }
+
+    fn warnings(&self, object: &ResourceQuota) -> Vec<String> {
+        let hard = object.spec.as_ref().and_then(|s| s.hard.as_ref());
+        let Some(hard) = hard.filter(|_| crate::warnings::is_new(&object.metadata)) else { return Vec::new() };
+        ["cpu", "memory", "ephemeral-storage"].into_iter().filter_map(|name| beyond_limit(hard, name)).collect()
+    }
 }
 
 fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
@@ -79,6 +85,15 @@ fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
         errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
     }
     scope_selector(s, errs);
+}
+
+/// Requests that could never be used up.
+fn beyond_limit(hard: &ResourceList, name: &str) -> Option<String> {
+    let limit = &hard.get(&format!("limits.{name}"))?.0;
+    let bare = hard.get_key_value(name).filter(|_| name != "ephemeral-storage");
+    let (key, request) = hard.get_key_value(&format!("requests.{name}")).or(bare)?;
+    (resources::value(&request.0)? > resources::value(limit)?)
+        .then(|| format!("ResourceQuota {key} ({}) should be less than limits.{name} ({limit})", request.0))
 }
 
 fn conflict(held: impl Fn(&str) -> bool) -> bool {
