@@ -108,8 +108,9 @@ impl Strategy for Rules {
         ];
         let ignored =
             ignored.iter().filter(|(set, ..)| *set).map(|(_, field, when)| format!("spec.{field} is ignored {when}"));
-        let path = spec().child("externalIPs");
-        let odd = items(&s.external_ips, &path).filter_map(|(at, ip)| warnings::address(ip, &at));
+        let (inner, outer) = (spec().child("clusterIPs"), spec().child("externalIPs"));
+        let all = items(&s.cluster_ips, &inner).chain(items(&s.external_ips, &outer));
+        let odd = all.filter_map(|(at, ip)| warnings::address(ip, &at));
         let deprecated = [
             (
                 has_ips && !headless && !external,
