@@ -113,7 +113,7 @@ fn policies_are_checked() {
     check(
         "MutatingAdmissionPolicy",
         with(mutation(), "/spec/matchConstraints/resourceRules/0/operations", json!(["DELETE"])),
-        r#"spec.matchConstraints.resourceRules.operations: Unsupported value: "DELETE": supported values: "CREATE", "UPDATE""#,
+        r#"spec.matchConstraints.resourceRules.operations: Unsupported value: "DELETE": supported values: "*", "CONNECT", "CREATE", "UPDATE""#,
     );
 }
 
@@ -129,4 +129,12 @@ fn bindings_are_checked() {
         json!([]),
         "spec.validationActions: Required value: at least one validation action is required",
     );
+}
+
+#[test]
+fn a_mutation_may_be_for_all_operations() {
+    for operation in ["*", "CONNECT"] {
+        let object = with(mutation(), "/spec/matchConstraints/resourceRules/0/operations", json!([operation]));
+        check("MutatingAdmissionPolicy", object, "");
+    }
 }

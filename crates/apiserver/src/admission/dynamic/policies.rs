@@ -269,6 +269,10 @@ pub async fn mutate(
     objects: &mut Objects,
     rounds: &mut Rounds,
 ) -> Result<bool, ApiError> {
+    // Not even a policy for `*` is about deletions, so none can fail one.
+    if objects.object.is_none() {
+        return Ok(false);
+    }
     let mut any = false;
     for bound in policies {
         let policy = &*bound.policy;
@@ -308,8 +312,8 @@ async fn changed(
     failed: impl Fn(&str) -> Result<(), ApiError>,
 ) -> Result<bool, ApiError> {
     match of.given(subject, objects).await.and_then(|variables| conditions::hold(&of.body.conditions, &variables)) {
-        Ok(true) if objects.object.is_some() => {}
-        Ok(_) => return Ok(false),
+        Ok(true) => {}
+        Ok(false) => return Ok(false),
         Err(why) => return failed(&why).map(|()| false),
     }
     let before = objects.object.clone();

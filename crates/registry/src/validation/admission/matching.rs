@@ -6,8 +6,8 @@ use super::{MATCH_POLICIES, rules};
 use crate::defaults::fill;
 use crate::validation::{Error, ErrorList, Path, items, selector, supported};
 
-/// Objects are changed when they are made and when they are changed.
-const MUTABLE: &[&str] = &["CREATE", "UPDATE"];
+/// A deletion brings no object that could be changed; `*` stands for the others.
+const MUTABLE: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
 
 pub fn default(matching: &mut MatchResources) {
     fill(&mut matching.match_policy, "Equivalent".to_owned());
