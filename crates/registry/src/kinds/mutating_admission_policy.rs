@@ -84,8 +84,9 @@ fn mutation(of: &Mutation, known: &Names, path: &Path, errs: &mut ErrorList) {
         ),
         _ => return,
     };
+    let wanted = if of.patch_type == PATCH { Wanted::Patches } else { Wanted::Object };
     match given {
-        Some(given) => expression(given, known, Wanted::Any, "", &at.child("expression"), errs),
+        Some(given) => expression(given, known, wanted, "", &at.child("expression"), errs),
         None => errs.push(Error::required(&at, &format!("must be specified when patchType is {}", of.patch_type))),
     }
     if other {

@@ -138,3 +138,19 @@ fn a_mutation_may_be_for_all_operations() {
         check("MutatingAdmissionPolicy", object, "");
     }
 }
+
+#[test]
+fn a_mutation_makes_what_its_type_says() {
+    let patch = |text: &str| {
+        let given = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": text}});
+        with(mutation(), "/spec/mutations/0", given)
+    };
+    check("MutatingAdmissionPolicy", patch("has(object.a) ? [] : [JSONPatch{op: 'remove', path: '/b'}]"), "");
+    let wrong = "spec.mutations[0].jsonPatch.expression: Invalid value: \"[1]\": must evaluate to list(JSONPatch) \
+        but got list(int)";
+    check("MutatingAdmissionPolicy", patch("[1]"), wrong);
+    let wrong =
+        r#"spec.mutations[0].applyConfiguration.expression: Invalid value: "1": must evaluate to Object but got int"#;
+    let number = with(mutation(), "/spec/mutations/0/applyConfiguration/expression", json!("1"));
+    check("MutatingAdmissionPolicy", number, wrong);
+}

@@ -23,6 +23,8 @@ pub enum Wanted {
     Bool,
     String,
     StringOrNull,
+    Object,
+    Patches,
     Any,
 }
 
@@ -32,6 +34,9 @@ impl Wanted {
             Wanted::Bool => found.may_equal(&BOOL),
             Wanted::String => found.may_equal(&STRING),
             Wanted::StringOrNull => found.may_equal(&STRING) || matches!(found, Type::Null),
+            // What an expression constructs has no type here, so only what surely is something else is refused.
+            Wanted::Object => found.may_equal(&Type::Dyn),
+            Wanted::Patches => found.may_equal(&Type::Dyn) || found.may_equal(&Type::list(Type::Dyn)),
             Wanted::Any => true,
         }
     }
@@ -41,6 +46,8 @@ impl Wanted {
             Wanted::Bool => "bool",
             Wanted::String => "string",
             Wanted::StringOrNull => "one of [string null_type]",
+            Wanted::Object => "Object",
+            Wanted::Patches => "list(JSONPatch)",
             Wanted::Any => "any",
         }
     }
