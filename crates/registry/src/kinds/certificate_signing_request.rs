@@ -1,6 +1,6 @@
 //! CertificateSigningRequest: asked by whoever made it, approved or denied once, and signed once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition as Condition, CertificateSigningRequestSpec,
@@ -68,8 +68,8 @@ impl Strategy for Rules {
             new.status.get_or_insert_default().conditions = conditions;
         }
         let known = conditions(old);
-        for condition in new.status.iter_mut().flat_map(|status| status.conditions.iter_mut().flatten()) {
-            note_times(condition, known, ctx);
+        if let Some(list) = new.status.as_mut().and_then(|status| status.conditions.as_mut()) {
+            note_times(list, known, ctx);
         }
         if let Some(now) = new.status.as_mut().and_then(|status| status.conditions.as_mut()).filter(|_| !ctx.approval) {
             // A signer cannot reword a decision. To add or drop one is left for validation to refuse.
@@ -121,13 +121,14 @@ fn certificate(of: &CertificateSigningRequest) -> &[u8] {
     of.status.as_ref().and_then(|status| status.certificate.as_ref()).map_or(&[], |bytes| &bytes.0)
 }
 
-fn note_times(condition: &mut Condition, known: &[Condition], ctx: &Context) {
+fn note_times(list: &mut [Condition], known: &[Condition], ctx: &Context) {
     let now = || Time(ctx.now);
-    condition.last_update_time.get_or_insert_with(now);
-    if condition.last_transition_time.is_none() {
-        let same = known.iter().find(|old| old.type_ == condition.type_ && old.status == condition.status);
-        condition.last_transition_time =
-            Some(same.and_then(|old| old.last_transition_time.clone()).unwrap_or_else(now));
+    let known: BTreeMap<&str, &Condition> = known.iter().map(|old| (old.type_.as_str(), old)).collect();
+    for condition in list {
+        condition.last_update_time.get_or_insert_with(now);
+        let same = known.get(condition.type_.as_str()).filter(|old| old.status == condition.status);
+        let since = same.and_then(|old| old.last_transition_time.clone());
+        condition.last_transition_time.get_or_insert(since.unwrap_or_else(now));
     }
 }
 

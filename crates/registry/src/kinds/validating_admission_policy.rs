@@ -115,7 +115,7 @@ fn audit_annotations(
     let given = list.as_deref().unwrap_or_default();
     if given.len() > MAX_ANNOTATIONS {
         let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
-        errs.push(Error::invalid(path, crate::validation::json(list), &why));
+        return errs.push(Error::invalid(path, crate::validation::json(list), &why));
     }
     for (n, (path, annotation)) in items(list, path).enumerate() {
         let (key, at) = (annotation.key.as_str(), path.child("key"));

@@ -1,5 +1,7 @@
 //! ValidatingAdmissionPolicyBinding: where a policy holds, with which parameters, and what becomes of who breaks it.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
 };
@@ -53,11 +55,12 @@ fn validate(of: &ValidatingAdmissionPolicyBindingSpec, errs: &mut ErrorList) {
 }
 
 fn actions(given: &[String], path: &Path, errs: &mut ErrorList) {
+    let mut seen = BTreeSet::new();
     for (n, action) in given.iter().enumerate() {
         if !ACTIONS.contains(&action.as_str()) {
             errs.push(Error::not_supported(&path.index(n), action.as_str(), ACTIONS));
         }
-        if given[..n].contains(action) {
+        if !seen.insert(action) {
             errs.push(Error::duplicate(&path.index(n), action.as_str()));
         }
     }

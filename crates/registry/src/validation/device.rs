@@ -167,6 +167,9 @@ pub(crate) fn binding_conditions(
     each_once(good, MAX_BINDING_CONDITIONS, String::as_str, &good_path, errs, name);
     each_once(bad, MAX_BINDING_CONDITIONS, String::as_str, &bad_path, errs, name);
     let (good, bad) = (good.as_deref().unwrap_or_default(), bad.as_deref().unwrap_or_default());
+    if good.len().max(bad.len()) > MAX_BINDING_CONDITIONS {
+        return;
+    }
     for (at, both) in bad.iter().enumerate().filter(|(_, name)| good.contains(name)) {
         let detail = "bindingFailureConditions must not overlap with bindingConditions";
         errs.push(Error::invalid(&bad_path.index(at), both.as_str(), detail));

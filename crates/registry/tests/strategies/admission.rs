@@ -154,3 +154,15 @@ fn a_mutation_makes_what_its_type_says() {
     let number = with(mutation(), "/spec/mutations/0/applyConfiguration/expression", json!("1"));
     check("MutatingAdmissionPolicy", number, wrong);
 }
+
+#[test]
+fn long_inputs_have_few_faults() {
+    let count = |kind: &str, object: Value| {
+        let errors = crate::support::rules(kind).validate_create(&prepared(kind, object), &crate::support::context());
+        errors.expect("decodes").len()
+    };
+    let slashes = with(hook(), "/clientConfig/service/path", json!("/".repeat(100)));
+    assert_eq!(count("ValidatingWebhookConfiguration", hooks(json!([slashes]))), 16);
+    let same = vec![json!({"key": "a", "valueExpression": "'b'"}); 21];
+    assert_eq!(count("ValidatingAdmissionPolicy", with(policy(), "/spec/auditAnnotations", json!(same))), 1);
+}

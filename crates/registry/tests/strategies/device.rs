@@ -376,3 +376,11 @@ fn claims_of_pods() {
          `spec.resourceClaims`",
     );
 }
+
+#[test]
+fn too_many_binding_conditions_are_not_compared() {
+    let device =
+        json!({"name": "d", "bindingConditions": ["a", "b", "c", "d", "e"], "bindingFailureConditions": ["a"]});
+    let many = "spec.devices[0].bindingConditions: Too many: 5: must have at most 4 items";
+    check("ResourceSlice", with(sliced(), "/spec/devices", json!([device])), many);
+}

@@ -19,6 +19,8 @@ const REVIEWS: &[&str] = &["v1", "v1beta1"];
 const SIDE_EFFECTS: &[&str] = &["None", "NoneOnDryRun"];
 const TIMEOUTS: std::ops::RangeInclusive<i32> = 1..=30;
 const DEFAULT_TIMEOUT_SECONDS: i32 = 10;
+/// Each of them shows the whole path.
+const MAX_PATH_FAULTS: usize = 16;
 const HTTPS_PORT: i32 = 443;
 const FORM: &str = "desired format: https://host[/path]";
 
@@ -189,13 +191,9 @@ pub(crate) fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorL
     let Some(steps) = given.strip_prefix('/') else {
         return errs.push(Error::invalid(&path, given, "must start with a '/'"));
     };
-    for (n, step) in steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate() {
-        if step.is_empty() {
-            errs.push(Error::invalid(&path, given, &format!("segment[{n}] may not be empty")));
-            continue;
-        }
-        for complaint in names::dns_1123_subdomain(step) {
-            errs.push(Error::invalid(&path, given, &format!("segment[{n}]: {complaint}")));
-        }
-    }
+    let faults = steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate().flat_map(|(n, step)| match step {
+        "" => vec![format!("segment[{n}] may not be empty")],
+        _ => names::dns_1123_subdomain(step).iter().map(|why| format!("segment[{n}]: {why}")).collect(),
+    });
+    each(faults.take(MAX_PATH_FAULTS).collect(), given, &path, errs);
 }
