@@ -166,3 +166,21 @@ fn long_inputs_have_few_faults() {
     let same = vec![json!({"key": "a", "valueExpression": "'b'"}); 21];
     assert_eq!(count("ValidatingAdmissionPolicy", with(policy(), "/spec/auditAnnotations", json!(same))), 1);
 }
+
+#[test]
+fn a_url_must_be_readable() {
+    let at = |url: &str| hooks(json!([with(hook(), "/clientConfig", json!({"url": url}))]));
+    check("ValidatingWebhookConfiguration", at("https://[::1]:1/a%20b"), "");
+    for (url, why) in [
+        ("https://{{h}}/x", r#"invalid character "{" in host name"#),
+        ("https://a/%zz", r#"invalid URL escape "%zz""#),
+        ("https://[::1", "missing ']' in host"),
+        ("https://a/\n", "net/url: invalid control character in URL"),
+    ] {
+        let expected = format!(
+            "webhooks[0].clientConfig.url: Required value: url must be a valid URL: parse {url:?}: {why}; \
+             desired format: https://host[/path]"
+        );
+        check("ValidatingWebhookConfiguration", at(url), &expected);
+    }
+}

@@ -153,10 +153,8 @@ pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = rest.split('/').next().unwrap_or_default();
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let port = host.rsplit_once(':').map_or("", |(_, port)| port);
-    // The colons within brackets are those of an address.
-    if !port.ends_with(']') && !port.bytes().all(|byte| byte.is_ascii_digit()) {
-        let why = format!("url must be a valid URL: parse {url:?}: invalid port \":{port}\" after host; {FORM}");
+    if let Some(why) = malformed(rest, host) {
+        let why = format!("url must be a valid URL: parse {url:?}: {why}; {FORM}");
         return errs.push(Error::required(path, &why));
     }
     if host.is_empty() || scheme.is_empty() {
@@ -171,6 +169,27 @@ pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::invalid(path, part, what));
         }
     }
+}
+
+/// Why Go would not read a URL at all. `rest` is its authority and its path.
+fn malformed(rest: &str, host: &str) -> Option<String> {
+    if rest.contains(|c: char| c.is_ascii_control()) {
+        return Some("net/url: invalid control character in URL".to_owned());
+    }
+    if host.starts_with('[') && !host.contains(']') {
+        return Some("missing ']' in host".to_owned());
+    }
+    let port = host.rsplit_once(':').map_or("", |(_, port)| port);
+    // The colons within brackets are those of an address.
+    if !port.ends_with(']') && !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Some(format!("invalid port \":{port}\" after host"));
+    }
+    if let Some(sign) = host.matches([' ', '\\', '^', '`', '{', '|', '}']).next() {
+        return Some(format!("invalid character {sign:?} in host name"));
+    }
+    let mut escapes = rest.match_indices('%').map(|(at, _)| rest[at..].chars().take(3).collect::<String>());
+    let wrong = escapes.find(|escape| escape.chars().filter(char::is_ascii_hexdigit).count() < 2)?;
+    Some(format!("invalid URL escape {wrong:?}"))
 }
 
 pub(crate) fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
