@@ -184,3 +184,9 @@ fn a_url_must_be_readable() {
         check("ValidatingWebhookConfiguration", at(url), &expected);
     }
 }
+
+#[test]
+fn a_star_may_follow_other_resources() {
+    let given = with(hook(), "/rules/0/resources", json!(["pods", "*"]));
+    check("ValidatingWebhookConfiguration", hooks(json!([given])), "");
+}

@@ -86,7 +86,9 @@ fn resources_of(given: &[String], path: &Path, errs: &mut ErrorList) {
     if given.len() > 1 && has("*/*") {
         errs.push(Error::invalid(path, given.to_vec(), "if '*/*' is present, must not specify other resources"));
     }
-    if has("*") && given.iter().any(|one| one != "*" && !one.is_empty() && !one.contains('/')) {
+    // Upstream takes a `*` that comes after the others, so manifests may have that.
+    let last = given.iter().rfind(|one| !one.is_empty() && !one.contains('/'));
+    if has("*") && last.is_some_and(|one| one != "*") {
         let why = "if '*' is present, must not specify other resources without subresources";
         errs.push(Error::invalid(path, given.to_vec(), why));
     }
