@@ -92,9 +92,9 @@ fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorLis
     expression(&rule.expression, known, Wanted::Bool, "expression is not specified", &path.child("expression"), errs);
     let (message, at) = (text(&rule.message), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
-        errs.push(Error::invalid(&at, message, "message must be non-empty if specified"));
+        errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
     } else if message.trim().contains(['\n', '\r']) {
-        errs.push(Error::invalid(&at, message, "message must not contain line breaks"));
+        errs.push(Error::invalid(&at, message, "must not contain line breaks"));
     }
     let (message, at) = (text(&rule.message_expression), path.child("messageExpression"));
     if !message.is_empty() && message.trim().is_empty() {
@@ -129,7 +129,7 @@ fn audit_annotations(
             errs.push(Error::duplicate(&at, key));
         }
         let (value, at) = (annotation.value_expression.as_str(), path.child("valueExpression"));
-        if value.len() > MAX_ANNOTATION_EXPRESSION {
+        if value.trim().len() > MAX_ANNOTATION_EXPRESSION {
             errs.push(Error::required(&at, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length")));
         } else {
             expression(value, known, Wanted::StringOrNull, "valueExpression is not specified", &at, errs);

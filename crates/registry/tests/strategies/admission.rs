@@ -190,3 +190,15 @@ fn a_star_may_follow_other_resources() {
     let given = with(hook(), "/rules/0/resources", json!(["pods", "*"]));
     check("ValidatingWebhookConfiguration", hooks(json!([given])), "");
 }
+
+#[test]
+fn white_space_in_a_policy() {
+    let one = |pointer: &str, value: Value, expected: &str| {
+        check("ValidatingAdmissionPolicy", with(policy(), pointer, value), expected);
+    };
+    let variables = json!([{"name": " a", "expression": "1"}, {"name": "replicas", "expression": "1"}]);
+    one("/spec/variables", variables, r#"spec.variables[0].name: Invalid value: " a": must be a valid CEL identifier"#);
+    let broken = r#"spec.validations[0].message: Invalid value: "a\nb": must not contain line breaks"#;
+    one("/spec/validations/0/message", json!("a\nb"), broken);
+    one("/spec/auditAnnotations", json!([{"key": "a", "valueExpression": format!("{:6000}", "'a'")}]), "");
+}

@@ -90,8 +90,8 @@ pub fn param_ref(given: &ParamRef, path: &Path, errs: &mut ErrorList) {
 pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: &mut ErrorList) -> Names {
     let mut known = Names::from(scope);
     for (path, variable) in items(list, path) {
-        let (name, at) = (variable.name.trim(), path.child("name"));
-        if name.is_empty() {
+        let (name, at) = (variable.name.as_str(), path.child("name"));
+        if name.trim().is_empty() {
             errs.push(Error::required(&at, "name is not specified"));
         } else if !names::c_identifier(name).is_empty() || RESERVED.contains(&name) {
             errs.push(Error::invalid(&at, name, "must be a valid CEL identifier"));
