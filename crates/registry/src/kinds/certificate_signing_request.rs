@@ -204,7 +204,8 @@ fn well_formed(list: &[Condition], path: &Path, errs: &mut ErrorList) {
     }
     if seen.contains(APPROVED) && seen.contains(DENIED) {
         let detail = "Approved and Denied conditions are mutually exclusive";
-        errs.push(Error::invalid(path, json(&list), detail));
+        let later = list.iter().map(|of| of.type_.as_str()).rfind(|kind| matches!(*kind, APPROVED | DENIED));
+        errs.push(Error::invalid(path, later.unwrap_or_default(), detail));
     }
 }
 

@@ -72,7 +72,7 @@ fn only_those_who_approve_decide() {
     rules.prepare_update(&mut new, &old, &approval).expect("decodes");
     let errors = rules.validate_update(&new, &old, &approval).expect("decodes").to_string();
     assert!(errors.contains("status.conditions[1].status: Unsupported value: \"False\""), "{errors}");
-    assert!(errors.contains("Approved and Denied conditions are mutually exclusive"), "{errors}");
+    assert!(errors.contains("\"Denied\": Approved and Denied conditions are mutually exclusive"), "{errors}");
     // What is asked stays.
     check_update(KIND, asked.clone(), with(asked, "/spec/signerName", json!("other.com/signer")), "");
 }
