@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::rc::Rc;
 use std::sync::LazyLock;
 
 use api::ApiError;
@@ -57,6 +58,7 @@ pub struct Request<'a> {
 }
 
 /// What a write changes, in the paths of one version.
+#[derive(Clone)]
 struct Changes {
     changed: FieldSet,
     removed: FieldSet,
@@ -69,17 +71,20 @@ impl From<Comparison> for Changes {
 }
 
 impl Request<'_> {
-    /// For each entry, what the write changes in the version that it was made in; `compared` is that in its own.
-    fn changes(&self, managed: &Managed, old: &Value, new: &Value, compared: &Comparison) -> Vec<Changes> {
-        let in_version = |entry: &Entry| {
-            if entry.api_version == self.api_version {
-                return None;
-            }
-            let (old, node) = (self.elsewhere)(&entry.api_version, old)?;
-            let (new, _) = (self.elsewhere)(&entry.api_version, new)?;
-            Some(Comparison::of(&old, &new, &node).without(self.reset))
+    /// For each entry, what the write changes in the version that it was made in; `here` is that in its own.
+    /// They are shared: a client may send thousands of entries.
+    fn changes(&self, managed: &Managed, old: &Value, new: &Value, here: &Rc<Changes>) -> Vec<Rc<Changes>> {
+        let in_version = |version: &str| {
+            let (old, node) = (self.elsewhere)(version, old)?;
+            let (new, _) = (self.elsewhere)(version, new)?;
+            Some(Rc::new(Changes::from(Comparison::of(&old, &new, &node).without(self.reset))))
         };
-        managed.0.iter().map(|entry| in_version(entry).unwrap_or_else(|| compared.clone()).into()).collect()
+        let mut known: BTreeMap<&str, Option<Rc<Changes>>> = BTreeMap::new();
+        for entry in managed.0.iter().filter(|entry| entry.api_version != self.api_version) {
+            known.entry(&entry.api_version).or_insert_with(|| in_version(&entry.api_version));
+        }
+        let found = managed.0.iter().map(|entry| known.get(entry.api_version.as_str()).and_then(Option::as_ref));
+        found.map(|changes| Rc::clone(changes.unwrap_or(here))).collect()
     }
 
     /// An object in a version, and its model; both as they are where nobody can tell.
@@ -110,11 +115,10 @@ impl Request<'_> {
 /// Who owns what after `old` has become `new` by another write than an apply.
 pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'_>) -> Managed {
     managed.follow_definition(request);
-    let compared = request.compare(old, new);
-    let changes = request.changes(&managed, old, new, &compared);
-    managed.give_up(&changes);
+    let here = Rc::new(Changes::from(request.compare(old, new)));
+    managed.give_up(&request.changes(&managed, old, new, &here));
     managed.drop_empty();
-    let changed = Changes::from(compared).changed;
+    let changed = Rc::unwrap_or_clone(here).changed;
     let mut own = request.entry(Operation::Update, changed.difference(&NEVER_OWNED));
     if !own.fields.is_empty() {
         // Who scales leaves no time.
@@ -175,14 +179,15 @@ pub fn apply(
         None => merged,
     };
     let compared = request.compare(live, &object);
-    let changes = request.changes(&managed, live, &object, &compared);
+    let is_same = compared.is_same();
+    let changes = request.changes(&managed, live, &object, &Rc::new(Changes::from(compared)));
     if !force {
         refuse_conflicts(&managed, &changes)?;
     }
     managed.give_up(&changes);
     own.fields.remove(&NEVER_OWNED);
     own.time = match last {
-        Some(last) if compared.is_same() && last.fields == own.fields => last.time,
+        Some(last) if is_same && last.fields == own.fields => last.time,
         _ => Some(request.now.to_owned()),
     };
     managed.0.push(own);
@@ -192,7 +197,7 @@ pub fn apply(
 
 impl Managed {
     /// Nobody owns any longer what somebody else has changed.
-    fn give_up(&mut self, changes: &[Changes]) {
+    fn give_up(&mut self, changes: &[Rc<Changes>]) {
         for (entry, changes) in self.0.iter_mut().zip(changes) {
             entry.fields.remove(&changes.changed);
             entry.fields.remove(&changes.removed);
@@ -213,8 +218,8 @@ impl Managed {
     }
 }
 
-fn refuse_conflicts(managed: &Managed, changes: &[Changes]) -> Result<(), ApplyError> {
-    let of_entry = |(entry, changes): (&Entry, &Changes)| {
+fn refuse_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), ApplyError> {
+    let of_entry = |(entry, changes): (&Entry, &Rc<Changes>)| {
         let manager = entry.to_string();
         let paths = entry.fields.intersection(&changes.changed).paths();
         paths.into_iter().map(move |path| Conflict { manager: manager.clone(), path }).collect::<Vec<_>>()
@@ -240,6 +245,12 @@ fn take_back(merged: Value, last: &Entry, now: &Entry, others: &Managed, request
     let said_by = |object: &Value, node: &Node| prune::with_named_fields(&Walk::over(object, node).set, node);
     let mut owned: BTreeMap<&str, FieldSet> = BTreeMap::new();
     others.0.iter().chain([now]).for_each(|entry| owned.entry(&entry.api_version).or_default().add(&entry.fields));
+    // Each version costs a walk of the object, and a client can make up any number of them.
+    let is_known = |version: &str| version == request.api_version || (request.elsewhere)(version, &merged).is_some();
+    for (version, fields) in std::mem::take(&mut owned) {
+        let version = if is_known(version) { version } else { request.api_version };
+        owned.entry(version).and_modify(|all| all.add(&fields)).or_insert(fields);
+    }
 
     let (whole, node) = request.seen(&last.api_version, &merged);
     let applied = prune::with_named_fields(&last.fields, &node);

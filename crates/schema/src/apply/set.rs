@@ -177,19 +177,21 @@ impl FieldSet {
     }
 
     fn without(&mut self, other: Paths<'_>, below: bool) {
-        for (step, theirs) in other.steps() {
-            if self.is_empty() {
-                return;
-            }
-            self.change(step, |ours| {
-                if theirs.is_member() && below {
-                    *ours = Branch::default();
-                } else {
-                    ours.member &= !theirs.is_member();
-                    ours.below.without(theirs, below);
-                }
-            });
+        if other.ends() {
+            return;
         }
+        // By our own steps: one large change is taken from each of many small sets.
+        self.0.retain(|step, written| {
+            let Some(theirs) = other.at(step) else { return true };
+            if theirs.is_member() && below {
+                return false;
+            }
+            let mut ours = Branch::open(written.take());
+            ours.member &= !theirs.is_member();
+            ours.below.without(theirs, below);
+            *written = ours.close().unwrap_or_default();
+            !written.is_null()
+        });
     }
 
     pub fn difference(mut self, other: &Self) -> Self {

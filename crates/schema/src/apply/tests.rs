@@ -1,3 +1,5 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use serde_json::{Value, json};
 
 use super::compare::Comparison;
@@ -464,4 +466,29 @@ fn one_zero_is_not_another() {
     let [old, new] = [json!(0), json!("")].map(|zero| json!({"free": {"a": {"b": zero}, "z": zero}}));
     let modified = Comparison::of(&old, &new, deployments().node()).modified.paths();
     assert_eq!(modified.iter().map(|path| show(path)).collect::<Vec<_>>(), [".free.z", ".free.a.b"]);
+}
+
+/// Of `data.a` in a ConfigMap.
+fn updater(manager: &str, api_version: &str) -> Entry {
+    Entry {
+        manager: manager.to_owned(),
+        operation: Operation::Update,
+        api_version: api_version.to_owned(),
+        subresource: String::new(),
+        time: None,
+        fields: ["data.a"].into_iter().collect(),
+    }
+}
+
+#[test]
+fn a_version_is_compared_once_for_all_its_managers() {
+    let (world, asked) = (config_maps(), AtomicUsize::new(0));
+    let elsewhere = |_: &str, _: &Value| -> Option<(Value, Node)> {
+        asked.fetch_add(1, Ordering::Relaxed);
+        None
+    };
+    let managed = Managed(vec![updater("a", "v2"), updater("b", "v2")]);
+    let request = Request { elsewhere: &elsewhere, ..world.request("c", "") };
+    let left = update(&config(json!({"a": "1"})), &config(json!({"a": "2"})), managed, request);
+    assert_eq!((left.0.len(), asked.load(Ordering::Relaxed)), (1, 1));
 }
