@@ -92,6 +92,6 @@ impl fmt::Display for Element {
     }
 }
 
-pub fn show(path: &[Element]) -> String {
+pub fn show(path: &[impl fmt::Display]) -> String {
     path.iter().map(|step| api::field::shortened(&step.to_string()).to_owned()).collect()
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::rc::Rc;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use api::ApiError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
@@ -140,7 +140,7 @@ pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'
 pub struct Conflict {
     /// As messages name it.
     pub manager: String,
-    pub path: Vec<Element>,
+    pub path: Vec<Arc<Element>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -220,7 +220,7 @@ impl Managed {
 
 fn refuse_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), ApplyError> {
     let of_entry = |(entry, changes): (&Entry, &Rc<Changes>)| {
-        let manager = entry.to_string();
+        let manager = api::field::shortened(&entry.to_string()).to_owned();
         let paths = entry.fields.intersection(&changes.changed).paths();
         paths.into_iter().map(move |path| Conflict { manager: manager.clone(), path }).collect::<Vec<_>>()
     };

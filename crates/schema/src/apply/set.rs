@@ -3,6 +3,9 @@
 //! Each step leads to an object of further steps. `{"f:a": {}, "f:b": {"f:c": {}}, "f:d": {".": {}, "f:e": {}}}` has the members
 //! `a`, `b.c`, `d` and `d.e`: a path is one where it ends, or where `.` says so.
 
+use std::borrow::Borrow;
+use std::sync::Arc;
+
 use serde_json::{Map, Value};
 
 use super::path::Element;
@@ -76,12 +79,12 @@ impl<'a> Paths<'a> {
         common
     }
 
-    fn collect(self, path: &mut Vec<Element>, found: &mut Vec<Vec<Element>>) {
+    fn collect(self, path: &mut Vec<Arc<Element>>, found: &mut Vec<Vec<Arc<Element>>>) {
         for (step, _) in self.steps().filter(|(_, below)| below.is_member()) {
-            found.push(path.iter().cloned().chain([Element::canonical(step)]).collect());
+            found.push(path.iter().cloned().chain([Arc::new(Element::canonical(step))]).collect());
         }
         for (step, below) in self.steps() {
-            path.push(Element::canonical(step));
+            path.push(Arc::new(Element::canonical(step)));
             below.collect(path, found);
             path.pop();
         }
@@ -143,8 +146,8 @@ impl FieldSet {
         });
     }
 
-    pub fn has(&self, path: &[Element]) -> bool {
-        let end = path.iter().try_fold(self.root(), |paths, step| paths.at(step.text()));
+    pub fn has<E: Borrow<Element>>(&self, path: &[E]) -> bool {
+        let end = path.iter().try_fold(self.root(), |paths, step| paths.at(Element::text(step.borrow())));
         !path.is_empty() && end.is_some_and(Paths::is_member)
     }
 
@@ -204,7 +207,8 @@ impl FieldSet {
     }
 
     /// Every member, as upstream names them: at each place its own before those further down.
-    pub fn paths(&self) -> Vec<Vec<Element>> {
+    /// Steps are shared, as one long key may lead to thousands of members.
+    pub fn paths(&self) -> Vec<Vec<Arc<Element>>> {
         let mut found = Vec::new();
         self.root().collect(&mut Vec::new(), &mut found);
         found

@@ -492,3 +492,13 @@ fn a_version_is_compared_once_for_all_its_managers() {
     let left = update(&config(json!({"a": "1"})), &config(json!({"a": "2"})), managed, request);
     assert_eq!((left.0.len(), asked.load(Ordering::Relaxed)), (1, 1));
 }
+
+#[test]
+fn conflicts_do_not_repeat_long_texts() {
+    let mut world = config_maps();
+    world.update("one", config(json!({"a": "1", "b": "1"})));
+    world.object["metadata"]["managedFields"][0]["apiVersion"] = "v".repeat(10_000).into();
+    let refused = world.apply("two", &config(json!({"a": "2", "b": "2"})), false);
+    let Err(ApplyError::Conflicts(found)) = refused else { panic!("no conflict") };
+    assert!(found[0].manager.len() < 1000 && std::sync::Arc::ptr_eq(&found[0].path[0], &found[1].path[0]));
+}
