@@ -207,7 +207,7 @@ fn given(old: &Value, new: &Value, subresource: &str) -> Managed {
         return Managed::default();
     }
     // A client that knows nothing of owners, or writes nonsense, does not take them away.
-    Managed::of(new).ok().filter(|managed| !managed.0.is_empty()).unwrap_or_else(before)
+    Managed::of(new).ok().filter(|managed| !managed.0.is_empty()).map_or_else(before, Managed::distinct)
 }
 
 /// An object with a configuration applied; `live` is absent when there is none yet.

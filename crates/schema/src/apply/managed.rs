@@ -1,5 +1,6 @@
 //! `metadata.managedFields`: who has which fields, since when, through what.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::{Map, Value};
@@ -41,10 +42,12 @@ impl Entry {
     /// Whether both are of the same manager, which is one for each operation and subresource. An applier stays the same
     /// in every version.
     pub fn is_same_manager(&self, other: &Self) -> bool {
-        self.manager == other.manager
-            && self.operation == other.operation
-            && self.subresource == other.subresource
-            && (self.operation == Operation::Apply || self.api_version == other.api_version)
+        self.identity() == other.identity()
+    }
+
+    fn identity(&self) -> (&str, Operation, &str, &str) {
+        let version = if self.operation == Operation::Apply { "" } else { self.api_version.as_str() };
+        (&self.manager, self.operation, &self.subresource, version)
     }
 
     fn decode(entry: &Value, at: usize) -> Result<Self, ManagedError> {
@@ -132,6 +135,14 @@ impl Managed {
         }
     }
 
+    /// Of a manager that a client has listed twice, the last entry counts.
+    pub fn distinct(mut self) -> Self {
+        self.0.reverse();
+        self.0.sort_by(|a, b| a.identity().cmp(&b.identity()));
+        self.0.dedup_by(|a, b| a.is_same_manager(b));
+        self
+    }
+
     /// Puts the list into an object.
     pub fn write(mut self, object: &mut Value) {
         let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
@@ -153,47 +164,25 @@ impl Managed {
 
     /// Puts the oldest updates together, until there are few enough.
     pub(super) fn cap(&mut self) {
-        let mut updaters: Vec<usize> =
-            (0..self.0.len()).filter(|at| self.0[*at].operation == Operation::Update).collect();
-        let mut excess = updaters.len().saturating_sub(MAX_UPDATERS);
+        let updaters = self.0.iter().filter(|entry| entry.operation == Operation::Update).count();
+        let mut excess = updaters.saturating_sub(MAX_UPDATERS);
         if excess == 0 {
             return;
         }
-        updaters.sort_by(|a, b| age(&self.0[*a]).cmp(&age(&self.0[*b])));
-        let mut buckets: Vec<Entry> = Vec::new();
-        let mut firsts: Vec<usize> = Vec::new();
-        let mut gone: Vec<usize> = Vec::new();
-        for at in updaters {
-            if excess == 0 {
-                break;
+        self.0.sort_by(|a, b| (a.manager != ANCIENT, key(a)).cmp(&(b.manager != ANCIENT, key(b))));
+        let mut oldest: BTreeMap<String, Entry> = BTreeMap::new();
+        for entry in std::mem::take(&mut self.0) {
+            if excess == 0 || entry.operation == Operation::Apply {
+                self.0.push(entry);
+            } else if let Some(bucket) = oldest.get_mut(&entry.api_version) {
+                bucket.fields.add(&entry.fields);
+                (bucket.manager, bucket.subresource, bucket.time) = (ANCIENT.to_owned(), String::new(), entry.time);
+                excess -= 1;
+            } else {
+                oldest.insert(entry.api_version.clone(), entry);
             }
-            let entry = &self.0[at];
-            let first = firsts.iter().copied().find(|first| self.0[*first].api_version == entry.api_version);
-            let Some(first) = first else {
-                firsts.push(at);
-                continue;
-            };
-            match buckets.iter_mut().find(|bucket| bucket.api_version == entry.api_version) {
-                Some(bucket) => {
-                    bucket.fields.add(&entry.fields);
-                    bucket.time.clone_from(&entry.time);
-                }
-                None => {
-                    let fields = self.0[first].fields.clone().union(&entry.fields);
-                    let (manager, subresource) = (ANCIENT.to_owned(), String::new());
-                    buckets.push(Entry { manager, subresource, fields, ..entry.clone() });
-                    gone.push(first);
-                }
-            }
-            gone.push(at);
-            excess -= 1;
         }
-        let mut at = 0;
-        self.0.retain(|_| {
-            at += 1;
-            !gone.contains(&(at - 1))
-        });
-        self.0.extend(buckets);
+        self.0.extend(oldest.into_values());
     }
 }
 
@@ -201,9 +190,4 @@ impl Managed {
 fn key(entry: &Entry) -> (Operation, &str, &str, &str, &str) {
     let time = entry.time.as_deref().unwrap_or_default();
     (entry.operation, time, &entry.manager, &entry.api_version, &entry.subresource)
-}
-
-fn age(entry: &Entry) -> (&str, &str, &str, &str) {
-    let (_, time, manager, version, subresource) = key(entry);
-    (time, manager, version, subresource)
 }

@@ -502,3 +502,14 @@ fn conflicts_do_not_repeat_long_texts() {
     let Err(ApplyError::Conflicts(found)) = refused else { panic!("no conflict") };
     assert!(found[0].manager.len() < 1000 && std::sync::Arc::ptr_eq(&found[0].path[0], &found[1].path[0]));
 }
+
+#[test]
+fn no_manager_is_listed_twice() {
+    let later = |manager: &str| Entry { time: Some("2026-01-01T00:00:00Z".to_owned()), ..updater(manager, "v1") };
+    let sent = Managed(vec![updater("a", "v1"), updater("a", "v2"), later("a")]);
+    assert_eq!(sent.distinct().0, [later("a"), updater("a", "v2")]);
+    let mut many = Managed((0..10).map(|at| updater(&format!("m{at}"), "v1")).collect());
+    many.0.push(later("ancient-changes"));
+    many.cap();
+    assert_eq!(many.0.iter().filter(|entry| entry.manager == "ancient-changes").count(), 1);
+}
