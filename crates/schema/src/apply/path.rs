@@ -30,7 +30,7 @@ impl Element {
         Self(format!("v:{}", Scalar(value)))
     }
 
-    /// `None`: no step that this server knows; upstream skips such, too.
+    /// `None`: malformed, or no step that this server knows.
     pub fn decode(encoded: &str) -> Option<Self> {
         let (sort, rest) = encoded.split_at_checked(FIELD.len())?;
         match sort {

@@ -100,7 +100,10 @@ impl FieldSet {
                 return None;
             }
             // A step of a later version is skipped with all that lies below it.
-            let Some(step) = Element::decode(name) else { continue };
+            if !name.starts_with(['f', 'k', 'v', 'i']) {
+                continue;
+            }
+            let step = Element::decode(name)?;
             set.put(step, Branch { member: Paths(below.as_object()?).is_member(), below: Self::decode(below)? });
         }
         Some(set)

@@ -106,6 +106,7 @@ fn fields_are_read_and_written() {
     assert_eq!(set(&json!({r#"k:{"b":1.0,"a":"x"}"#: {}})).encode(), json!({r#"k:{"a":"x","b":1}"#: {}}));
     assert_eq!(FieldSet::decode(&json!({"f:a": 1})), None);
     assert_eq!(FieldSet::decode(&json!([])), None);
+    assert_eq!(FieldSet::decode(&json!({"k:{": {}})), None);
 }
 
 #[test]
