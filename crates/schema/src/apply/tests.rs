@@ -459,6 +459,7 @@ fn what_is_owned_of_a_custom_resource() {
     check(holding(free), json!({"a": {"b": 1}}), json!({"f:a": {}}));
     let mut open = holding(holding(text()));
     open["x-kubernetes-preserve-unknown-fields"] = true.into();
+    check(open.clone(), json!({"b": {"c": 1}}), json!({"f:b": {".": {}, "f:c": {}}}));
     check(open, json!({"a": {"unknown": 1}}), json!({"f:a": {"f:unknown": {}}}));
 }
 

@@ -205,13 +205,13 @@ impl Walk {
     }
 
     fn member(&mut self, name: &str, member: &Value, form: &Form<'_>) {
-        let known = form.member(name);
-        match known {
+        match form.member(name) {
             Some(of) => self.visit(member, of),
             None => self.refuse("field not declared in schema".to_owned()),
         }
         let empty = member.is_null() || member.as_object().is_some_and(serde_json::Map::is_empty);
-        if empty || known.is_none() || matches!(form, Form::Map(_)) {
+        let is_field = matches!(form, Form::Fields(object) if object.field(name).is_some());
+        if empty || !is_field {
             self.set.insert(&self.path);
         }
     }
