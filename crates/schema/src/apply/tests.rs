@@ -457,6 +457,10 @@ fn what_is_owned_of_a_custom_resource() {
     let free =
         json!({"type": "object", "x-kubernetes-map-type": "atomic", "x-kubernetes-preserve-unknown-fields": true});
     check(holding(free), json!({"a": {"b": 1}}), json!({"f:a": {}}));
+    check(holding(json!({"type": "object"})), json!({"a": {"b": 1}}), json!({"f:a": {"f:b": {}}}));
+    let mut both = holding(holding(text()));
+    both["additionalProperties"] = true.into();
+    check(both, json!({"a": {"a": "b"}, "c": 1}), json!({"f:a": {"f:a": {}}, "f:c": {}}));
     let mut open = holding(holding(text()));
     open["x-kubernetes-preserve-unknown-fields"] = true.into();
     check(open.clone(), json!({"b": {"c": 1}}), json!({"f:b": {".": {}, "f:c": {}}}));

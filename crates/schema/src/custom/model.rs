@@ -81,12 +81,16 @@ fn within(schema: &JSONSchemaProps, open: bool) -> Node {
         },
         Some("object") => match &schema.additional_properties {
             Some(JSONSchemaPropsOrBool::Schema(values)) => plain(Shape::Map(Box::new(within(values, open)))),
+            Some(JSONSchemaPropsOrBool::Bool(true)) if schema.properties.is_some() => {
+                object(fields(schema, open), true, embedded)
+            }
             Some(JSONSchemaPropsOrBool::Bool(true)) => plain(Shape::Map(Box::new(Node::any()))),
             _ if schema.properties.is_none() && !embedded => {
                 if open {
                     Node::any()
                 } else {
-                    object(Vec::new(), false, false)
+                    // It takes any field in an apply, to be pruned later.
+                    object(Vec::new(), true, false)
                 }
             }
             _ => object(fields(schema, open), open, embedded),
