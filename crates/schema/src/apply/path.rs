@@ -30,6 +30,10 @@ impl Element {
         Self(format!("v:{}", Scalar(value)))
     }
 
+    pub(super) fn index(at: usize) -> Self {
+        Self(format!("i:{at}"))
+    }
+
     /// `None`: malformed, or no step that this server knows.
     pub fn decode(encoded: &str) -> Option<Self> {
         let (sort, rest) = encoded.split_at_checked(FIELD.len())?;

@@ -143,6 +143,10 @@ fn what_a_configuration_says() {
     check(json!({"nodeSelector": {"a": "b"}}), json!({"f:nodeSelector": {}}));
     check(json!({"securityContext": {}}), json!({"f:securityContext": {}}));
     let refused = |spec: Value, expected: &str| assert_eq!(said(spec).1, [expected]);
+    refused(
+        json!({"tolerations": [{"kye": "a"}]}),
+        ".spec.template.spec.tolerations[0].kye: field not declared in schema",
+    );
     refused(json!({"nope": 1}), ".spec.template.spec.nope: field not declared in schema");
     refused(
         json!({"containers": [{"name": "a"}, {"name": "a"}]}),

@@ -12,6 +12,7 @@ use crate::node::{ListType, Merge, Node, Object, Shape};
 
 /// Each repeats its path, whose keys may be most of a request.
 const MAX_MISFITS: usize = 16;
+const UNDECLARED: &str = "field not declared in schema";
 
 /// A type and how its place merges it; without a node, anything goes.
 #[derive(Clone, Copy)]
@@ -197,7 +198,12 @@ impl Walk {
                     self.path.pop();
                 }
             }
-            (Form::Leaf, _) => self.set.insert(&self.path),
+            (Form::Leaf, _) => {
+                self.set.insert(&self.path);
+                if let Some(node) = of.node {
+                    self.check_atomic(value, node);
+                }
+            }
             (_, Value::Null) => {}
             (Form::Keyed(..) | Form::Set, _) => self.refuse(format!("expected list, got {}", sort(value))),
             _ => self.refuse(format!("expected map, got {}", sort(value))),
@@ -207,7 +213,7 @@ impl Walk {
     fn member(&mut self, name: &str, member: &Value, form: &Form<'_>) {
         match form.member(name) {
             Some(of) => self.visit(member, of),
-            None => self.refuse("field not declared in schema".to_owned()),
+            None => self.refuse(UNDECLARED.to_owned()),
         }
         let empty = member.is_null() || member.as_object().is_some_and(serde_json::Map::is_empty);
         let is_field = matches!(form, Form::Fields(object) if object.field(name).is_some());
@@ -237,6 +243,32 @@ impl Walk {
             }
             self.set.insert(&self.path);
             self.path.pop();
+        }
+    }
+
+    /// What is owned as a whole may not have unknown fields either: they would be dropped without a word.
+    fn check_atomic(&mut self, value: &Value, node: &Node) {
+        let mut below = |step: Element, part: &Value, of: Option<&Node>| {
+            self.path.push(step);
+            match of {
+                Some(of) => self.check_atomic(part, of),
+                None => self.refuse(UNDECLARED.to_owned()),
+            }
+            self.path.pop();
+        };
+        match (&node.resolve().shape, value) {
+            (Shape::List(_), Value::Array(items)) => {
+                items.iter().enumerate().for_each(|(at, item)| below(Element::index(at), item, node.element()));
+            }
+            (Shape::Map(_), Value::Object(members)) => {
+                members.iter().for_each(|(name, member)| below(Element::field(name), member, node.element()));
+            }
+            (Shape::Object(object), Value::Object(members)) => {
+                for (name, member) in members.iter().filter(|(name, _)| !object.open || object.field(name).is_some()) {
+                    below(Element::field(name), member, object.field(name).map(|field| &field.node));
+                }
+            }
+            _ => {}
         }
     }
 
