@@ -275,7 +275,7 @@ fn unsettled(live: &Value, conflicts: &[apply::Conflict], request: apply::Reques
 
 /// Who applied on the client's side before finds what it goes by up to date.
 fn note_last_applied(object: &mut Value, config: &Value) {
-    if meta::annotation(object, LAST_APPLIED).is_none() {
+    if meta::annotation(object, LAST_APPLIED).is_none_or(str::is_empty) {
         return;
     }
     let mut config = config.clone();
@@ -283,7 +283,7 @@ fn note_last_applied(object: &mut Value, config: &Value) {
         annotations.remove(LAST_APPLIED);
     }
     let Some(annotations) = object["metadata"]["annotations"].as_object_mut() else { return };
-    annotations.insert(LAST_APPLIED.to_owned(), format!("{config}\n").into());
+    annotations.insert(LAST_APPLIED.to_owned(), format!("{}\n", protobuf::escaped(&config.to_string())).into());
     let sizes = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len));
     if sizes.sum::<usize>() > MAX_ANNOTATIONS {
         annotations.remove(LAST_APPLIED);
@@ -370,6 +370,15 @@ mod tests {
         let refused = applied(kind, &writer, "", Some(&live), &config, false).expect_err("a conflict");
         assert!(refused.status().message.as_deref().is_some_and(|words| words.contains(BEFORE)), "{refused}");
         assert!(applied(kind, &writer, "", Some(&live), &config, true).is_ok());
+    }
+
+    #[test]
+    fn what_was_last_applied_is_noted_as_kubectl_writes_it() {
+        for (before, after) in [("", ""), ("{}", "{\"a\":\"\\u0026\"}\n")] {
+            let mut object = json!({"metadata": {"annotations": {LAST_APPLIED: before}}});
+            note_last_applied(&mut object, &json!({"a": "&"}));
+            assert_eq!(meta::annotation(&object, LAST_APPLIED), Some(after));
+        }
     }
 
     #[test]
