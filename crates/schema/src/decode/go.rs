@@ -34,10 +34,9 @@ impl Header {
         if !error.is_data() {
             return Err(syntax::error(bytes).unwrap_or_else(|| error.to_string()));
         }
-        let Ok(value) = serde_json::from_slice::<serde_json::Value>(bytes) else {
-            // A field twice: the last counts.
-            return Ok(Self::default());
-        };
+        // Of a field that is there twice, the last counts.
+        let value = serde_json::from_slice::<serde_json::Value>(bytes)
+            .map_err(|error| syntax::error(bytes).unwrap_or_else(|| error.to_string()))?;
         if !value.is_object() {
             return match kind_of(&value) {
                 "null" => Ok(Self::default()),
@@ -137,7 +136,8 @@ pub(super) fn parse_time(text: &str, micro: bool) -> Result<Timestamp, String> {
     if let Err((rest, element)) = match_layout(text, micro) {
         return Err(complain(format!("cannot parse {rest:?} as {element:?}")));
     }
-    text.parse().map_err(|_| {
+    // Go knows no leap second.
+    text.parse::<Timestamp>().ok().filter(|_| text.get(17..19) != Some("60")).ok_or_else(|| {
         let number = |range: std::ops::Range<usize>| text.get(range).and_then(|s| s.parse::<u32>().ok()).unwrap_or(0);
         let what = match () {
             () if !(1..=12).contains(&number(5..7)) => "month",

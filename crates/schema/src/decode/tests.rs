@@ -176,3 +176,13 @@ fn values_in_hand_are_checked_the_same_way() {
         (json!({"replicas": 2}), vec![r#"unknown field "spec.foo""#.to_owned()])
     );
 }
+
+#[test]
+fn trailing_text_and_leap_seconds_are_refused() {
+    for (body, why) in [
+        (r#"{"kind":"Pod","kind":"Node"} x"#, "after top-level value"),
+        (r#"{"status":{"startTime":"2020-01-01T00:00:60Z"}}"#, "second out of range"),
+    ] {
+        assert!(decode(POD, body, FieldValidation::Warn).is_err_and(|words| words.contains(why)), "{body}");
+    }
+}
