@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::jsonpath::{BadPath, JsonPath};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionVersion, CustomResourceValidation, JSONSchemaProps,
-    SelectableField,
+    JSONSchemaPropsOrArray, JSONSchemaPropsOrBool, SelectableField,
 };
 use api::names::NameRule;
 use api::printers::custom::printer_of;
@@ -81,10 +81,24 @@ fn kind(
 ) -> Result<Kind, Unusable> {
     let spec = &definition.spec;
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
-    let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), schema)
+    let mut unpruned = (spec.preserve_unknown_fields == Some(true)).then(|| schema.cloned().unwrap_or_default());
+    unpruned.iter_mut().for_each(preserve_all);
+    let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), unpruned.as_ref().or(schema))
         .map_err(|error| Unusable::Schema { version: version.name.clone(), error })?;
     let row = row(definition, version).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
     Ok(Kind::custom(row, Arc::new(custom), kept, converter))
+}
+
+/// Definitions that were made as v1beta1 prune nothing by default, and need no schema. Old clusters still have them.
+fn preserve_all(schema: &mut JSONSchemaProps) {
+    schema.x_kubernetes_preserve_unknown_fields = Some(true);
+    schema.properties.iter_mut().flat_map(|all| all.values_mut()).for_each(preserve_all);
+    if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut schema.items {
+        preserve_all(items);
+    }
+    if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut schema.additional_properties {
+        preserve_all(values);
+    }
 }
 
 fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Result<Resource, BadPath> {
@@ -232,5 +246,17 @@ mod tests {
         assert_eq!(defined.stored.row.plural, "taken");
         assert_eq!(defined.stored.row.short_names, ["x"]);
         assert_eq!(defined.served[0].row.deprecated.as_deref(), Some("a.io/v1 X is deprecated; use a.io/v2 X"));
+    }
+
+    #[test]
+    fn a_definition_from_before_pruning_keeps_all_fields() {
+        let schema = json!({"properties": {"a": {"items": {"additionalProperties": {"type": "object"}}}}});
+        for schema in [json!(null), json!({"openAPIV3Schema": schema})] {
+            let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "preserveUnknownFields": true,
+                "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]});
+            let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
+            let stored = json!({"apiVersion": "a.io/v1", "kind": "X", "a": [{"b": {"c": 1}}], "d": 2});
+            assert_eq!(Defined::new(&definition).expect("usable").stored.refreshed(&stored), None);
+        }
     }
 }

@@ -250,4 +250,14 @@ mod tests {
             &[r#"spec.validation.openAPIV3Schema: Invalid value: "": OpenAPIV3Schema 'schema' is not supported"#],
         );
     }
+
+    #[test]
+    fn pruning_does_not_begin_without_a_schema() {
+        let mut new = definition(|object| object["spec"]["versions"][0]["schema"] = Value::Null);
+        new["status"] = json!({"storedVersions": ["v1"]});
+        let mut old = new.clone();
+        old["spec"]["preserveUnknownFields"] = true.into();
+        let found = Erased::validate_update(&Rules, &new, &old, &context()).expect("fits");
+        assert_eq!(found.to_string(), "spec.versions[0].schema.openAPIV3Schema: Required value");
+    }
 }

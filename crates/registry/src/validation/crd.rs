@@ -39,7 +39,9 @@ pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
 pub fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefinitionSpec) -> ErrorList {
     let (mut found, mut known) = (ErrorList::new(), ErrorList::new());
     spec(new, &mut found);
-    if !found.is_empty() {
+    // Pruning must not begin by a schema that is unfit for it.
+    let begins_to_prune = old.preserve_unknown_fields == Some(true) && new.preserve_unknown_fields != Some(true);
+    if !found.is_empty() && !begins_to_prune {
         spec(old, &mut known);
     }
     let known: BTreeSet<_> = known.iter().map(ToString::to_string).collect();
