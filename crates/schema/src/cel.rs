@@ -13,6 +13,7 @@ mod evaluate;
 mod formats;
 mod infer;
 mod lazy;
+mod lists;
 mod literals;
 pub(crate) mod macros;
 mod models;

@@ -11,7 +11,7 @@ use super::macros::LISTED;
 use super::operators::bytes;
 use super::standard::{self, KEYS};
 use super::values::{fault, optional, present};
-use super::{conversions, printing, quantity};
+use super::{conversions, lists, macros, printing, quantity};
 use crate::re2::Pattern;
 
 /// Those of the functions here that the library has never heard of.
@@ -28,6 +28,9 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
         (KEYS, [value]) => keys(value, budget).map(Value::from),
         ("optional.of", [value]) => Ok(optional(Some(value.clone()))),
         (LISTED, [value]) => Ok(Value::List(Arc::new(present(value)?.into_iter().collect()))),
+        ("optional.ofNonZeroValue", [value]) => Ok(optional((!is_zero(value)).then(|| value.clone()))),
+        ("first", [Value::List(items)]) => Ok(optional(items.first().cloned())),
+        ("last", [Value::List(items)]) => Ok(optional(items.last().cloned())),
         ("hasValue", [value]) => Ok(Value::Bool(present(value)?.is_some())),
         ("value", [value]) => present(value)?.ok_or_else(|| fault("optional.none() dereference")),
         ("join", [Value::List(items)]) => join(items, "", budget),
@@ -50,6 +53,11 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
     }
 }
 
+/// The zero of times is the beginning of the year 1.
+fn is_zero(value: &Value) -> bool {
+    value.is_zero() || matches!(value, Value::Timestamp(time) if time.timestamp_micros() == -62_135_596_800_000_000)
+}
+
 /// The numbers of a list's items, or the keys of a map.
 pub(super) fn keys(value: &Value, budget: &mut Budget) -> Result<Vec<Value>, ExecutionError> {
     let keys: Vec<Value> = match value {
@@ -66,6 +74,7 @@ fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget)
     surcharge(name, operands, budget.spent() - before, budget)?;
     let own = quantity::call(name, operands).or_else(|| sum(name, operands));
     let own = own.or_else(|| conversions::call(name, operands)).or_else(|| out_of_range(name, operands));
+    let own = own.or_else(|| lists::call(name, operands).map(Ok)).or_else(|| macros::call(name, operands));
     let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
     budget.weigh(&result).map(|()| result)
 }

@@ -74,8 +74,17 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function(LISTED, |optional: Value| present(&[optional]));
     context.add_function("optional.unwrap", |optionals: Arc<Vec<Value>>| present(&optionals));
     context.add_function("unwrapOpt", |This(optionals): This<Arc<Vec<Value>>>| present(&optionals));
-    context.add_function(MERGED, |maps: Arc<Vec<Value>>| merged(&maps));
-    context.add_function(SORTED, |items: Arc<Vec<Value>>, keys: Arc<Vec<Value>>| sorted(&items, &keys));
+}
+
+/// Not through the library, whose copies of the items would have lost their shapes.
+pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
+    Some(match (name, operands) {
+        ("optional.unwrap" | "unwrapOpt", [Value::List(optionals)]) => present(optionals),
+        (MERGED, [Value::List(maps)]) => merged(maps),
+        (SORTED, [Value::List(items), Value::List(keys)]) => sorted(items, keys),
+        (MERGED | SORTED, _) => Err(ExecutionError::NoSuchOverload),
+        _ => return None,
+    })
 }
 
 struct Loop {

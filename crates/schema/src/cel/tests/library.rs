@@ -28,6 +28,7 @@ fn quantities_durations_and_formats() {
     );
     check("[duration('1s')].filter(d, false).sum() == duration('0s') && 'oar'.lastIndexOf('a', 9) == -1", Ok(true));
     check("'oar'.indexOf('a', -1) == 1", Err("index out of range: -1"));
+    check("optional.ofNonZeroValue(timestamp('0001-01-01T00:00:00Z')).hasValue()", Ok(false));
     check("1 % 0 == 0", Err("modulus by zero"));
 }
 

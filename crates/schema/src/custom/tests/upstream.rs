@@ -209,3 +209,22 @@ fn a_list_preserves_the_unknown_fields_of_its_items() {
     let stored = json!({"a": [[{"x": 1, "known": {"x": 1}}]]});
     assert_eq!(custom(fields(json!({"a": lists}))).refreshed(&stored), json!({"a": [[{"x": 1, "known": {}}]]}));
 }
+
+#[test]
+fn items_that_are_handed_on_keep_their_escaped_fields() {
+    for item in [
+        "self.first().value()",
+        "self.last().value()",
+        "self.reverse()[0]",
+        "self.slice(0, 1)[0]",
+        "self.distinct()[0]",
+        "[self].flatten()[0]",
+        "self.sortBy(x, 1)[0]",
+        "self.transformMap(i, v, v)[0]",
+        "[self[?0]].unwrapOpt()[0]",
+        "optional.ofNonZeroValue(self[0]).value()",
+    ] {
+        let spec = ruled(list(fields(json!({"namespace": of("string")}))), &format!("has({item}.__namespace__)"));
+        says(&broken(spec, json!([{"namespace": "a"}]), None), "");
+    }
+}
