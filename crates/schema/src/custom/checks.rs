@@ -22,7 +22,7 @@ fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mu
     if value.is_null() {
         if !place.types.is_empty() && !place.nullable {
             errors.push(mistyped(path, &place.types.join(","), "null"));
-        } else if place.nullable {
+        } else {
             among_allowed(value, &place.checks, path, errors);
         }
         return;

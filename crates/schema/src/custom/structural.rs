@@ -190,6 +190,17 @@ impl Walk<'_> {
             self.found.push(Error::forbidden(&path.child("default"), &format!("must not be set {why}")));
         }
         schema.pattern.iter().for_each(|pattern| self.pattern(pattern, &path.child("pattern")));
+        nested::alternatives(schema, path).into_iter().for_each(|(of, at)| self.allowed_throughout(of, &at));
+    }
+
+    fn allowed_throughout(&mut self, schema: &JSONSchemaProps, path: &Path) {
+        self.allowed(schema, path, None);
+        for (name, member) in schema.properties.iter().flatten() {
+            self.allowed_throughout(member, &path.child("properties").key(name));
+        }
+        if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
+            self.allowed_throughout(items, &path.child("items"));
+        }
     }
 
     fn pattern(&mut self, pattern: &str, path: &Path) {

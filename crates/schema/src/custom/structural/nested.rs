@@ -3,24 +3,36 @@
 use api::ErrorList;
 use api::field::{Error, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    JSONSchemaProps, JSONSchemaPropsOrArray,
+    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 
 /// As upstream, only those at the `root` must keep to the fields that the schema defines.
 pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &mut ErrorList) {
     let around = root.then_some(schema);
-    let is_either = |list: &Option<Vec<JSONSchemaProps>>| is_int_or_string(list.as_deref().unwrap_or_default());
+    let mut checked = JSONSchemaProps {
+        all_of: schema.all_of.clone(),
+        any_of: schema.any_of.clone(),
+        one_of: schema.one_of.clone(),
+        not: schema.not.clone(),
+        ..JSONSchemaProps::default()
+    };
+    checked.any_of.take_if(|list| is_int_or_string(list));
+    if let Some(first) = checked.all_of.iter_mut().flatten().next() {
+        first.any_of.take_if(|list| is_int_or_string(list));
+    }
+    for (of, at) in alternatives(&checked, path) {
+        junction(of, around, &at, found);
+    }
+}
+
+/// The schemas in the junctions of this one, each with its path.
+pub(super) fn alternatives<'s>(schema: &'s JSONSchemaProps, path: &Path) -> Vec<(&'s JSONSchemaProps, Path)> {
+    let mut all = Vec::new();
     for (name, list) in [("allOf", &schema.all_of), ("anyOf", &schema.any_of), ("oneOf", &schema.one_of)] {
-        for (at, of) in list.iter().flatten().enumerate() {
-            let exempt = (name == "anyOf" && is_either(list)) || (name == "allOf" && at == 0 && is_either(&of.any_of));
-            if !exempt {
-                junction(of, around, &path.child(name).index(at), found);
-            }
-        }
+        all.extend(list.iter().flatten().enumerate().map(|(at, of)| (of, path.child(name).index(at))));
     }
-    if let Some(not) = &schema.not {
-        junction(not, around, &path.child("not"), found);
-    }
+    all.extend(schema.not.as_deref().map(|not| (not, path.child("not"))));
+    all
 }
 
 /// The one pattern in which types may stand below: `anyOf: [{type: integer}, {type: string}]`.
@@ -32,9 +44,10 @@ fn is_int_or_string(list: &[JSONSchemaProps]) -> bool {
 fn only_checks(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     let filled = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
     let is = |flag: Option<bool>| flag == Some(true);
+    let adds = !matches!(schema.additional_properties, None | Some(JSONSchemaPropsOrBool::Bool(false)));
     let must_not = [
         ("type", filled(&schema.type_), "must be empty"),
-        ("additionalProperties", schema.additional_properties.is_some(), "must be undefined"),
+        ("additionalProperties", adds, "must be undefined"),
         ("default", schema.default.is_some(), "must be undefined"),
         ("title", filled(&schema.title), "must be empty"),
         ("description", filled(&schema.description), "must be empty"),
@@ -69,13 +82,8 @@ fn junction(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &P
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
         junction(items, around.and_then(super::bounds::items), &path.child("items"), found);
     }
-    for (name, list) in [("allOf", &schema.all_of), ("anyOf", &schema.any_of), ("oneOf", &schema.one_of)] {
-        for (at, of) in list.iter().flatten().enumerate() {
-            junction(of, around, &path.child(name).index(at), found);
-        }
-    }
-    if let Some(not) = &schema.not {
-        junction(not, around, &path.child("not"), found);
+    for (of, at) in alternatives(schema, path) {
+        junction(of, around, &at, found);
     }
 }
 

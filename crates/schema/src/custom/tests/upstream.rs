@@ -50,6 +50,10 @@ fn definitions() {
     let labelled = |key: &str| inner(json!({"metadata": with(of("object"), "default", json!({"labels": {key: ""}}))}));
     for (spec, expected) in [
         (labelled("a"), ""),
+        (with(of("object"), "not", json!({"properties": {"a": {"$ref": "b"}}})), "not.properties[a].$ref: Forbidden"),
+        (with(of("string"), "anyOf", json!([{"pattern": "("}])), "anyOf[0].pattern: Invalid value"),
+        (with(of("object"), "oneOf", json!([{"additionalProperties": false}])), ""),
+        (with(of("string"), "allOf", json!([{"anyOf": [of("integer"), text], "default": "a"}])), "allOf[0].default"),
         (labelled("?"), "must result in valid metadata: metadata.labels"),
         (inner(json!({"metadata": resource()})), "must not be used inside of resource meta"),
         (
@@ -106,6 +110,7 @@ fn values() {
         (of("integer"), json!(1e30), "must be of type integer"),
         (of("integer"), json!(1_u64 << 63), "must be of type integer"),
         (ruled(nullable(), "!has(self.a)"), json!({"a": null}), ""),
+        (with(nullable(), "allOf", json!([{"properties": {"a": {"enum": ["x"]}}}])), json!({"a": null}), "Unsupported"),
         (ruled(nullable(), "self.a == ''"), json!({}), "no such key: a evaluating rule: self.a == ''"),
         (ruled(with(of("string"), "format", "duration"), "self == duration('24h')"), json!("1d"), ""),
         (ruled(with(of("integer"), "minimum", 1), "self > 1"), json!(0), "failed rule"),
