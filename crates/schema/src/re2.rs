@@ -6,7 +6,7 @@ mod alphabet;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use regex::{Error, Regex, RegexBuilder};
 
@@ -18,6 +18,7 @@ const SIZES_BYTES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
 const MAX_REMEMBERED_BYTES: usize = 256 << 20;
 /// A pattern is parsed before its size is looked at, and each `\pL` is kilobytes then.
 const MAX_UNICODE_CLASSES: usize = 1000;
+const MAX_COUNT: u64 = 1000;
 const MAX_WRITTEN_BYTES: usize = 100 << 10;
 
 /// Shown as it was written.
@@ -40,6 +41,27 @@ impl Pattern {
         let built =
             translated(written).and_then(|pattern| RegexBuilder::new(&pattern).octal(true).size_limit(0).build());
         !matches!(built, Err(Error::Syntax(_)))
+    }
+
+    /// Refuses what the `regex` crate takes and Go does not: `a++`, `a{1024}`, `(?x)`. Stored patterns may go on having it.
+    pub(crate) fn check_dialect(written: &str) -> Result<(), Error> {
+        const PASSED: &str = r"(?s)\\Q.*?(?:\\E|$)|\\x\{|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]";
+        const REPEAT: &str = r"([*+?]|\{[0-9]+,?[0-9]*\})\??";
+        static PIECES: LazyLock<Regex> = LazyLock::new(|| {
+            let piece = format!(r"{PASSED}|\(\?[imsU-]*([xuR])?|{REPEAT}(?:{REPEAT})?");
+            Regex::new(&piece).expect("a pattern written here compiles")
+        });
+        let is_large = |count: &str| count.parse::<u64>().is_ok_and(|count| count > MAX_COUNT);
+        for piece in PIECES.captures_iter(written) {
+            let why = match [1, 2, 3].map(|group| piece.get(group)) {
+                [Some(_), ..] => "invalid or unsupported Perl syntax",
+                [.., Some(_)] => "invalid nested repetition operator",
+                [_, Some(repeat), _] if repeat.as_str().split(['{', ',', '}']).any(is_large) => "invalid repeat count",
+                _ => continue,
+            };
+            return Err(refused(&format!("{why}: `{}`", &piece[0])));
+        }
+        Ok(())
     }
 
     /// With the bytes that had to be compiled for it: none, if it was known.

@@ -1,10 +1,7 @@
 //! Arguments that are written out, and so can be found wrong before an expression runs.
 
-use std::sync::LazyLock;
-
 use kube_cel::cel::Value;
 use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue};
-use regex::Regex;
 
 use super::budget::Budget;
 use super::types::{BOOL, INT, OPTIONAL, STRING, Type};
@@ -34,9 +31,8 @@ pub(super) fn text(node: &IdedExpr) -> Option<&str> {
 pub(super) fn has_bad_argument(call: &CallExpr) -> bool {
     let name = call.func_name.as_str();
     match (name, &call.target, &call.args[..]) {
-        ("matches" | "find" | "findAll", Some(_), [pattern, ..]) | ("matches", None, [_, pattern]) => {
-            text(pattern).is_some_and(|pattern| !Pattern::is_well_formed(pattern) || repeats_twice(pattern))
-        }
+        ("matches" | "find" | "findAll", Some(_), [pattern, ..]) | ("matches", None, [_, pattern]) => text(pattern)
+            .is_some_and(|pattern| !Pattern::is_well_formed(pattern) || Pattern::check_dialect(pattern).is_err()),
         ("bool" | "int" | "uint" | "double" | "duration" | "timestamp", None, [given])
             if matches!(given.expr, Expr::Literal(_)) =>
         {
@@ -45,13 +41,6 @@ pub(super) fn has_bad_argument(call: &CallExpr) -> bool {
         }
         _ => false,
     }
-}
-
-/// `a++`, which the `regex` crate takes and RE2 does not. Quoted text, escapes and classes are passed over.
-fn repeats_twice(pattern: &str) -> bool {
-    const PIECE: &str = r"(?s)\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]|([*+?][*+])";
-    static PIECES: LazyLock<Regex> = LazyLock::new(|| Regex::new(PIECE).expect("a pattern written here compiles"));
-    PIECES.captures_iter(pattern).any(|piece| piece.get(1).is_some())
 }
 
 /// The clauses of `'%s has %d'.format([a, b])` against its arguments.

@@ -209,7 +209,7 @@ impl Walk<'_> {
             let why = "the patterns of this schema take more than 128 MiB when compiled";
             return self.found.push(Error::forbidden(path, why));
         }
-        match Pattern::new(pattern) {
+        match Pattern::new(pattern).and_then(|compiled| Pattern::check_dialect(pattern).map(|()| compiled)) {
             Ok(compiled) => drop(self.patterns.insert(pattern.to_owned(), compiled.size_bytes())),
             Err(error) => {
                 let why = format!("must be a valid regular expression, but isn't: {error}");

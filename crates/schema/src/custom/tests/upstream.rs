@@ -50,6 +50,10 @@ fn definitions() {
     let labelled = |key: &str| inner(json!({"metadata": with(of("object"), "default", json!({"labels": {key: ""}}))}));
     for (spec, expected) in [
         (labelled("a"), ""),
+        (with(of("string"), "pattern", "a{1,1024}"), "invalid repeat count: `{1,1024}`"),
+        (with(of("string"), "pattern", "a{2}*"), "invalid nested repetition operator: `{2}*`"),
+        (with(of("string"), "pattern", "(?x)a"), "unsupported Perl syntax: `(?x`"),
+        (with(of("string"), "pattern", r"(?i:x*?)\x{2028}+[*+]{1,1000}?\++\p{L}+\(?u"), ""),
         (with(of("object"), "not", json!({"properties": {"a": {"$ref": "b"}}})), "not.properties[a].$ref: Forbidden"),
         (with(of("string"), "anyOf", json!([{"pattern": "("}])), "anyOf[0].pattern: Invalid value"),
         (with(of("object"), "oneOf", json!([{"additionalProperties": false}])), ""),
