@@ -69,6 +69,7 @@ fn plain(text: &str) -> String {
         }
         rest = match sign {
             '"' | '\'' => literal(rest, sign, &mut out),
+            '0' if after.starts_with('x') && out.trim_end().ends_with('-') => as_decimal(rest, &mut out),
             '!' | '-' if !behind_operand && skip_blank(after).starts_with(sign) => {
                 out.push_str("  ");
                 &skip_blank(after)[1..]
@@ -83,6 +84,14 @@ fn plain(text: &str) -> String {
         }
     }
     out
+}
+
+/// The parser cannot read `-0x10`. Returns what follows the number.
+fn as_decimal<'t>(text: &'t str, out: &mut String) -> &'t str {
+    let rest = text[2..].trim_start_matches(|sign: char| sign.is_ascii_hexdigit());
+    let written = &text[..text.len() - rest.len()];
+    out.push_str(&u64::from_str_radix(&written[2..], 16).map_or_else(|_| written.to_owned(), |n| n.to_string()));
+    rest
 }
 
 /// Writes the string that `text` begins with as one that is neither raw nor in three quotes; returns what follows.
@@ -110,6 +119,7 @@ fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
         };
         match by_number {
             Some(sign) => out.push_str(&format!("\\x{:02x}", u32::from(sign))),
+            None if sign == '\\' && signs.next_if_eq(&'X').is_some() => out.push_str("\\x"),
             None => out.push(sign),
         }
     }
@@ -123,6 +133,11 @@ fn escaped(sign: char) -> Option<char> {
         'n' => Some('\n'),
         'r' => Some('\r'),
         't' => Some('\t'),
+        'a' => Some('\x07'),
+        'b' => Some('\x08'),
+        'f' => Some('\x0c'),
+        'v' => Some('\x0b'),
+        '?' | '`' => Some(sign),
         _ => None,
     }
 }

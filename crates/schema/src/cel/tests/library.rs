@@ -57,3 +57,9 @@ fn sums_of_nothing_odd_keys_and_whole_doubles() {
     assert_eq!(made.map(|list| list.to_string()), Ok("[6,0.5]".to_owned()));
     assert!(Expression::compile("[JSONPatch{op: 'add', vlaue: 1}]", ALL).is_err());
 }
+
+#[test]
+fn rare_literals() {
+    check("-0x10 == -16 && 1 - 0xA == -9 && 3u - 0x1u == 2u", Ok(true));
+    check(r"b'\a\b\f\v\?\`\X41' == b'\x07\x08\x0c\x0b?`A' && '\X41' == 'A' && size(r'\X') == 2", Ok(true));
+}
