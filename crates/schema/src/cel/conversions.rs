@@ -1,4 +1,4 @@
-//! Conversions to numbers, versions and ranges of addresses, where the library takes more than upstream does, or less.
+//! Conversions to numbers, texts, times, versions and ranges of addresses, where the library takes more than upstream does, or less.
 
 use std::net::IpAddr;
 
@@ -15,6 +15,13 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
         }
         ("int", [Value::Float(number)]) if exceeds(*number, 63) => Err(fault("integer overflow")),
         ("uint", [Value::Float(number)]) if exceeds(*number, 64) => Err(fault("unsigned integer overflow")),
+        ("bytes", [bytes @ Value::Bytes(_)]) => Ok(bytes.clone()),
+        ("string", [Value::Bytes(bytes)]) if std::str::from_utf8(bytes).is_err() => {
+            Err(fault("invalid UTF-8 in bytes, cannot convert to string"))
+        }
+        ("timestamp", [Value::String(text)]) if text.contains(['t', 'z', ' ']) || text.get(17..19) == Some("60") => {
+            Err(fault("type conversion error from 'string' to 'google.protobuf.Timestamp'"))
+        }
         ("isCIDR", [Value::String(text)]) if !is_plain_cidr(text) => Ok(Value::Bool(false)),
         ("cidr", [Value::String(text)]) | ("containsCIDR", [_, Value::String(text)]) if !is_plain_cidr(text) => {
             Err(fault("network address parse error during conversion from string"))

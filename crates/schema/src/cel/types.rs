@@ -115,7 +115,7 @@ impl<'n> Type<'n> {
             ("string", "byte") => Self::Plain("bytes"),
             ("string", "date" | "date-time") => Self::Plain(TIMESTAMP),
             ("string", "duration") => Self::Plain(DURATION),
-            ("string", format) if format != "datetime" => STRING,
+            ("string", _) => STRING,
             ("integer", _) => INT,
             ("number", _) => Self::Plain("double"),
             ("boolean", _) => BOOL,

@@ -46,7 +46,7 @@ pub(super) fn value(json: &Value, place: Option<&Place>, shapes: &mut Shapes) ->
 fn formatted(text: &str, format: &str) -> Option<Cel> {
     match format {
         "byte" => formats::bytes(text).map(Cel::from),
-        "date-time" | "datetime" => evaluators_own("timestamp", text.into()).ok(),
+        "date-time" => evaluators_own("timestamp", text.replace(',', ".").into()).ok(),
         "date" => evaluators_own("timestamp", format!("{text}T00:00:00Z").into()).ok(),
         "duration" => duration::value(duration::lenient(text)?).ok(),
         _ => None,

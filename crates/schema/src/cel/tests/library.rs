@@ -63,3 +63,11 @@ fn rare_literals() {
     check("-0x10 == -16 && 1 - 0xA == -9 && 3u - 0x1u == 2u", Ok(true));
     check(r"b'\a\b\f\v\?\`\X41' == b'\x07\x08\x0c\x0b?`A' && '\X41' == 'A' && size(r'\X') == 2", Ok(true));
 }
+
+#[test]
+fn conversions_of_bytes_and_times() {
+    check("bytes(b'a') == b'a'", Ok(true));
+    check(r"string(b'\xff') != ''", Err("invalid UTF-8 in bytes, cannot convert to string"));
+    let refusal = "type conversion error from 'string' to 'google.protobuf.Timestamp'";
+    check("timestamp('2020-01-01 00:00:00Z') > timestamp(0)", Err(refusal));
+}

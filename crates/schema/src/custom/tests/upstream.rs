@@ -114,6 +114,8 @@ fn values() {
         (of("integer"), json!(1e30), "must be of type integer"),
         (of("integer"), json!(1_u64 << 63), "must be of type integer"),
         (ruled(nullable(), "!has(self.a)"), json!({"a": null}), ""),
+        (ruled(with(of("string"), "format", "datetime"), "size(self) == 20"), json!("2020-01-01T00:00:00Z"), ""),
+        (ruled(with(of("string"), "format", "date-time"), "int(self) == 1"), json!("1970-01-01T00:00:01,5Z"), ""),
         (with(nullable(), "allOf", json!([{"properties": {"a": {"enum": ["x"]}}}])), json!({"a": null}), "Unsupported"),
         (ruled(nullable(), "self.a == ''"), json!({}), "no such key: a evaluating rule: self.a == ''"),
         (ruled(with(of("string"), "format", "duration"), "self == duration('24h')"), json!("1d"), ""),
