@@ -86,6 +86,7 @@ impl Walk {
         }
         let mut operand = *select.operand;
         if matches!(&operand.expr, Expr::Ident(name) if name == AUTHORIZER) && select.field == "requestResource" {
+            self.node(&mut operand)?;
             return Ok(Expr::Ident(REQUEST_RESOURCE.to_owned()));
         }
         let of_device = self.scope.device && matches!(&operand.expr, Expr::Ident(name) if name == DEVICE);

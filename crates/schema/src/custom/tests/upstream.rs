@@ -50,6 +50,7 @@ fn definitions() {
     let labelled = |key: &str| inner(json!({"metadata": with(of("object"), "default", json!({"labels": {key: ""}}))}));
     for (spec, expected) in [
         (labelled("a"), ""),
+        (ruled(of("string"), "authorizer.requestResource.check('a').allowed()"), "reference to 'authorizer'"),
         (with(of("string"), "pattern", "a{1,1024}"), "invalid repeat count: `{1,1024}`"),
         (with(of("string"), "pattern", "a{2}*"), "invalid nested repetition operator: `{2}*`"),
         (with(of("string"), "pattern", "(?x)a"), "unsupported Perl syntax: `(?x`"),
