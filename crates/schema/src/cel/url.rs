@@ -1,6 +1,7 @@
 //! URLs as Go reads them: taken apart, and never normalized as a browser would. `https://A:443` has the host `A:443`.
 
 use std::collections::HashMap;
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 
 use kube_cel::cel::extractors::This;
@@ -37,7 +38,8 @@ impl Url {
         let host = authority.rsplit('@').next()?;
         let fits = !text.contains(|sign: char| sign.is_ascii_control())
             && !authority.contains([' ', '\\', '^', '`', '{', '|', '}'])
-            && name_and_port(host).is_some()
+            && is_host(host)
+            && authority[..authority.len() - host.len()].is_ascii()
             && [authority, path].into_iter().all(|part| decoded(part).is_some());
         let [host, path, query, written] = [host, path, query, text].map(str::to_owned);
         fits.then(|| Self { scheme: scheme.to_ascii_lowercase(), host, path, query, written })
@@ -86,6 +88,15 @@ fn scheme(text: &str) -> Option<(&str, &str)> {
         scheme.starts_with(|sign: char| sign.is_ascii_alphabetic())
             && scheme.chars().all(|sign| sign.is_ascii_alphanumeric() || "+-.".contains(sign))
     })
+}
+
+/// Brackets hold an address of IPv6, and nothing in ASCII hides behind an escape, but for the `%` of a zone.
+fn is_host(host: &str) -> bool {
+    let Some((name, _)) = name_and_port(host) else { return false };
+    if host.starts_with('[') {
+        return name.split_once("%25").map_or(name, |(address, _)| address).parse::<Ipv6Addr>().is_ok();
+    }
+    name.split('%').skip(1).all(|escaped| escaped.starts_with("25") || escaped >= "8")
 }
 
 fn name_and_port(host: &str) -> Option<(&str, &str)> {

@@ -71,3 +71,9 @@ fn conversions_of_bytes_and_times() {
     let refusal = "type conversion error from 'string' to 'google.protobuf.Timestamp'";
     check("timestamp('2020-01-01 00:00:00Z') > timestamp(0)", Err(refusal));
 }
+
+#[test]
+fn hosts_of_urls() {
+    check("isURL('https://[a.io]') || isURL('https://%61.io') || isURL('https://é@a')", Ok(false));
+    check("isURL('https://u@[fe80::1%25e]:1') && isURL('https://%C3%A9.io') && isURL('https://é.io')", Ok(true));
+}
