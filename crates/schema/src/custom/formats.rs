@@ -40,13 +40,27 @@ fn verdict(format: &str, text: &str) -> Option<bool> {
         "hostname" => is_hostname(text),
         "k8sshortname" => api::names::dns_1123_label(text).is_empty(),
         "k8slongname" => api::names::dns_1123_subdomain(text).is_empty(),
-        other => PATTERNS.iter().find(|(name, _)| *name == other)?.1.is_match(text),
+        other => PATTERNS.iter().find(|(name, _)| *name == other)?.1.is_match(text) && adds_up(other, text),
     })
+}
+
+/// Numbers of books and of cards end in a check digit.
+fn adds_up(format: &str, text: &str) -> bool {
+    let digits = text.chars().rev().filter_map(|sign| if sign == 'X' { Some(10) } else { sign.to_digit(10) });
+    let sum =
+        |weighed: fn(u32, u32) -> u32| (0..).zip(digits.clone()).map(|(at, digit)| weighed(at, digit)).sum::<u32>();
+    let remainder = match format {
+        "isbn" | "isbn10" if digits.clone().count() == 10 => sum(|at, digit| (at + 1) * digit) % 11,
+        "isbn" | "isbn13" => sum(|at, digit| (1 + at % 2 * 2) * digit) % 10,
+        "creditcard" => sum(|at, digit| digit + at % 2 * (digit + digit / 5)) % 10,
+        _ => 0,
+    };
+    remainder == 0
 }
 
 fn is_cidr(text: &str) -> bool {
     let Some((address, bits)) = text.split_once('/') else { return false };
-    let bits: Option<u8> = bits.parse().ok();
+    let bits: Option<u8> = bits.parse().ok().filter(|_| !bits.starts_with('+'));
     let within = |most: u8| bits.is_some_and(|bits| bits <= most);
     (is_ipv4(address) && within(32)) || (address.parse::<Ipv6Addr>().is_ok() && within(128))
 }
@@ -92,9 +106,11 @@ fn pattern(text: &str) -> Regex {
 }
 
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
-    let words = r#"[^\s@<>."]+(\.[^\s@<>."]+)*"#;
-    let address = format!(r#"({words}|"[^"]+")@{words}"#);
-    let email = format!("^{address}$|^[^<>]*<{address}>$");
+    let words = r#"[^\s@<>.",:;()\[\]\\]+(\.[^\s@<>.",:;()\[\]\\]+)*"#;
+    let address = format!(r#"({words}|"[^"]+")@({words}|\[[0-9A-Fa-f.:]+\])"#);
+    let email = format!(r"^( *{address}|[^<>]*<{address}>) *(\([^()]*\) *)?$");
+    let level = r"\s*([1-9]?[0-9]|1[0-9]{2}|2[0-4][0-9]|25[0-5])\s*";
+    let color = format!(r"^rgb\({level},{level},{level}\)$");
     let written = [
         ("email", email.as_str()),
         ("uuid", r"(?i)^[0-9a-f]{8}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{4}-?[0-9a-f]{12}$"),
@@ -106,9 +122,9 @@ static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
         ("isbn", r"^[ -]*(([0-9][ -]*){9}[0-9X][ -]*|([0-9][ -]*){13})$"),
         ("isbn10", r"^[ -]*([0-9][ -]*){9}[0-9X][ -]*$"),
         ("isbn13", r"^[ -]*([0-9][ -]*){13}$"),
-        ("ssn", r"^\d{3}[- ]?\d{2}[- ]?\d{4}$"),
+        ("ssn", r"^[0-9]{3}[- ][0-9]{2}[- ][0-9]{4}$"),
         ("creditcard", r"^\d[\d -]{11,21}\d$"),
-        ("rgbcolor", r"^rgb\(\s*\d{1,3}\s*,\s*\d{1,3}\s*,\s*\d{1,3}\s*\)$"),
+        ("rgbcolor", color.as_str()),
     ];
     written.into_iter().map(|(name, text)| (name, pattern(text))).collect()
 });
@@ -137,6 +153,12 @@ mod tests {
         check("hostname", &["ü.de", "a1"], &["a.b1", "a_b", "a.bc."]);
         check("mac", &["00:00:5e:00:53:01", "02-00-5e-10-00-00-00-01", "0000.5e00.5301"], &["00:00-5e:00:53:01", ""]);
         check("isbn", &["978-0321751041", "0 321 75104 3"], &["978-032175104"]);
+        check("isbn", &["080442957X"], &["0321751044", "9780321751042"]);
+        check("creditcard", &["5555 5555 5555 4444"], &["4111111111111112"]);
+        check("email", &[" a@b (c)", "a@[1.2.3.4]"], &["a,b@c", "mailto:a@b", "a@b;"]);
+        check("rgbcolor", &["rgb(255, 0, 19)"], &["rgb(256,0,0)"]);
+        check("ssn", &["111-11-1111"], &["111111111"]);
+        check("cidr", &[], &["10.0.0.0/+8"]);
         check("int-or-string", &["anything"], &[]);
     }
 }
