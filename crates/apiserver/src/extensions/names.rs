@@ -96,7 +96,7 @@ fn approval(definition: &CustomResourceDefinition) -> Option<(&'static str, &'st
     let group = &definition.spec.group;
     let protected = ["k8s.io", "kubernetes.io"].iter().any(|d| group == d || group.ends_with(&format!(".{d}")));
     let given = definition.metadata.annotations.as_ref().and_then(|a| a.get(APPROVED)).filter(|_| protected)?;
-    Some(match given.contains("://") {
+    Some(match given.contains("://") && !given.starts_with("unapproved") {
         true => ("True", "ApprovedAnnotation", format!("approved in {given}")),
         false => ("False", "UnapprovedAnnotation", format!("not approved: {given:?}")),
     })
@@ -165,5 +165,13 @@ mod tests {
         let reasons: Vec<_> = status.conditions.iter().flatten().map(|c| c.reason.as_deref().unwrap_or("")).collect();
         assert_eq!(reasons, ["ListKindConflict", "NotAccepted"]);
         assert_eq!(status.accepted_names, Some(Names { plural: "others".to_owned(), ..Names::default() }));
+    }
+
+    #[test]
+    fn a_link_in_a_reason_is_no_approval() {
+        let mut of = definition("1", "foos", "Foo");
+        of.spec.group = "a.k8s.io".to_owned();
+        of.metadata.annotations = Some([(APPROVED.to_owned(), "unapproved, see https://a".to_owned())].into());
+        assert_eq!(approval(&of).map(|(status, ..)| status), Some("False"));
     }
 }

@@ -260,4 +260,19 @@ mod tests {
         let found = Erased::validate_update(&Rules, &new, &old, &context()).expect("fits");
         assert_eq!(found.to_string(), "spec.versions[0].schema.openAPIV3Schema: Required value");
     }
+
+    #[test]
+    fn approvals_selectable_fields_and_the_status_of_a_later_version() {
+        let object = definition(|o| {
+            o["spec"]["group"] = "a.k8s.io".into();
+            o["metadata"]["annotations"] = json!({"api-approved.kubernetes.io": "https://"});
+            let schema = json!({"openAPIV3Schema": {"type": "object", "minProperties": 1}});
+            let first = json!({"name": "v1", "schema": schema, "selectableFields": [{"jsonPath": "['a']"}]});
+            o["spec"]["versions"] = json!([first, {"name": "v2", "schema": schema, "subresources": {"status": {}}}]);
+        });
+        let found = Erased::validate_create(&Rules, &object, &context()).expect("fits").to_string();
+        for expected in ["either a URL or", "array notation is not allowed", "if the status subresource is enabled"] {
+            assert!(found.contains(expected), "{found}");
+        }
+    }
 }

@@ -117,7 +117,9 @@ fn parts<T: PartialEq>(
     errs: &mut ErrorList,
     check: Check<T>,
 ) {
-    let Some(first) = versions.first() else { return };
+    // What all share must suit the strictest: one that has a status.
+    let strictest = versions.iter().find(|version| version.subresources.as_ref().is_some_and(|of| of.status.is_some()));
+    let Some(first) = strictest.or(versions.first()) else { return };
     if versions.iter().all(|version| part(version) == part(first)) {
         if let Some(found) = part(first) {
             check(found, first, &spec.child(for_all), errs);
@@ -173,7 +175,7 @@ pub fn approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
             errs.push(Error::required(&path, &why));
         }
         unapproved if unapproved.starts_with("unapproved") => {}
-        url if url.contains("://") => {}
+        url if is_link(url) => {}
         other => {
             let why = format!(
                 "protected groups must have approval annotation {APPROVED:?} with either a URL or a reason starting with \
@@ -182,4 +184,9 @@ pub fn approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
             errs.push(Error::invalid(&path, other, &why));
         }
     }
+}
+
+fn is_link(text: &str) -> bool {
+    let is_scheme = |scheme: &str| !scheme.is_empty() && !scheme.contains([' ', '/']);
+    text.split_once("://").is_some_and(|(scheme, rest)| is_scheme(scheme) && !rest.is_empty() && !rest.starts_with('/'))
 }

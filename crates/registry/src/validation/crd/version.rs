@@ -174,6 +174,12 @@ fn found<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaPr
     if !path.starts_with(['.', '[']) {
         return Err(format!("expected [ or . but got: {}", path.split(['.', '[']).next().unwrap_or_default()));
     }
+    if path.contains('[') {
+        return Err("array notation is not allowed".to_owned());
+    }
+    if path.ends_with('.') {
+        return Err("unexpected end of JSON path".to_owned());
+    }
     let parsed: api::jsonpath::JsonPath = path.parse().map_err(|error: api::jsonpath::BadPath| error.to_string())?;
     let names = parsed.fields().ok_or("only names of fields can be in it")?;
     names.into_iter().try_fold(schema, |schema, name| {
