@@ -48,7 +48,7 @@ struct Review {
 struct Response {
     uid: Option<String>,
     allowed: Option<bool>,
-    status: Option<Status>,
+    status: Option<Map<String, Value>>,
     patch: Option<String>,
     patch_type: Option<String>,
     warnings: Option<Vec<Option<String>>>,
@@ -97,11 +97,17 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
         };
     Ok(Answer {
         allowed,
-        status: response.status,
+        status: response.status.map(status),
         patch: patch.as_deref().filter(|_| allowed).map(operations).transpose()?.unwrap_or_default(),
         warnings: response.warnings.into_iter().flatten().flatten().collect(),
         audit_annotations: response.audit_annotations.unwrap_or_default(),
     })
+}
+
+/// What fits a Status. The verdict stands without the rest, such as a `kind` that is empty.
+fn status(mut fields: Map<String, Value>) -> Status {
+    fields.retain(|name, value| serde_json::from_value::<Status>(json!({name.as_str(): value})).is_ok());
+    serde_json::from_value(fields.into()).unwrap_or_default()
 }
 
 fn operations(patch: &str) -> Result<Vec<Map<String, Value>>, String> {
@@ -163,6 +169,9 @@ mod tests {
         check(json!({"uid": "u", "allowed": false, "warnings": [null]}), false, Ok((false, 0)));
         check(json!({"uid": "u", "allowed": false, "patch": broken, "patchType": "JSONPatch"}), true, Ok((false, 0)));
         check(json!({"uid": "u", "allowed": false, "patch": broken, "patchType": "Other"}), true, Ok((false, 0)));
+        let odd = json!({"kind": "", "apiVersion": "meta.k8s.io/v1", "message": "no", "details": {"causes": [null]}});
+        check(json!({"uid": "u", "status": odd}), false, Ok((false, 0)));
+        assert_eq!(status(serde_json::from_value(odd).expect("an object")).message.as_deref(), Some("no"));
     }
 
     #[test]
