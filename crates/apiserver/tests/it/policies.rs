@@ -166,6 +166,12 @@ async fn policies_change_objects() {
     make(&c, "MutatingAdmissionPolicy", "mutatingadmissionpolicies", "p", policy).await;
     let bindings = "mutatingadmissionpolicybindings";
     make(&c, "MutatingAdmissionPolicyBinding", bindings, "b", json!({"policyName": "p"})).await;
+    // Not run in the first round, so not in the second.
+    let early = json!({"matchConstraints": about("apps", "deployments"), "reinvocationPolicy": "IfNeeded",
+        "matchConditions": [{"name": "c", "expression": "has(object.metadata.annotations)"}],
+        "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": patch.replace("a/b", "early")}}]});
+    make(&c, "MutatingAdmissionPolicy", "mutatingadmissionpolicies", "early", early).await;
+    make(&c, "MutatingAdmissionPolicyBinding", bindings, "early", json!({"policyName": "early"})).await;
     let (code, made) = c.post(DEPLOYMENTS, &replicas("a", 2)).await;
     let annotations = json!({"mutated-by": "admission-policy", "a/b": "2"});
     assert_eq!((code, &made["metadata"]["annotations"]), (201, &annotations), "{made}");

@@ -284,8 +284,8 @@ pub async fn mutate(
                 Ok(of) if !rounds.asks(&of.id) => {}
                 Ok(of) => {
                     let changed = changed(&of, subject, objects, |why| failed(Some(of.binding), why)).await?;
-                    rounds.note(&of.id, of.body.again, changed);
-                    any |= changed;
+                    rounds.note(&of.id, of.body.again && changed.is_some(), changed == Some(true));
+                    any |= changed == Some(true);
                 }
                 Err(failure) => failed(failure.binding, &failure.why)?,
             }
@@ -305,16 +305,17 @@ fn refused<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Bindin
 }
 
 /// Each mutation sees what the last has left. `failed` says whether a failure ends the request, or only that mutation.
+/// `None`: its conditions do not hold.
 async fn changed(
     of: &Use<'_, Mutation>,
     subject: &Subject<'_>,
     objects: &mut Objects,
     failed: impl Fn(&str) -> Result<(), ApiError>,
-) -> Result<bool, ApiError> {
+) -> Result<Option<bool>, ApiError> {
     match of.given(subject, objects).await.and_then(|variables| conditions::hold(&of.body.conditions, &variables)) {
         Ok(true) => {}
-        Ok(false) => return Ok(false),
-        Err(why) => return failed(&why).map(|()| false),
+        Ok(false) => return Ok(None),
+        Err(why) => return failed(&why).map(|()| None),
     }
     let before = objects.object.clone();
     for mutation in &of.body.rules {
@@ -333,7 +334,7 @@ async fn changed(
             Err(why) => failed(&why)?,
         }
     }
-    Ok(before != objects.object)
+    Ok(Some(before != objects.object))
 }
 
 /// In the version that the policy is about.
