@@ -348,6 +348,12 @@ async fn streams_and_bindings_are_asked_about() {
     assert_eq!(c.post(&format!("{PODS}/p/eviction"), &eviction).await.0, 403);
     let kinds: Vec<Value> = hooks.take().iter().map(|request| request["kind"]["kind"].clone()).collect();
     assert_eq!(kinds, ["Binding", "Eviction"]);
+
+    let lacks = json!({"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]});
+    let hook = with(hooks.hook("exec", "/deny", json!(["pods/exec"])), "objectSelector", lacks);
+    register(&c, VALIDATING, "exec", &[hook]).await;
+    c.post(&format!("{PODS}/p/exec?stdout=true&command=a"), &json!({})).await;
+    assert!(hooks.take().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

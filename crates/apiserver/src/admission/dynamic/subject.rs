@@ -90,7 +90,9 @@ impl<'a> Subject<'a> {
     pub fn fits(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
         let Some(version) = criteria.version(&self.asked()) else { return Ok(None) };
         let labelled = |object: &Value| criteria.objects.matches_by(|key| meta::label(object, key));
-        let selected = [&objects.object, &objects.old].into_iter().flatten().any(labelled);
+        // The options of a stream cannot have labels, and so do not lack any either.
+        let selected =
+            self.operation != Operation::Connect && [&objects.object, &objects.old].into_iter().flatten().any(labelled);
         if !criteria.objects.is_everything() && !selected {
             return Ok(None);
         }
