@@ -4,7 +4,7 @@
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::{Attributes, Operation, items, node_restriction};
+use super::{Attributes, Operation, items, node_restriction, service_account};
 
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
 
@@ -23,14 +23,16 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
     let name = spec["serviceAccountName"].as_str().unwrap_or_default();
     let account = a.api.cached("serviceaccounts").find(&format!("{}/{name}", meta::namespace(pod)))?;
-    let account =
-        account.filter(|account| account.mentions(ENFORCE)).map(|account| account.value()).unwrap_or_default();
+    let account = account.ok_or_else(|| service_account::missing(a, pod, name))?;
+    let account = if account.mentions(ENFORCE) { account.value() } else { Value::Null };
     if !matches!(meta::annotation(&account, ENFORCE), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {
         return Ok(());
     }
+    // Debugging adds nothing but ephemeral containers.
+    let used = if is_new { uses(spec) } else { in_environment(&spec["ephemeralContainers"], "ephemeral container") };
     let listed =
         |list: &str, secret: &Value| secret.is_null() || items(&account[list]).any(|own| own["name"] == *secret);
-    match uses(spec).into_iter().find(|(_, list, secret)| !listed(list, secret)) {
+    match used.into_iter().find(|(_, list, secret)| !listed(list, secret)) {
         Some((place, _, secret)) => refuse(&format!(
             "{place}={secret} is not allowed because service account {name} does not reference that secret"
         )),
@@ -40,22 +42,28 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
 
 /// Each place that may name a Secret: in words, the account's list for it, and the name or null.
 fn uses(spec: &Value) -> Vec<(String, &'static str, &Value)> {
-    let name = |of: &Value| of["name"].as_str().unwrap_or_default().to_owned();
     let mut found = Vec::new();
     for volume in items(&spec["volumes"]) {
         found.push(("volume with secret.secretName".to_owned(), "secrets", &volume["secret"]["secretName"]));
     }
-    for container in ["initContainers", "containers", "ephemeralContainers"].iter().flat_map(|list| items(&spec[list]))
-    {
-        let place = |by: &str| format!("container {} with {by} referencing secret.secretName", name(container));
+    found.extend(in_environment(&spec["initContainers"], "init container"));
+    found.extend(in_environment(&spec["containers"], "container"));
+    for (at, secret) in items(&spec["imagePullSecrets"]).enumerate() {
+        found.push((format!("imagePullSecrets[{at}].name"), "imagePullSecrets", &secret["name"]));
+    }
+    found
+}
+
+fn in_environment<'a>(containers: &'a Value, sort: &str) -> Vec<(String, &'static str, &'a Value)> {
+    let name = |of: &Value| of["name"].as_str().unwrap_or_default().to_owned();
+    let mut found = Vec::new();
+    for container in items(containers) {
+        let place = |by: &str| format!("{sort} {} with {by} referencing secret.secretName", name(container));
         for env in items(&container["env"]) {
             found.push((place(&format!("envVar {}", name(env))), "secrets", &env["valueFrom"]["secretKeyRef"]["name"]));
         }
         found
             .extend(items(&container["envFrom"]).map(|from| (place("envFrom"), "secrets", &from["secretRef"]["name"])));
-    }
-    for (at, secret) in items(&spec["imagePullSecrets"]).enumerate() {
-        found.push((format!("imagePullSecrets[{at}].name"), "imagePullSecrets", &secret["name"]));
     }
     found
 }

@@ -55,10 +55,15 @@ async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiE
             return Ok(found.value());
         }
         if !matches!(tokio::time::timeout_at(deadline, changed.changed()).await, Ok(Ok(()))) {
-            let why = format!("error looking up service account {key}: serviceaccount {name:?} not found");
-            return Err(a.refuse(meta::name_or_prefix(pod), &why));
+            return Err(missing(a, pod, name));
         }
     }
+}
+
+pub fn missing(a: &Attributes<'_>, pod: &Value, name: &str) -> ApiError {
+    let namespace = meta::namespace(pod);
+    let why = format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
+    a.refuse(meta::name_or_prefix(pod), &why)
 }
 
 fn automounts(pod: &Value, account: &Value) -> bool {

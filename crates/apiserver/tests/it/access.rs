@@ -301,6 +301,14 @@ async fn an_account_keeps_its_pods_to_its_secrets() {
         pod["spec"]["containers"][0]["envFrom"] = json!([{"secretRef": {"name": secret}}]);
         assert_eq!(c.post("/api/v1/namespaces/default/pods", &pod).await.0, code);
     }
+    let path = "/api/v1/namespaces/default/pods/own/ephemeralcontainers?dryRun=All";
+    let debug = json!({"spec": {"ephemeralContainers": [{"name": "e", "image": "i"}]}});
+    c.patch(ACCOUNT, "merge", &json!({"secrets": null})).await;
+    // Waits for the cache.
+    c.get(ACCOUNT.trim_end_matches("/default")).await;
+    assert_eq!(c.patch(path, "merge", &debug).await.0, 200);
+    c.delete(ACCOUNT, &json!({})).await;
+    crate::harness::until("it is missed", async || c.patch(path, "merge", &debug).await.0 == 403).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
