@@ -49,6 +49,7 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
             Err(a.refuse(meta::name(object), "can only access CSINode with the same name as the requesting node"))
         }
         ("", "persistentvolumeclaims", "status") => check_claim(a, object, node),
+        ("", "persistentvolumeclaims", _) => Err(a.refuse(meta::name(object), "may only update PVC status")),
         ("certificates.k8s.io", "certificatesigningrequests", "") if a.old.is_none() => check_request(a, object),
         ("resource.k8s.io", "resourceslices", _) if object["spec"]["nodeName"] != node => {
             let verb = a.operation.name().to_lowercase();
@@ -115,7 +116,8 @@ fn check_pod(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiEr
         Operation::Create => check_mirror(a, object, node),
         Operation::Delete => check_bound(a, object, node),
         Operation::Update | Operation::Connect => {
-            Err(a.refuse(meta::name(object), &format!("node {node:?} can only update status of pods")))
+            let why = format!("unexpected operation \"UPDATE\", node {node:?} can only create and delete mirror pods");
+            Err(a.refuse(meta::name(object), &why))
         }
     }
 }
@@ -246,7 +248,7 @@ fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Api
         return Err(a.refuse(meta::name(object), &why));
     }
     let verb = match a.operation {
-        Operation::Create => "create pods for",
+        Operation::Create => "create pods with",
         Operation::Update | Operation::Connect => "update pod status for pods with",
         Operation::Delete => "delete pods with",
     };

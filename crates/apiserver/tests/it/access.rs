@@ -330,4 +330,11 @@ async fn a_node_is_restricted_before_anything_is_dropped_or_validated() {
     let (_, refused) = n1.post(&format!("{pods}/other/eviction"), &json!({"metadata": {"name": "other"}})).await;
     assert!(refused.to_string().contains("node n1 can only evict pods"), "{refused}");
     assert_eq!(token(&c, json!({"apiVersion": "a.io/v1", "kind": "Pod", "name": "other"})).await.0, 400);
+
+    let all = json!({"metadata": {"name": "all"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "Group", "name": "system:nodes"}]});
+    c.post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &all).await;
+    let (claims, claim) = ("/api/v1/namespaces/default/persistentvolumeclaims", json!({"metadata": {"name": "c"}}));
+    let is_refused = async || n1.post(claims, &claim).await.1.to_string().contains("may only update PVC status");
+    crate::harness::until("its role does not help it", is_refused).await;
 }
