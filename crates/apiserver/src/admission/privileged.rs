@@ -10,7 +10,10 @@ use super::{Attributes, Operation, items};
 const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
-    if a.subresource == "binding" || a.api.config.allow_privileged || a.operation == Operation::Delete {
+    if matches!(a.subresource, "binding" | "status")
+        || a.api.config.allow_privileged
+        || a.operation == Operation::Delete
+    {
         return Ok(());
     }
     let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural));

@@ -15,6 +15,7 @@ async fn they_refuse_only_where_they_are_on() {
     let plain = Harness::start().await;
     let strict = plain
         .beside(&[
+            "--allow-privileged",
             "--enable-admission-plugins=AlwaysPullImages,DenyServiceExternalIPs,EventRateLimit",
             &format!("--admission-control-config-file={}", file(&dir, "admission.yaml", &settings)),
         ])
@@ -40,7 +41,10 @@ async fn they_refuse_only_where_they_are_on() {
     c.post("/api/v1/namespaces/kube-system/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let mut exempt = pod("exempt");
     exempt["spec"]["hostPID"] = true.into();
+    exempt["spec"]["containers"][0]["securityContext"] = json!({"privileged": true});
     assert_eq!(c.post("/api/v1/namespaces/kube-system/pods", &exempt).await.0, 201);
+    let (status, ended) = ("/api/v1/namespaces/kube-system/pods/exempt/status", json!({"status": {"phase": "Failed"}}));
+    assert_eq!(plain.admin().patch(status, "merge", &ended).await.0, 200, "without --allow-privileged");
 
     let event = json!({"metadata": {"generateName": "e-"}, "involvedObject": {"namespace": "default"}});
     let codes = futures::future::join_all((0..30).map(|_| c.post("/api/v1/namespaces/default/events", &event))).await;
