@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Attributes, Operation};
+use crate::busy::apart;
 use crate::cache::Entry;
 
 /// Where the pods of workloads are described.
@@ -105,28 +106,48 @@ fn changes_pod(a: &Attributes<'_>, pod: &Value) -> bool {
 /// New labels have to make sense. Pods that are there already stay, and whoever asks for more than they meet is told.
 fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError> {
     let settings = &a.api.config.admission.settings.pod_security;
-    let read = |namespace: &Value| {
-        let labels = meta::labels(namespace);
-        let (policy, errors) = settings.defaults.under(|key| labels.get(key).map(String::as_str));
-        (policy.enforce, errors)
-    };
-    let (enforce, errors) = read(namespace);
-    let before = a.old.map(read);
-    let name = meta::name(namespace);
+    let read = |namespace: &Value| settings.defaults.under(|key| meta::label(namespace, key));
+    let ((policy, errors), before, name) = (read(namespace), a.old.map(read), meta::name(namespace));
     if !errors.is_empty() && before.as_ref().is_none_or(|(_, before)| *before != errors) {
         return Err(ApiError::invalid("", "Namespace", name, &errors));
     }
-    let Some((before, _)) = before else { return Ok(()) };
-    let stricter = enforce.level > before.level || enforce.version != before.version;
-    if enforce == before
-        || enforce.level == Level::Privileged
-        || !stricter
-        || settings.exempts(name, "", None).is_some()
-    {
-        return Ok(());
+    let enforce = policy.enforce;
+    let is_stricter = before.is_some_and(|(Policy { enforce: before, .. }, _)| {
+        enforce.level != Level::Privileged && (enforce.level > before.level || enforce.version != before.version)
+    });
+    let is_exempt = settings.exempts(name, "", None).is_some();
+    if is_exempt && (is_stricter || a.old.is_none()) && policy != settings.defaults {
+        warn_of_exemption(a, namespace, policy);
+    } else if !is_exempt && is_stricter {
+        warn_of_pods(a, name, enforce);
     }
-    let entries = a.api.cached("pods").in_namespace(name);
-    let pods: Vec<Pod> = entries.iter().map(|e| e.typed()).collect::<Result<_, _>>().map_err(ApiError::internal)?;
-    pod_security::warnings(name, enforce, &pods).into_iter().for_each(|warning| a.writer.warn(warning));
     Ok(())
+}
+
+fn warn_of_exemption(a: &Attributes<'_>, namespace: &Value, policy: Policy) {
+    let has = |label: &str| meta::label(namespace, &format!("{PREFIX}{label}")).is_some();
+    let asked: Vec<String> = [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)]
+        .into_iter()
+        .filter(|(mode, standard)| {
+            standard.level != Level::Privileged && (has(mode) || has(&format!("{mode}-version")))
+        })
+        .map(|(mode, standard)| format!("{mode}={standard}"))
+        .collect();
+    if !asked.is_empty() {
+        let (name, asked) = (meta::name(namespace), asked.join(", "));
+        a.writer
+            .warn(format!("namespace {name:?} is exempt from Pod Security, and the policy ({asked}) will be ignored"));
+    }
+}
+
+/// One pod is decoded at a time.
+fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
+    let settings = &a.api.config.admission.settings.pod_security;
+    let counts = |pod: &Pod| {
+        let class = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
+        settings.exempts(namespace, "", class).is_none()
+    };
+    let entries = a.api.cached("pods").in_namespace(namespace);
+    let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().ok()).filter(counts);
+    apart(|| pod_security::warnings(namespace, enforce, pods)).into_iter().for_each(|warning| a.writer.warn(warning));
 }

@@ -19,7 +19,11 @@ async fn warnings(c: &Client, method: Method, path: &str, body: &Value) -> (u16,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_meet_the_standard_of_their_namespace() {
-    let h = Harness::start().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let settings = include_str!("../../../../deploy/kubeadm/admission.yaml")
+        .replace("[kube-system]", "[kube-system], runtimeClasses: [vm]");
+    let settings = crate::outsider::file(&dir, "admission.yaml", &settings);
+    let h = Harness::with_flags(&[&format!("--admission-control-config-file={settings}")]).await;
     let c = h.admin();
     let (code, refused) = c.post(NAMESPACES, &namespace(json!({"pod-security.kubernetes.io/enforce": "tight"}))).await;
     let why = "Namespace \"strict\" is invalid: metadata.labels[pod-security.kubernetes.io/enforce]: Invalid value: \
@@ -48,6 +52,10 @@ async fn pods_meet_the_standard_of_their_namespace() {
     let (code, told) = warnings(&c, Method::POST, deployments, &deployment("web")).await;
     assert!(code == 201 && told.iter().any(|w| w.contains(would)), "{told:?}");
 
+    c.post("/apis/node.k8s.io/v1/runtimeclasses", &json!({"metadata": {"name": "vm"}, "handler": "vm"})).await;
+    open["spec"]["runtimeClassName"] = "vm".into();
+    assert_eq!(c.post(&pods, &open).await.0, 201);
+
     // Those that are there stay.
     let stricter = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
     let (code, told) = warnings(&c, Method::PATCH, &format!("{NAMESPACES}/strict"), &stricter).await;
@@ -58,4 +66,7 @@ async fn pods_meet_the_standard_of_their_namespace() {
     assert_eq!(code, 200);
     assert!([existing, named].iter().all(|text| told.iter().any(|w| w.contains(text))), "{told:?}");
     assert_eq!(c.post(&pods, &pod("late")).await.0, 403);
+    assert!(!told.concat().contains("open"), "{told:?}");
+    let (_, told) = warnings(&c, Method::PATCH, &format!("{NAMESPACES}/kube-system"), &stricter).await;
+    assert!(told.concat().contains("the policy (enforce=restricted:latest) will be ignored"), "{told:?}");
 }

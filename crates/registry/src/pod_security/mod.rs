@@ -18,8 +18,6 @@ use checks::{Check, TABLE};
 use subject::Subject;
 
 pub const PREFIX: &str = "pod-security.kubernetes.io/";
-/// Pods looked at when a namespace asks for more than before.
-const MAX_PODS: usize = 3000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
@@ -158,23 +156,17 @@ pub fn details(findings: &[Finding]) -> String {
 }
 
 /// What to tell who asks for a stricter standard than the pods of the namespace meet.
-pub fn warnings(namespace: &str, standard: Standard, pods: &[Pod]) -> Vec<String> {
-    let mut falling_short: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for pod in by_controller(pods).into_iter().take(MAX_PODS) {
+pub fn warnings(namespace: &str, standard: Standard, pods: impl IntoIterator<Item = Pod>) -> Vec<String> {
+    let mut falling_short: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for pod in pods {
         let Some(spec) = &pod.spec else { continue };
         let findings = check(standard, &pod.metadata, spec);
         if !findings.is_empty() {
             let reasons: Vec<&str> = findings.iter().map(|finding| finding.reason).collect();
-            falling_short.entry(reasons.join(", ")).or_default().push(text(&pod.metadata.name));
+            falling_short.entry(reasons.join(", ")).or_default().push(text(&pod.metadata.name).to_owned());
         }
     }
     let mut out = Vec::new();
-    if pods.len() > MAX_PODS {
-        let of = pods.len();
-        out.push(format!(
-            "new PodSecurity enforce level only checked against the first {MAX_PODS} of {of} existing pods"
-        ));
-    }
     if !falling_short.is_empty() {
         let whose = format!("existing pods in namespace {namespace:?}");
         out.push(format!("{whose} violate the new PodSecurity enforce level \"{standard}\""));
@@ -185,26 +177,13 @@ pub fn warnings(namespace: &str, standard: Standard, pods: &[Pod]) -> Vec<String
     out
 }
 
-fn named(names: &[&str], reasons: &str) -> String {
-    let first = names.iter().min().copied().unwrap_or_default();
+fn named(names: &[String], reasons: &str) -> String {
+    let first = names.iter().min().map_or("", String::as_str);
     match names.len() {
         1 => format!("{first}: {reasons}"),
         2 => format!("{first} (and 1 other pod): {reasons}"),
         more => format!("{first} (and {} other pods): {reasons}", more - 1),
     }
-}
-
-/// One pod of every controller comes before the others, which are much like it.
-fn by_controller(pods: &[Pod]) -> Vec<&Pod> {
-    let mut seen = Vec::new();
-    let (first, more): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| {
-        let owners = pod.metadata.owner_references.iter().flatten();
-        let Some(owner) = owners.into_iter().find(|o| o.controller == Some(true)) else { return true };
-        let new = !seen.contains(&owner.uid.as_str());
-        seen.push(&owner.uid);
-        new
-    });
-    first.into_iter().chain(more).collect()
 }
 
 #[cfg(test)]
