@@ -4,6 +4,7 @@
 mod access;
 mod admission;
 mod flows;
+mod pod_security;
 mod requests;
 mod standing;
 
@@ -34,6 +35,7 @@ pub struct Metrics {
     pub flows: Flows,
     pub access: access::Access,
     pub admission: admission::Admission,
+    pub pod_security: pod_security::PodSecurity,
     store: Histograms<3>,
     store_size: Gauges<1>,
     /// As a counter it would be of one family with the gauge whose name lacks the `_total`.
@@ -47,6 +49,7 @@ impl Metrics {
             flows: Flows::register(r),
             access: access::Access::register(r),
             admission: admission::Admission::register(r),
+            pod_security: pod_security::PodSecurity::register(r),
             store: histograms(
                 r,
                 "etcd_request_duration_seconds",

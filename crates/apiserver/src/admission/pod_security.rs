@@ -35,21 +35,32 @@ pub fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
     }
     let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
-    if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at)) {
-        advise(a, policy(a, object, template), template)?;
+    if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
+        && let Some(policy) = policy(a, object, template)
+    {
+        advise(a, policy, template)?;
     }
     Ok(())
 }
 
 /// The policy of the object's namespace; none for a pod that is exempt.
-fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Policy {
+fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     let (settings, name) = (&a.api.config.admission.settings.pod_security, meta::namespace(object));
     if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
         note(a, "exempt", || why.to_owned());
-        return Policy::default();
+        a.api.metrics.pod_security.exempted(counted_as(a));
+        return None;
     }
     let namespace = a.api.cached("namespaces").get(name);
-    settings.defaults.under(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0
+    Some(settings.defaults.under(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0)
+}
+
+fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
+    [
+        if a.old.is_none() { "create" } else { "update" },
+        if a.kind.is("", "pods") { "pod" } else { "controller" },
+        if a.subresource == "ephemeralcontainers" { "ephemeralcontainers" } else { "" },
+    ]
 }
 
 fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
@@ -59,9 +70,10 @@ fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
 }
 
 fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-    let policy = policy(a, pod, pod);
+    let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
     note(a, "enforce-policy", || policy.enforce.to_string());
     let found = findings(policy.enforce, pod)?;
+    a.api.metrics.pod_security.evaluated(counted_as(a), "enforce", policy.enforce, found.is_empty());
     if found.is_empty() {
         return advise(a, policy, pod);
     }
@@ -71,12 +83,16 @@ fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
 
 /// Tells the audit and the client.
 fn advise(a: &Attributes<'_>, policy: Policy, pod: &Value) -> Result<(), ApiError> {
-    let words = |standard| {
+    let words = |mode: &'static str, standard: Standard| {
         let found = findings(standard, pod)?;
-        Ok::<_, ApiError>((!found.is_empty()).then(|| format!("would violate PodSecurity \"{standard}\": {found}")))
+        if found.is_empty() {
+            return Ok(None);
+        }
+        a.api.metrics.pod_security.evaluated(counted_as(a), mode, standard, false);
+        Ok::<_, ApiError>(Some(format!("would violate PodSecurity \"{standard}\": {found}")))
     };
-    words(policy.audit)?.into_iter().for_each(|words| note(a, "audit-violations", || words));
-    words(policy.warn)?.into_iter().for_each(|words| a.writer.warn(words));
+    words("audit", policy.audit)?.into_iter().for_each(|words| note(a, "audit-violations", || words));
+    words("warn", policy.warn)?.into_iter().for_each(|words| a.writer.warn(words));
     Ok(())
 }
 

@@ -69,4 +69,12 @@ async fn pods_meet_the_standard_of_their_namespace() {
     assert!(!told.concat().contains("open"), "{told:?}");
     let (_, told) = warnings(&c, Method::PATCH, &format!("{NAMESPACES}/kube-system"), &stricter).await;
     assert!(told.concat().contains("the policy (enforce=restricted:latest) will be ignored"), "{told:?}");
+
+    for (name, labels) in [
+        ("evaluations", "decision=allow mode=enforce policy_level=baseline policy_version=latest"),
+        ("evaluations", "decision=deny mode=warn resource=controller"),
+        ("exemptions", "request_operation=create resource=pod"),
+    ] {
+        assert_eq!(crate::metrics::sum(&c, &format!("pod_security_{name}_total"), labels).await, 1.0, "{labels}");
+    }
 }
