@@ -87,12 +87,13 @@ fn ours(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
     Ok(lists)
 }
 
-const END: &str = "-----END CERTIFICATE-----\n";
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const END: &str = "-----END CERTIFICATE-----";
 
-/// The certificates of a bundle.
+/// The certificates of a bundle, which may hold a key, too. Each ends its line, so that they can be joined and found again.
 fn blocks(bundle: &str) -> Vec<String> {
-    let blocks = bundle.split_inclusive(END).filter_map(|block| Some(&block[block.find("-----BEGIN")?..]));
-    blocks.map(str::to_owned).collect()
+    let insides = bundle.split(BEGIN).skip(1).filter_map(|block| Some(block.split_once(END)?.0));
+    insides.map(|inside| format!("{BEGIN}{}{END}\n", inside.replace('\r', ""))).collect()
 }
 
 /// What is there, with what this server adds. An authority goes once it has expired.
@@ -137,5 +138,16 @@ mod tests {
         assert_eq!(both["client-ca-file"], format!("{one}{other}"));
         assert_eq!(both["requestheader-allowed-names"], r#"["a","b"]"#);
         assert_eq!(merged(&both, &of(&one, "a")), both);
+    }
+
+    #[test]
+    fn only_certificates_are_published() {
+        let pki::Pair { cert_pem, key_pem } =
+            &pki::Authority::create("a", jiff::Timestamp::now()).expect("an authority");
+        for bundle in
+            [format!("{key_pem}{cert_pem}{key_pem}"), cert_pem.trim_end().to_owned(), cert_pem.replace('\n', "\r\n")]
+        {
+            assert_eq!(blocks(&bundle), [cert_pem.as_str()]);
+        }
     }
 }
