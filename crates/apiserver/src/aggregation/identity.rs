@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::authn::User;
+use crate::authn::request_header::Rules;
 
 const PREFIX: &str = "x-remote-";
 /// What cannot stand in the name of a header, and the escape itself.
@@ -29,10 +30,16 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'}');
 
-/// Takes away what the client has said there; whom it is passed on to might believe it.
-pub fn forget(headers: &mut HeaderMap) {
-    let said: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(PREFIX)).cloned().collect();
+/// Takes away what the client has said there, or in the headers that flags name; whom it is passed on to might believe it.
+pub fn forget(headers: &mut HeaderMap, rules: Option<&Rules>) {
+    let is_believed = |name: &str| name.starts_with(PREFIX) || rules.is_some_and(|rules| is_named(name, rules));
+    let said: Vec<HeaderName> = headers.keys().filter(|name| is_believed(name.as_str())).cloned().collect();
     said.iter().for_each(|name| drop(headers.remove(name)));
+}
+
+fn is_named(header: &str, rules: &Rules) -> bool {
+    rules.user.iter().chain(&rules.uid).chain(&rules.groups).any(|name| name.eq_ignore_ascii_case(header))
+        || rules.extra.iter().any(|prefix| header.starts_with(&prefix.to_lowercase()))
 }
 
 /// Puts the user in the place of whatever the client has said there.
@@ -41,7 +48,7 @@ pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
     if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     }
-    forget(headers);
+    forget(headers, None);
     let mut add = |name: &str, text: &str| {
         let name = HeaderName::try_from(format!("{PREFIX}{name}")).map_err(ApiError::internal)?;
         headers.append(name, HeaderValue::from_bytes(text.as_bytes()).map_err(ApiError::internal)?);
@@ -90,5 +97,15 @@ mod tests {
             "x-remote-user=ann",
         ];
         assert_eq!(said, expected);
+    }
+
+    #[test]
+    fn headers_that_flags_name_are_not_passed_on() {
+        let [user, uid, groups, extra] = ["Who", "Id", "Team", "More-"].map(|name| vec![name.to_owned()]);
+        let rules = Rules { ca: "ca".into(), allowed: Vec::new(), user, uid, groups, extra };
+        let names = ["who", "id", "team", "more-a", "x-remote-user", "other"].map(HeaderName::from_static);
+        let mut headers = HeaderMap::from_iter(names.map(|name| (name, HeaderValue::from_static("x"))));
+        forget(&mut headers, Some(&rules));
+        assert_eq!(headers.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["other"]);
     }
 }

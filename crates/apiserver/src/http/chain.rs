@@ -170,10 +170,13 @@ impl Chain {
         if request.info.is_long_running() {
             request.lasting = Some(api.metrics.requests.lasting(&self.series(request)).into());
         }
-        if let Some(remote) = api.aggregated.find(&request.info) {
+        let remote = api.aggregated.find(&request.info);
+        if remote.is_some() || request.info.is_long_running() {
+            aggregation::identity::forget(&mut request.headers, api.config.front_proxies.as_ref());
+        }
+        if let Some(remote) = remote {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
         }
-        aggregation::identity::forget(&mut request.headers);
         if !request.info.is_resource {
             request.accept.gzip = accept.as_ref().is_ok_and(|a| a.gzip);
             let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));
