@@ -178,6 +178,14 @@ pub async fn tunnel(
         return Err(ApiError::bad_request("Upgrade request required"));
     };
     let mut response = backend.send(to, forwarded).await?;
+    if response.status().is_redirection() {
+        // The client would follow with its credentials, to a pod of another node, say.
+        return Err(ApiError::new(
+            500,
+            "",
+            format!("invalid upgrade response: status code {}", response.status().as_u16()),
+        ));
+    }
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Ok(reply(response));
     }

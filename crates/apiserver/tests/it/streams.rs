@@ -58,7 +58,9 @@ async fn answer(mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>,
     if request.uri().path().contains("waiting") {
         *response.status_mut() = StatusCode::BAD_REQUEST;
     }
-    if let Some(protocol) = request.headers().get(header::UPGRADE).cloned() {
+    if asked.ends_with("elsewhere") {
+        *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    } else if let Some(protocol) = request.headers().get(header::UPGRADE).cloned() {
         assert_eq!(request.headers()["x-forwarded-for"], "127.0.0.1");
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(header::UPGRADE, protocol);
@@ -105,6 +107,16 @@ pub async fn connect_as(h: &Harness, protocols: &[&str]) -> TlsStream<TcpStream>
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("TLS")
 }
 
+async fn code_of_upgrade(h: &Harness, path: &str, headers: &str) -> String {
+    let mut stream = connect(h).await;
+    let request =
+        format!("POST {path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut start = [0; 12];
+    stream.read_exact(&mut start).await.expect("an answer");
+    String::from_utf8_lossy(&start).replace("HTTP/1.1 ", "")
+}
+
 /// Opens a stream; the other end says first what it was asked, and then repeats what it is told.
 pub async fn upgraded(h: &Harness, path: &str, asked: &str) {
     let mut stream = connect(h).await;
@@ -147,6 +159,7 @@ async fn an_upgrade_goes_through_both_ways() {
     running_pod(&h, "p", port).await;
     let path = "/api/v1/namespaces/default/pods/p/exec?command=ls&command=-l&stdin=true&stdout=true";
     upgraded(&h, path, "/exec/default/p/c?input=1&output=1&command=ls&command=-l").await;
+    assert_eq!(code_of_upgrade(&h, &format!("{path}&command=elsewhere"), "").await, "500");
     // Without an upgrade there is nothing to stream to.
     let (code, status) =
         h.admin().post("/api/v1/namespaces/default/pods/p/exec?command=ls&stdout=true", &json!({})).await;
