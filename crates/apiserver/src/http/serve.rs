@@ -36,6 +36,8 @@ const MAX_CONNECTIONS: usize = 16_384;
 /// with all its watches.
 const MAX_GIVEN_UP: usize = 4_096;
 const MAX_HEADERS: u32 = 1 << 20;
+/// Of HTTP/1.1, which every `exec` speaks: a front proxy, or who impersonates, sends one for each group.
+const MAX_HEADER_LINES: usize = 1024;
 /// After a failed accept (out of descriptors, mostly).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -175,7 +177,7 @@ async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<C
             Ok::<_, Infallible>(response)
         }
     });
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_headers(MAX_HEADER_LINES);
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -160,6 +160,7 @@ async fn an_upgrade_goes_through_both_ways() {
     let path = "/api/v1/namespaces/default/pods/p/exec?command=ls&command=-l&stdin=true&stdout=true";
     upgraded(&h, path, "/exec/default/p/c?input=1&output=1&command=ls&command=-l").await;
     assert_eq!(code_of_upgrade(&h, &format!("{path}&command=elsewhere"), "").await, "500");
+    assert_eq!(code_of_upgrade(&h, path, &"X-Remote-Group: g\r\n".repeat(200)).await, "101");
     // Without an upgrade there is nothing to stream to.
     let (code, status) =
         h.admin().post("/api/v1/namespaces/default/pods/p/exec?command=ls&stdout=true", &json!({})).await;
