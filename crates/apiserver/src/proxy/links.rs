@@ -6,11 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderMap, header};
+use lol_html::errors::RewritingError;
 use lol_html::send::{Element, HtmlRewriter, Settings};
-use lol_html::{OutputSink, element};
+use lol_html::{MemorySettings, OutputSink, element};
 use parking_lot::Mutex;
 
 use crate::http::reply::BoxError;
+
+/// For a tag that has not ended and the elements that are open. Beyond it the rest of a page goes on as it is.
+const MAX_HELD: usize = 1 << 20;
 
 /// Where HTML has URLs, beside the elements that are rare.
 const ATTRIBUTES: &[(&str, &[&str])] = &[
@@ -73,7 +77,14 @@ impl Place {
         stream::unfold((body, Some(rewriter), written), |(mut body, mut rewriter, written)| async move {
             loop {
                 let outcome = match body.next().await {
-                    Some(Ok(chunk)) => rewriter.as_mut()?.write(&chunk).map_err(BoxError::from),
+                    Some(Ok(chunk)) => match rewriter.as_mut().map(|rewriter| rewriter.write(&chunk)) {
+                        None => return Some((Ok(chunk), (body, None, written))),
+                        Some(Err(RewritingError::MemoryLimitExceeded(_))) => {
+                            rewriter = None;
+                            Ok(())
+                        }
+                        Some(outcome) => outcome.map_err(BoxError::from),
+                    },
                     Some(Err(error)) => Err(error.into()),
                     None => rewriter.take()?.end().map_err(BoxError::from),
                 };
@@ -89,7 +100,10 @@ impl Place {
 
     fn settings(self) -> Settings<'static, 'static> {
         let place = Arc::new(self);
-        ATTRIBUTES.iter().fold(Settings::new_send(), |settings, (elements, attributes)| {
+        let memory = MemorySettings::new()
+            .with_max_allowed_memory_usage(MAX_HELD)
+            .with_graceful_bail_out_on_memory_limit_exceeded(true);
+        ATTRIBUTES.iter().fold(Settings::new_send().with_memory_settings(memory), |settings, (elements, attributes)| {
             let place = place.clone();
             settings.append_element_content_handler(element!(*elements, move |element: &mut Element<'_, '_>| {
                 for attribute in *attributes {
@@ -149,5 +163,14 @@ mod tests {
         let expected =
             r#"<html><a href="/api/v1/namespaces/a/pods/b/proxy/rewriteme">test</a><img src="x.png"></html>"#;
         assert_eq!(String::from_utf8(page.concat()).expect("text"), expected);
+    }
+
+    #[tokio::test]
+    async fn an_endless_tag_is_not_gathered() {
+        let pieces = std::iter::once(Bytes::from("<a href='")).chain(vec![Bytes::from(vec![b'x'; MAX_HELD / 4]); 12]);
+        let page = place().page(stream::iter(pieces.map(Ok::<_, BoxError>)));
+        let lengths: Vec<usize> = page.map(|chunk| chunk.expect("a page").len()).collect().await;
+        assert_eq!(lengths.iter().sum::<usize>(), 9 + 3 * MAX_HELD);
+        assert!(lengths.iter().all(|length| *length < 2 * MAX_HELD), "{lengths:?}");
     }
 }
