@@ -81,6 +81,7 @@ fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
             to.append(name.clone(), value.clone());
         }
     }
+    join_cookies(to);
     let from = request.caller.address.to_string();
     let earlier = request.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
     let hops = earlier.chain([&*from]).collect::<Vec<_>>().join(", ");
@@ -93,6 +94,15 @@ fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
     ];
     for (name, text) in origin.into_iter().chain((!host.is_empty()).then_some(("host", host))) {
         to.insert(name, HeaderValue::from_str(text).expect("addresses, headers and URIs have no control characters"));
+    }
+}
+
+/// HTTP/2 has a header for each; in HTTP/1.1 there may be only one (RFC 9113, section 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    let all: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if all.len() > 1 {
+        let joined = HeaderValue::from_bytes(&all.join(&b"; "[..])).expect("it is made of headers' values");
+        headers.insert(header::COOKIE, joined);
     }
 }
 
@@ -224,5 +234,12 @@ mod tests {
         let all = HeaderMap::from_iter([(header::CONNECTION, HeaderValue::from_static("close, X-Hop"))]);
         let forwarded = ["x-hop", "te", "x-other"].map(|name| is_forwarded(&HeaderName::from_static(name), &all));
         assert_eq!(forwarded, [false, false, true]);
+    }
+
+    #[test]
+    fn cookies_go_in_one_header() {
+        let mut all = HeaderMap::from_iter(["a=1", "b=2"].map(|one| (header::COOKIE, HeaderValue::from_static(one))));
+        join_cookies(&mut all);
+        assert_eq!(all[header::COOKIE], "a=1; b=2");
     }
 }
