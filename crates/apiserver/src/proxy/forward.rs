@@ -110,11 +110,7 @@ fn join_cookies(headers: &mut HeaderMap) {
 pub fn reply(response: Response<Incoming>) -> Reply {
     let (parts, body) = response.into_parts();
     let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
-    let mut reply = Reply::new(
-        parts.status,
-        "application/octet-stream",
-        Payload::Stream(body.map_err(BoxError::from).boxed_unsync()),
-    );
+    let mut reply = Reply::new(parts.status, "", Payload::Stream(body.map_err(BoxError::from).boxed_unsync()));
     if let Some(content_type) = content_type {
         reply.content_type = content_type;
     }

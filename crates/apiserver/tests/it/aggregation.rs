@@ -119,6 +119,7 @@ async fn streams_go_through_to_another_server() {
     until_that(&c, &service, |_, found| reason(found) == "Passed").await;
     let path = "/apis/echo.example.com/v1/namespaces/a/things/b/exec?command=a%2Fb";
     streams::upgraded(&h, path, path).await;
+    assert_eq!(c.exchange(Method::GET, path, &[], Vec::new()).await.1.get("content-type"), None, "it has named none");
     let index = until_that(&c, "/openapi/v3", |_, index| index["paths"]["apis/echo.example.com/v1"].is_object()).await;
     let url = index["paths"]["apis/echo.example.com/v1"]["serverRelativeURL"].as_str().expect("a document");
     assert_eq!(c.get(url).await.1["components"]["schemas"], json!({"Thing": {}}), "made of its v2");
