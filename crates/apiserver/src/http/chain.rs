@@ -145,6 +145,7 @@ impl Chain {
         asked_timeout(request)?;
         let timeout = self.timeout(request);
         request.deadline = Some(Instant::now() + timeout);
+        let timeout = time_to_begin(&request.info, timeout);
         let handled = self.handle(request, certificate);
         // The answer of a watch or stream begins at once; its length is its own affair.
         match tokio::time::timeout(timeout, handled).await {
@@ -264,6 +265,11 @@ impl Chain {
     }
 }
 
+/// What is behind a proxy may be silent for as long as its client waits: a long poll, or a profile.
+fn time_to_begin(info: &RequestInfo, usual: Duration) -> Duration {
+    if info.subresource == "proxy" { Duration::MAX } else { usual }
+}
+
 fn asked_timeout(request: &Request) -> Result<Option<Duration>, ApiError> {
     let Some(text) = request.query.filled("timeout").filter(|_| !request.info.is_long_running()) else {
         return Ok(None);
@@ -283,4 +289,16 @@ fn audit_id(request: &http::Request<Incoming>) -> HeaderValue {
         let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
         HeaderValue::from_str(&id.to_string()).expect("a uuid is a valid header value")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_proxy_waits_for_ever() {
+        let time =
+            |path: &str| time_to_begin(&RequestInfo::parse(&http::Method::GET, path, &Query::default()), STARTING);
+        assert_eq!(["/api/v1/nodes/n/proxy/x", "/api/v1/nodes/proxy"].map(time), [Duration::MAX, STARTING]);
+    }
 }
