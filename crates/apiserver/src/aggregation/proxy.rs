@@ -59,7 +59,7 @@ pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> 
         }
         Ok(reply) => reply,
         Err(error) if error.code() == 500 => {
-            return Ok(unavailable(&format!("error trying to reach service: {}", cause(&error))));
+            return Ok(unavailable(&proxy::unreached(error).to_string()));
         }
         Err(error) => return Err(error),
     };
@@ -80,11 +80,6 @@ fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
 
 fn redirects(reply: &Reply) -> bool {
     reply.code.is_redirection() && reply.headers.iter().any(|(name, _)| name == header::LOCATION)
-}
-
-fn cause(error: &ApiError) -> String {
-    let causes = error.status().details.as_ref().and_then(|details| details.causes.as_ref());
-    causes.and_then(|causes| causes.first()?.message.clone()).unwrap_or_else(|| error.to_string())
 }
 
 #[cfg(test)]

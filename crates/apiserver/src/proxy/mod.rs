@@ -109,6 +109,16 @@ async fn exchange(
     sender.send_request(request).await.map_err(failed)
 }
 
+/// A failure of [`Backend::send`] for who asks through a proxy: it is none of this server's.
+pub fn unreached(error: ApiError) -> ApiError {
+    if error.code() != 500 {
+        return error;
+    }
+    let causes = error.status().details.as_ref().and_then(|details| details.causes.as_ref());
+    let cause = causes.and_then(|causes| causes.first()?.message.clone()).unwrap_or_else(|| error.to_string());
+    ApiError::new(503, "ServiceUnavailable", format!("error trying to reach service: {cause}"))
+}
+
 pub fn empty() -> Body {
     Empty::<Bytes>::new().map_err(|never| -> BoxError { match never {} }).boxed_unsync()
 }
@@ -149,5 +159,18 @@ impl rustls::client::danger::ServerCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
         self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backend_that_fails_is_unavailable() {
+        assert_eq!(
+            [ApiError::internal("EOF"), ApiError::bad_request("x")].map(|error| unreached(error).code()),
+            [503, 400]
+        );
     }
 }

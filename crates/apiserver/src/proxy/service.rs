@@ -22,7 +22,8 @@ pub fn ready(api: &Api, namespace: &str, name: &str, port: &str) -> Result<Vec<A
     let wanted = ports.find(|p| {
         port.is_empty() || p["name"] == port || p["port"].as_u64().is_some_and(|number| number.to_string() == port)
     });
-    let port_name = wanted.ok_or_else(unavailable)?["name"].as_str().unwrap_or_default();
+    let no_port = || ApiError::service_unavailable(format!("no service port {port} found for service {name:?}"));
+    let port_name = wanted.ok_or_else(no_port)?["name"].as_str().unwrap_or_default();
     let found: Vec<Address> = slices(api, namespace, name).iter().flat_map(|s| endpoints(s, port_name)).collect();
     if found.is_empty() { Err(unavailable()) } else { Ok(found) }
 }

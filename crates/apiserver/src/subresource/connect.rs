@@ -243,7 +243,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
     let info = &request.info;
     let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", kind.row.singular, info.name));
-    let asked = named(&info.name).ok_or_else(invalid)?;
+    let asked = named(&info.name).filter(|asked| !asked.name.is_empty()).ok_or_else(invalid)?;
     let (shown, path) = cleaned(proxied(request.uri.path(), info.rest.len()));
     admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), shown.into())])).await?;
     api.caches.fresh().await?;
@@ -265,8 +265,8 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let body = request.take_body();
     let prefix = own[..own.len() - proxied(own, info.rest.len()).len()].trim_end_matches('/').to_owned();
     let place = Place { prefix, hosts: [to.authority(), request.host().to_owned()] };
-    let response = proxy::stream(&api.backend, &to, request.method.clone(), &path, request, body).await?;
-    Ok(proxy::page(response, place))
+    let response = proxy::stream(&api.backend, &to, request.method.clone(), &path, request, body).await;
+    Ok(proxy::page(response.map_err(proxy::unreached)?, place))
 }
 
 fn redirected(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {

@@ -27,7 +27,8 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if !streams && !info.rest.is_empty() {
         return nowhere(call.api, call.request);
     }
-    if !sub.verbs().contains(&info.verb.as_str()) && sub != Sub::Proxy && !(sub == Sub::Status && info.verb == "get") {
+    let is_proxied = sub == Sub::Proxy && (!info.verb.is_empty() || call.request.method == http::Method::OPTIONS);
+    if !(sub.verbs().contains(&info.verb.as_str()) || is_proxied || sub == Sub::Status && info.verb == "get") {
         return Err(ApiError::method_not_allowed());
     }
     match sub {

@@ -211,6 +211,9 @@ async fn no_proxy_leads_to_this_machine() {
         "endpoints": [{"addresses": ["127.0.0.1"]}], "ports": [{"port": port}]});
     assert_eq!(c.post("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice).await.0, 201);
     assert_eq!(c.get(&at("services/s:80/proxy/")).await.1["message"], r#"no endpoints available for service "s:80""#);
+    assert_eq!(c.get(&at("services/s:81/proxy/")).await.1["message"], r#"no service port 81 found for service "s""#);
+    assert_eq!(c.get(&at("pods/:80/proxy/")).await.0, 400);
+    assert_eq!(c.exchange(http::Method::TRACE, &at("pods/p/proxy/"), &[], Vec::new()).await.0, 405);
     c.patch(&at("pods/p/status"), "merge", &json!({"status": {"podIP": "127.0.0.1"}})).await;
     for path in [at("services/s:80/proxy/"), at("pods/p/proxy/"), "/api/v1/nodes/n1/proxy/".to_owned()] {
         assert_eq!(c.get(&path).await.1["message"], "address not allowed", "{path}");
