@@ -2,7 +2,7 @@
 
 use api::ApiError;
 use api::status::GroupResource;
-use rand::seq::IndexedRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use serde_json::Value;
 
 use crate::state::Api;
@@ -44,6 +44,12 @@ pub fn resolve(api: &Api, namespace: &str, name: &str, port: u16) -> Result<Addr
     Ok(ready.choose(&mut rand::rng()).expect("a service without endpoints is an error").clone())
 }
 
+/// By chance, one whose host fits.
+pub fn any(mut ready: Vec<Address>, fits: impl Fn(&str) -> bool) -> Option<Address> {
+    ready.shuffle(&mut rand::rng());
+    ready.into_iter().find(|(host, _)| fits(host))
+}
+
 /// The name that a service only stands for.
 fn external_name(api: &Api, namespace: &str, name: &str) -> Option<String> {
     let service = api.cached("services/specs").get(&format!("{namespace}/{name}"))?.value();
@@ -71,5 +77,12 @@ mod tests {
             {"addresses": ["10.0.0.1"], "conditions": {"ready": false}}, {"addresses": ["10.0.0.2"]}]});
         assert_eq!(endpoints(&slice, "b"), [("10.0.0.2".to_owned(), 2)]);
         assert!(endpoints(&slice, "").is_empty());
+    }
+
+    #[test]
+    fn each_that_fits_is_asked() {
+        let ready = [("a", 1), ("b", 2), ("c", 3)].map(|(host, port)| (host.to_owned(), port));
+        let asked: Vec<u64> = (0..99).filter_map(|_| Some(any(ready.to_vec(), |host| host != "c")?.1)).collect();
+        assert_eq!([1, 2, 3].map(|port| asked.contains(&port)), [true, true, false]);
     }
 }

@@ -339,11 +339,11 @@ fn pod_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, Ap
 fn service_destination(call: &Call<'_>, asked: &Named<'_>) -> Result<Destination, ApiError> {
     let ready = proxy::service::ready(call.api, &call.request.info.namespace, asked.name, asked.port)?;
     let info = &call.request.info;
-    let is_pod = |(host, _): &&(String, u64)| proxy::address::is_of_pod(call.api, &info.namespace, host);
+    let is_pod = |host: &str| proxy::address::is_of_pod(call.api, &info.namespace, host);
     let none =
         || ApiError::new(503, "ServiceUnavailable", format!("no endpoints available for service {:?}", info.name));
-    let (host, port) = ready.iter().find(is_pod).ok_or_else(none)?;
-    destination(host, *port, asked.https)
+    let (host, port) = proxy::service::any(ready, is_pod).ok_or_else(none)?;
+    destination(&host, port, asked.https)
 }
 
 fn destination(host: &str, port: u64, https: bool) -> Result<Destination, ApiError> {
