@@ -52,15 +52,11 @@ fn container(pod: &Value, asked: Option<&str>) -> Result<String, ApiError> {
     match own.as_slice() {
         [one] => Ok(one.clone()),
         [] => Err(ApiError::bad_request(format!("a container name must be specified for pod {name}"))),
-        many => {
-            let mut message =
-                format!("a container name must be specified for pod {name}, choose one of: [{}]", many.join(" "));
-            for (what, list) in [("init", &init), ("ephemeral", &ephemeral)] {
-                if !list.is_empty() {
-                    message.push_str(&format!(" or one of the {what} containers: [{}]", list.join(" ")));
-                }
-            }
-            Err(ApiError::bad_request(message))
+        _ => {
+            let all = [&init[..], &own[..], &ephemeral[..]].concat().join(" ");
+            Err(ApiError::bad_request(format!(
+                "a container name must be specified for pod {name}, choose one of: [{all}]"
+            )))
         }
     }
 }
@@ -396,8 +392,7 @@ mod tests {
         };
         check(&pod, Some("i"), Ok("i"));
         check(&pod, Some("x"), Err("container x is not valid for pod p"));
-        let choose =
-            "a container name must be specified for pod p, choose one of: [a b] or one of the init containers: [i]";
+        let choose = "a container name must be specified for pod p, choose one of: [i a b]";
         check(&pod, None, Err(choose));
         check(&json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}]}}), None, Ok("a"));
     }
