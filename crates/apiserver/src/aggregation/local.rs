@@ -68,7 +68,8 @@ pub fn plan(builtin: &Wanted, custom: &Wanted, there: &[APIService], at_start: b
     let known: BTreeMap<&str, &APIService> =
         there.iter().filter_map(|service| Some((service.metadata.name.as_deref()?, service))).collect();
     let mut steps = Vec::new();
-    let wanted = custom.iter().chain(builtin.iter().filter(|_| at_start));
+    let wanted =
+        custom.iter().filter(|(name, _)| !builtin.contains_key(*name)).chain(builtin.iter().filter(|_| at_start));
     for (name, object) in wanted {
         let right = known.get(name.as_str()).is_some_and(|service| {
             managed(service).is_none() || serde_json::to_value(&service.spec).is_ok_and(|spec| spec == object["spec"])
@@ -136,5 +137,11 @@ mod tests {
         check(&[right.clone(), service("apps", AT_START, 7)], false, &[]);
         check(&[right.clone(), service("gone", AT_START, 7), service("left", ALWAYS, 7)], false, &["-v1.left"]);
         check(&[right, service("gone", AT_START, 7)], true, &["+v1.apps", "-v1.gone"]);
+    }
+
+    #[test]
+    fn a_definition_does_not_lower_a_version_that_is_built_in() {
+        let custom = Wanted::from([("v1.apps".to_owned(), object("apps", "v1", priorities::CUSTOM, ALWAYS))]);
+        assert!(plan(&of_builtin(&[("apps", "v1")]), &custom, &[service("apps", AT_START, 17_800)], false).is_empty());
     }
 }
