@@ -196,7 +196,7 @@ pub fn to_scale(row: &Resource, object: &Value) -> Value {
 
 /// A label selector, or the plain map of a ReplicationController, as text.
 fn selector(value: &Value) -> String {
-    if value.get("matchLabels").is_some() || value.get("matchExpressions").is_some() {
+    if value["matchLabels"].is_object() || value["matchExpressions"].is_array() {
         return Selector::from_value(value).map(|s| s.to_string()).unwrap_or_default();
     }
     let pairs = value.as_object().into_iter().flatten();
@@ -219,6 +219,7 @@ mod tests {
         let scale = to_scale(row, &object);
         assert_eq!(scale["status"], json!({"replicas": 2, "selector": "app=web"}));
         assert!(scale["metadata"].get("labels").is_none());
+        assert_eq!(selector(&json!({"matchLabels": "x"})), "matchLabels=x");
         let mut wanted = scale.clone();
         wanted["spec"]["replicas"] = 5.into();
         assert_eq!(apply(row, &object, &wanted).expect("valid")["spec"]["replicas"], 5);
