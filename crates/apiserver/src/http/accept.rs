@@ -1,5 +1,7 @@
 //! Content negotiation: which encoding and which shape of the answer a client wants.
 
+use std::cmp::Ordering;
+
 use api::ApiError;
 use http::{HeaderMap, header};
 
@@ -81,19 +83,22 @@ fn refusal(accept: &str) -> ApiError {
     if known { ApiError::no_such_form(MEDIA_TYPES) } else { ApiError::not_acceptable(MEDIA_TYPES) }
 }
 
-/// The first acceptable clause wins among those of the highest quality.
+/// The first acceptable clause wins among those of the highest quality; a type that is named comes before a wildcard.
 fn choose(accept: &str, offer: Offer) -> Option<(Shape, Encoding)> {
     if accept.trim().is_empty() {
         return Some((Shape::Object, Encoding::Json));
     }
     let acceptable = accept.split(',').filter_map(clause).filter(|(_, shape, encoding)| offer.has(*shape, *encoding));
-    acceptable.min_by(|one, other| other.0.total_cmp(&one.0)).map(|(_, shape, encoding)| (shape, encoding))
+    acceptable
+        .min_by(|one, other| other.0.partial_cmp(&one.0).unwrap_or(Ordering::Equal))
+        .map(|(_, shape, encoding)| (shape, encoding))
 }
 
-/// With its quality.
-fn clause(text: &str) -> Option<(f32, Shape, Encoding)> {
+/// With its quality, and whether it names its type.
+fn clause(text: &str) -> Option<((f32, bool), Shape, Encoding)> {
     let mut parts = text.split(';').map(str::trim);
-    let encoding = match parts.next()? {
+    let media = parts.next()?;
+    let encoding = match media {
         "application/json" | "application/*" | "*/*" => Encoding::Json,
         "application/yaml" => Encoding::Yaml,
         protobuf::MEDIA_TYPE => Encoding::Protobuf,
@@ -115,7 +120,8 @@ fn clause(text: &str) -> Option<(f32, Shape, Encoding)> {
         Some("APIGroupDiscoveryList") | None => Shape::Object,
         Some(_) => return None,
     };
-    Some((parameter("q").map_or(1.0, |quality| quality.parse().unwrap_or(0.0)), shape, encoding))
+    let quality = parameter("q").map_or(1.0, |quality| quality.parse().unwrap_or(0.0));
+    Some(((quality, !media.ends_with('*')), shape, encoding))
 }
 
 #[cfg(test)]
@@ -143,6 +149,7 @@ mod tests {
         let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
         check(metadata, Some((Shape::MetadataList(META_V1), Encoding::Protobuf)));
         check("text/html, application/yaml;q=0.9, */*;q=0.8", Some((Shape::Object, Encoding::Yaml)));
+        check("*/*, application/yaml", Some((Shape::Object, Encoding::Yaml)));
         check("text/html", None);
         check("application/json;as=Table;v=v1", None);
         let custom = Offer { is_custom: true, is_watch: false };
