@@ -6,6 +6,7 @@ use std::sync::Arc;
 use daemon::tls_policy::Policy;
 use http_body_util::Empty;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
@@ -14,14 +15,44 @@ use crate::outsider::file;
 
 async fn connect(h: &Harness, ca: &Path, name: &'static str, newest: &str) -> Option<TlsStream<TcpStream>> {
     let policy = Policy::new("", newest, []).expect("a version");
-    let config = daemon::tls::client_config_under(&policy, ca, None).expect("a configuration");
+    connect_under(h, ca, name, &policy).await
+}
+
+async fn connect_under(h: &Harness, ca: &Path, name: &'static str, policy: &Policy) -> Option<TlsStream<TcpStream>> {
+    let config = daemon::tls::client_config_under(policy, ca, None).expect("a configuration");
     let tcp = TcpStream::connect(("127.0.0.1", h.port())).await.expect("it listens");
     tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into().expect("a name"), tcp).await.ok()
 }
 
+const FLAGS: [&str; 3] = [
+    "--tls-cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "--http2-max-streams-per-connection=77",
+    "--service-account-jwks-uri=https://example.com/keys",
+];
+
+async fn check_flags(h: &Harness) {
+    let ca = h.dir.path().join("ca.crt");
+    for (suite, is_spoken) in
+        [("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", true), ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", false)]
+    {
+        let policy = Policy::new("", "TLS1.2", [suite]).expect("a suite");
+        assert_eq!(connect_under(h, &ca, "127.0.0.1", &policy).await.is_some(), is_spoken, "{suite}");
+    }
+    let mut stream = connect(h, &ca, "127.0.0.1", "").await.expect("TLS");
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
+    // The first frame has the settings, six bytes each; that of the streams is number 3.
+    let mut head = [0_u8; 9];
+    stream.read_exact(&mut head).await.expect("a frame");
+    let mut settings = vec![0_u8; head[2].into()];
+    stream.read_exact(&mut settings).await.expect("settings");
+    assert!(settings.chunks(6).any(|setting| setting == [0, 3, 0, 0, 0, 77]), "{settings:?}");
+    assert_eq!(h.admin().get("/.well-known/openid-configuration").await.1["jwks_uri"], "https://example.com/keys");
+}
+
 #[tokio::test]
 async fn certificates_are_made_and_chosen_by_name() {
-    let mut first = Harness::start().await;
+    let mut first = Harness::with_flags(&FLAGS).await;
+    check_flags(&first).await;
     first.forget("--tls-");
     first.forget("--kubelet-");
     let leaf = pki::Leaf::server("public", vec!["*.example.com".into()]);

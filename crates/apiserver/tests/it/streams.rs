@@ -139,11 +139,14 @@ pub async fn upgraded(h: &Harness, path: &str, asked: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_come_from_the_kubelet() {
-    let h = Harness::start().await;
+    let h = Harness::with_flags(&["--kubelet-preferred-address-types=ExternalIP,InternalIP"]).await;
     let port = kubelet(&h).await;
     running_pod(&h, "p", port).await;
     running_pod(&h, "waiting", port).await;
     let c = h.admin();
+    let addresses =
+        json!([{"type": "InternalIP", "address": "127.0.0.2"}, {"type": "ExternalIP", "address": "127.0.0.1"}]);
+    assert_eq!(c.patch("/api/v1/nodes/n1/status", "merge", &json!({"status": {"addresses": addresses}})).await.0, 200);
     let (code, log) = c.get("/api/v1/namespaces/default/pods/p/log?tailLines=3&follow=true").await;
     assert_eq!((code, log), (200, json!("/containerLogs/default/p/c?follow=true&tailLines=3")));
     let (code, status) = c.get("/api/v1/namespaces/default/pods/waiting/log").await;
