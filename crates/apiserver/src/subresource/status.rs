@@ -42,11 +42,10 @@ fn resized(old: &Value, new: &Value) -> Value {
         }
         let containers = out["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
         for (container, wanted) in containers.zip(&wanted) {
-            for field in ["resources", "resizePolicy"] {
-                if let Some(value) = wanted.get(field) {
-                    container[field] = value.clone();
-                }
+            if let Some(resources) = wanted.get("resources") {
+                container["resources"] = resources.clone();
             }
+            meta::copy(container, wanted, "resizePolicy");
         }
     }
     if new["spec"]["resources"] != old["spec"]["resources"] {
@@ -106,4 +105,16 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         .await?
     };
     present::object(call, StatusCode::OK, updated.bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn validation_sees_that_a_policy_is_taken_away() {
+        let [old, new] = [serde_json::json!({"name": "a", "resizePolicy": [{}]}), serde_json::json!({"name": "a"})]
+            .map(|container| serde_json::json!({"spec": {"containers": [container]}}));
+        assert_eq!(resized(&old, &new)["spec"], new["spec"]);
+    }
 }
