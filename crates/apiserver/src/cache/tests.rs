@@ -153,3 +153,11 @@ fn watchers_list_again_when_a_hole_comes_or_goes() {
     assert!(news(&mut meanwhile).is_err() && cache.whole("").is_ok_and(|all| all.len() == 1));
     assert!(cache.list_at(&Selection::default(), None, 0, 2).is_none(), "it was not absent then");
 }
+
+#[test]
+fn a_retired_cache_vouches_for_no_revision() {
+    let cache = pods();
+    let watcher = watch(&cache, Start::Now, "", "");
+    cache.retire();
+    assert!(!watcher.is_drained());
+}

@@ -76,7 +76,8 @@ impl Watcher {
 
     /// Whether this watcher has seen all that concerns it, up to the revision that the caches had reached before the call.
     pub fn is_drained(&self) -> bool {
-        self.cache.state.read().epoch == self.epoch && self.bell.is_silent()
+        // What happens after its cache was retired goes to another.
+        !self.cache.is_retired() && self.cache.state.read().epoch == self.epoch && self.bell.is_silent()
     }
 
     fn poll(&mut self) -> Result<Vec<Arc<Event>>, WatchLost> {
