@@ -27,7 +27,8 @@ pub struct Entry {
     pub key: Text,
     pub uid: Text,
     pub revision: u64,
-    pub labels: Box<[(Text, Text)]>,
+    /// Sorted.
+    labels: Box<[(Text, Text)]>,
     /// In the order of the resource row's `selectable`.
     pub fields: Box<[Text]>,
     /// The object as it is served.
@@ -65,11 +66,14 @@ impl Entry {
         let parsed = refreshed.unwrap_or(parsed);
         let metadata = &parsed["metadata"];
         let labels = metadata["labels"].as_object().into_iter().flatten();
+        let mut labels: Box<[(Text, Text)]> =
+            labels.map(|(k, v)| (k.as_str().into(), v.as_str().unwrap_or_default().into())).collect();
+        labels.sort_unstable();
         let entry = Self {
             key: key.into(),
             uid: metadata["uid"].as_str().unwrap_or_default().into(),
             revision,
-            labels: labels.map(|(k, v)| (k.as_str().into(), v.as_str().unwrap_or_default().into())).collect(),
+            labels,
             fields: kind.row.selectable.iter().map(|(_, field)| field.read(&parsed).into_boxed_str()).collect(),
             body,
             renewed,
@@ -87,7 +91,7 @@ impl Entry {
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.labels.iter().find(|(k, _)| &**k == key).map(|(_, v)| &**v)
+        self.labels.binary_search_by(|(k, _)| (**k).cmp(key)).ok().map(|at| &*self.labels[at].1)
     }
 
     /// Whether it has that text anywhere: what has not need not be decoded.

@@ -137,13 +137,15 @@ impl Cache {
     /// What the selection takes, in key order after `after`, at most `limit` (0: all).
     pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
         let state = self.state.read();
-        state.page(selection, after, limit, state.revision)
+        let revision = state.revision;
+        pages::read(state, selection, after, limit, revision)
     }
 
     /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
     pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
         let state = self.state.read();
-        (revision >= state.ring.floor()).then(|| state.page(selection, after, limit, revision))
+        let is_kept = revision >= state.ring.floor();
+        is_kept.then(|| pages::read(state, selection, after, limit, revision))
     }
 
     /// Ends when the ring no longer reaches back to a revision, which is looked at once a period. Until then a list of that

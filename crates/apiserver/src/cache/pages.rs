@@ -6,7 +6,10 @@
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use parking_lot::RwLockReadGuard;
+
 use super::{Entry, Selection, State};
+use crate::busy;
 use crate::object::EventType;
 
 /// One page of a list.
@@ -21,10 +24,39 @@ pub struct Listed {
 
 type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);
 
+/// A page of the state. Long selectors are applied without its lock: while the feed waits for that, all caches stand still.
+pub(super) fn read(
+    state: RwLockReadGuard<'_, State>,
+    selection: &Selection,
+    after: Option<&str>,
+    limit: usize,
+    revision: u64,
+) -> Listed {
+    if !selection.is_long {
+        return state.page(selection, after, limit, revision);
+    }
+    let all = state.page(&Selection::within(&selection.namespace), after, 0, revision).items;
+    drop(state);
+    let (items, next_after) = busy::apart(|| select(all.iter(), selection, limit));
+    Listed { items, revision, next_after, remaining: None }
+}
+
+/// With the last key, if there are more.
+fn select<'a>(
+    all: impl Iterator<Item = &'a Arc<Entry>>,
+    selection: &Selection,
+    limit: usize,
+) -> (Vec<Arc<Entry>>, Option<String>) {
+    let mut found = all.filter(|entry| selection.matches(entry));
+    let items: Vec<_> = found.by_ref().take(if limit == 0 { usize::MAX } else { limit }).cloned().collect();
+    let next_after = found.next().and(items.last()).map(|last| last.key.to_string());
+    (items, next_after)
+}
+
 impl State {
     /// What the selection took at a revision that is not below the ring's floor: in key order after `after`, at most `limit`
     /// (0: all).
-    pub(super) fn page(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Listed {
+    fn page(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Listed {
         // A slash ends the namespace in a key, and `0` is the character after it.
         let (first, beyond) = (selection.key_prefix(), format!("{}0", selection.namespace));
         let keys = match after.filter(|after| *after >= first.as_str()) {
@@ -36,9 +68,7 @@ impl State {
         };
         let only = selection.only_key().filter(|_| after.is_none());
         let keys = only.as_deref().map_or(keys, |key| (Bound::Included(key), Bound::Included(key)));
-        let mut found = self.objects_at(selection, keys, revision).filter(|entry| selection.matches(entry));
-        let items: Vec<_> = found.by_ref().take(if limit == 0 { usize::MAX } else { limit }).cloned().collect();
-        let next_after = found.next().and(items.last()).map(|last| last.key.to_string());
+        let (items, next_after) = select(self.objects_at(selection, keys, revision), selection, limit);
         let counted = next_after.is_some() && selection.is_plain();
         let remaining = counted.then(|| (self.count_at(keys, revision) - items.len()) as u64);
         Listed { items, revision, next_after, remaining }

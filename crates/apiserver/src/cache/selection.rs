@@ -8,12 +8,16 @@ use super::Entry;
 use super::bells::Topic;
 use crate::http::query::Query;
 
+/// Of both selectors together, as text. Longer ones may take any time to apply.
+const SHORT_BYTES: usize = 1024;
+
 #[derive(Clone, Debug)]
 pub struct Selection {
     /// Empty: all of them, or a kind without.
     pub namespace: String,
     labels: Selector,
     fields: Vec<Field>,
+    pub(super) is_long: bool,
 }
 
 /// One term of a field selector, resolved against the resource's row.
@@ -47,7 +51,7 @@ impl Source {
 
 impl Default for Selection {
     fn default() -> Self {
-        Self { namespace: String::new(), labels: Selector::everything(), fields: Vec::new() }
+        Self { namespace: String::new(), labels: Selector::everything(), fields: Vec::new(), is_long: false }
     }
 }
 
@@ -66,15 +70,16 @@ impl Selection {
 
     pub fn parse(row: &Resource, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").unwrap_or_default();
-        let labels = Selector::parse(labels).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = query.get("fieldSelector").unwrap_or_default();
+        let is_long = labels.len() + fields.len() > SHORT_BYTES;
+        let labels = Selector::parse(labels).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = FieldSelector::parse(fields).map_err(|e| ApiError::bad_request(e.to_string()))?;
         fields.check_for(row).map_err(|e| ApiError::bad_request(e.to_string()))?;
         let fields = fields.terms().iter().filter_map(|term| {
             let source = source(row, &term.field)?;
             Some(Field { source, value: term.value.clone(), negated: term.negated })
         });
-        Ok(Self { namespace: namespace.to_owned(), labels, fields: fields.collect() })
+        Ok(Self { namespace: namespace.to_owned(), labels, fields: fields.collect(), is_long })
     }
 
     /// A single object, as the path of a watch names it. A field selector beside that must ask for the same.

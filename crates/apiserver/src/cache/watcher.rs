@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::bells::Bell;
-use super::{Cache, Entry, Event, Selection};
+use super::{Cache, Entry, Event, Selection, pages};
 
 /// Events handed out at once.
 const BATCH: usize = 256;
@@ -43,11 +43,11 @@ impl Watcher {
         selection: &Selection,
     ) -> Result<(Self, Vec<Arc<Entry>>, u64), WatchLost> {
         let state = cache.state.read();
-        let (cursor, after, initial) = match start {
-            Start::Now => (state.ring.end(), 0, state.page(selection, None, 0, state.revision).items),
+        let (cursor, after) = match start {
+            Start::Now => (state.ring.end(), 0),
             Start::After(revision) => {
                 let lost = WatchLost { asked: revision, oldest: state.ring.floor() };
-                (state.ring.cursor_after(revision).ok_or(lost)?, revision, Vec::new())
+                (state.ring.cursor_after(revision).ok_or(lost)?, revision)
             }
         };
         let (epoch, revision) = (state.epoch, state.revision);
@@ -55,7 +55,8 @@ impl Watcher {
         if cursor < state.ring.end() {
             bell.ring(cursor);
         }
-        drop(state);
+        let initial =
+            if start == Start::Now { pages::read(state, selection, None, 0, revision).items } else { Vec::new() };
         Ok((Self { cache: cache.clone(), cursor, epoch, after, bell }, initial, revision))
     }
 
