@@ -108,6 +108,7 @@ fn a_watcher_that_is_ahead_of_the_cache_is_told_once_that_has_caught_up() {
     let mut watcher = watch(&cache, Start::After(600), "", "");
     (0..601).for_each(|_| write(&cache, "a/p", Some("x")));
     assert_eq!(news(&mut watcher), Ok(vec![601]));
+    assert_eq!((watcher.seen, watch(&cache, Start::Now, "", "").seen), (601, 601));
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,6 +32,8 @@ pub struct Watcher {
     epoch: u64,
     /// Events up to here are skipped: the client has seen them.
     after: u64,
+    /// The revision of the last that was handed out. The caches together reach it a moment later.
+    pub seen: u64,
     bell: Arc<Bell>,
 }
 
@@ -55,9 +57,11 @@ impl Watcher {
         if cursor < state.ring.end() {
             bell.ring(cursor);
         }
-        let initial =
-            if start == Start::Now { pages::read(state, selection, None, 0, revision).items } else { Vec::new() };
-        Ok((Self { cache: cache.clone(), cursor, epoch, after, bell }, initial, revision))
+        let (initial, seen) = match start {
+            Start::Now => (pages::read(state, selection, None, 0, revision).items, revision),
+            Start::After(_) => (Vec::new(), 0),
+        };
+        Ok((Self { cache: cache.clone(), cursor, epoch, after, seen, bell }, initial, revision))
     }
 
     /// Waits for events; never returns an empty batch. `None`: there will be no more.
@@ -65,7 +69,8 @@ impl Watcher {
         loop {
             let mut batch = self.poll()?;
             batch.retain(|e| e.revision > self.after);
-            if !batch.is_empty() {
+            if let Some(last) = batch.last() {
+                self.seen = last.revision;
                 return Ok(Some(batch));
             }
             if self.cache.is_retired() {

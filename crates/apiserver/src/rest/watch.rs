@@ -289,7 +289,7 @@ impl Session {
 
     fn bookmark(&self) -> Option<Bytes> {
         // The revision is read first: a cursor that is at the end after that has seen everything up to it.
-        let revision = self.api.caches.revision();
+        let revision = self.api.caches.revision().max(self.watcher.seen);
         (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
     }
 
