@@ -2,36 +2,43 @@
 //! first; without turns the slow would lose to the quick again and again, and only who names a version may lose. Who
 //! names one takes no turn: while it waited, its version would become old.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// Objects share turns by their hash: more than there are requests at a time, so few wait for a stranger.
-const STRIPES: usize = 1024;
-
-pub struct Turns(Box<[Mutex<()>]>);
-
-impl Default for Turns {
-    fn default() -> Self {
-        Self((0..STRIPES).map(|_| Mutex::default()).collect())
-    }
-}
+/// The lines, by key. No two objects share one: who has the turn of a Service goes on to write its addresses.
+#[derive(Default)]
+pub struct Turns(parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
 
 /// One writer's place among those of an object.
 pub struct Turn<'a> {
-    stripe: &'a Mutex<()>,
-    held: Option<MutexGuard<'a, ()>>,
+    turns: &'a Turns,
+    key: &'a str,
+    held: Option<OwnedMutexGuard<()>>,
 }
 
 impl Turns {
     /// Goes ahead when nobody waits, else lines up.
-    pub async fn begin(&self, key: &str) -> Turn<'_> {
-        let mut hasher = DefaultHasher::new();
-        key.hash(&mut hasher);
-        let at = usize::try_from(hasher.finish() % STRIPES as u64).expect("less than the stripes");
-        let stripe = &self.0[at];
-        let held = if stripe.try_lock().is_ok() { None } else { Some(stripe.lock().await) };
-        Turn { stripe, held }
+    pub async fn begin<'a>(&'a self, key: &'a str) -> Turn<'a> {
+        let line = self.0.lock().get(key).and_then(Weak::upgrade);
+        let held = match line {
+            Some(line) => Some(line.lock_owned().await),
+            None => None,
+        };
+        Turn { turns: self, key, held }
+    }
+
+    /// Opens one if there is none, and then forgets those in which nobody stands.
+    fn line(&self, key: &str) -> Arc<Mutex<()>> {
+        let mut lines = self.0.lock();
+        if let Some(line) = lines.get(key).and_then(Weak::upgrade) {
+            return line;
+        }
+        let line = Arc::new(Mutex::new(()));
+        lines.retain(|_, line| line.strong_count() > 0);
+        lines.insert(key.to_owned(), Arc::downgrade(&line));
+        line
     }
 }
 
@@ -41,14 +48,26 @@ impl Turn<'_> {
         if self.held.is_some() {
             return false;
         }
-        self.held = Some(self.stripe.lock().await);
+        self.held = Some(self.turns.line(self.key).lock_owned().await);
         true
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
+
+    #[tokio::test]
+    async fn nobody_waits_for_another_object() {
+        let turns = Turns::default();
+        let mut turn = turns.begin("k").await;
+        assert!(turn.lost().await);
+        for key in (0..10_000).map(|n| n.to_string()) {
+            assert!(turns.begin(&key).now_or_never().is_some(), "{key}");
+        }
+    }
 
     #[tokio::test]
     async fn who_loses_waits_and_then_stays_ahead() {
