@@ -93,20 +93,31 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         conditional: names_version(&object),
         owns: Owns::Changes,
     };
-    let updated = update_served(api, &writer, &target, &|_| Ok(object.clone())).await;
-    match updated {
-        Err(error) if error.code() == 404 && !status && kind.strategy.allow_create_on_update() => {
-            // A copy of what was deleted meanwhile does not bring it back.
-            check_uid(kind, &object, "")?;
-            // Whoever may only change must not make.
-            let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
-            api.authorizer.authorize(&request.user, &asked)?;
-            meta::metadata_mut(&mut object).remove("resourceVersion");
-            let created = create::new_object(api, kind, &writer, object).await?;
-            present::object(call, StatusCode::CREATED, versions::bytes(api, kind, &created).await?)
+    let mut may_make = !status && kind.strategy.allow_create_on_update();
+    loop {
+        match update_served(api, &writer, &target, &|_| Ok(object.clone())).await {
+            Err(error) if error.code() == 404 && may_make => {}
+            updated => return present::object(call, StatusCode::OK, updated?.bytes),
         }
-        updated => present::object(call, StatusCode::OK, updated?.bytes),
+        match Box::pin(make(call, &writer, object.clone())).await {
+            // Somebody was faster, so there is something to replace now.
+            Err(error) if error.reason() == "AlreadyExists" => may_make = false,
+            made => return made,
+        }
     }
+}
+
+/// A PUT of what is not there.
+async fn make(call: &Call<'_>, writer: &Writer<'_>, mut object: Value) -> Result<Reply, ApiError> {
+    let Call { api, kind, request } = call;
+    // A copy of what was deleted meanwhile does not bring it back.
+    check_uid(kind, &object, "")?;
+    // Whoever may only change must not make.
+    let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
+    api.authorizer.authorize(&request.user, &asked)?;
+    meta::metadata_mut(&mut object).remove("resourceVersion");
+    let created = create::new_object(api, kind, writer, object).await?;
+    present::object(call, StatusCode::CREATED, versions::bytes(api, kind, &created).await?)
 }
 
 pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {

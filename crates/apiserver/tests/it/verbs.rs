@@ -139,6 +139,10 @@ async fn writes_without_a_version_never_lose() {
     futures::future::join_all(writers).await;
     let (_, busy) = c.get(&format!("{MAPS}/busy")).await;
     assert_eq!(busy["data"].as_object().map(serde_json::Map::len), Some(CLIENTS * WRITES));
+
+    let (path, new) = ("/api/v1/namespaces/default/endpoints/new", json!({"metadata": {"name": "new"}}));
+    let answers = futures::future::join_all((0..CLIENTS).map(|_| c.put(path, &new))).await;
+    assert_eq!(answers.iter().filter(|(code, _)| *code == 200).count(), CLIENTS - 1, "{answers:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
