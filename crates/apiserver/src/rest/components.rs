@@ -38,7 +38,7 @@ fn is_led(lease: Option<&Value>, now: Timestamp) -> Result<(), String> {
     let lease = lease.map(|lease| &lease["spec"]).ok_or("nobody has led yet")?;
     let renewed = lease["renewTime"].as_str().and_then(meta::time).ok_or("nobody leads")?;
     let lasts = SignedDuration::from_secs(lease["leaseDurationSeconds"].as_i64().unwrap_or_default());
-    if renewed + lasts < now { Err(format!("nobody leads since {renewed}")) } else { Ok(()) }
+    if now.duration_since(renewed) > lasts { Err(format!("nobody leads since {renewed}")) } else { Ok(()) }
 }
 
 fn component(name: &str, health: Result<(), String>) -> Value {
@@ -62,6 +62,7 @@ mod tests {
         };
         check("2026-01-01T00:00:50.000000Z", true);
         check("2026-01-01T00:00:40.000000Z", false);
+        check("9999-12-30T22:00:00.000000Z", true);
         check("", false);
         assert!(is_led(None, now).is_err());
     }
