@@ -117,7 +117,9 @@ async fn attempt(
     admission::delete(api, kind, writer, &old.value, &shown).await?;
     let propagation = propagation(kind, &old.value, writer, options);
     let marked = mark(kind, &old.value, writer, propagation, grace);
-    if is_done(kind, &marked) {
+    // A namespace is Terminating first, even if its finalizers were taken off before.
+    let begins = kind.is("", "namespaces") && !meta::is_deleting(&old.value);
+    if is_done(kind, &marked) && !begins {
         // What goes at once was never marked.
         let last = if grace.is_some() { &marked } else { &old.value };
         let done = write::swap_away(api, kind, last, old.revision, writer.dry_run).await?;

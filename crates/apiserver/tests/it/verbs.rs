@@ -425,4 +425,10 @@ async fn an_emptied_namespace_is_deleted_anew_and_shown() {
     assert_eq!(c.put(&format!("{path}/finalize"), &emptied).await.0, 200);
     assert_eq!(c.delete(path, &json!({"propagationPolicy": "Background"})).await.1["kind"], "Namespace");
     assert_eq!(c.get(path).await.0, 404);
+
+    let bare = json!({"metadata": {"name": "going"}});
+    c.post("/api/v1/namespaces", &bare).await;
+    c.put(&format!("{path}/finalize"), &bare).await;
+    c.delete(path, &json!({})).await;
+    assert_eq!(c.get(path).await.1["status"]["phase"], "Terminating");
 }
