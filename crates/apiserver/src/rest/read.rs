@@ -53,7 +53,8 @@ fn revision(query: &Query) -> Result<Option<u64>, ApiError> {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Continue {
     v: String,
-    rv: u64,
+    /// Negative in the 410 of upstream's server: the newest.
+    rv: i64,
     start: String,
 }
 
@@ -62,7 +63,11 @@ impl Continue {
     fn after(call: &Call<'_>, key: &str, revision: u64) -> Self {
         let within = key.split_once('/').filter(|_| !call.request.info.namespace.is_empty());
         let key = within.map_or(key, |(_, name)| name);
-        Self { v: "meta.k8s.io/v1".to_owned(), rv: revision, start: format!("{key}\0") }
+        Self {
+            v: "meta.k8s.io/v1".to_owned(),
+            rv: i64::try_from(revision).unwrap_or(i64::MAX),
+            start: format!("{key}\0"),
+        }
     }
 
     fn key(&self, selection: &Selection) -> String {
@@ -80,6 +85,9 @@ impl Continue {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|e| invalid(e.to_string()))?;
         let token: Self = serde_json::from_slice(&bytes).map_err(|e| invalid(e.to_string()))?;
         match token.v.as_str() {
+            "meta.k8s.io/v1" if token.rv == 0 => {
+                Err(invalid("incorrect encoded start resourceVersion (version meta.k8s.io/v1)".to_owned()))
+            }
             "meta.k8s.io/v1" if !token.start.is_empty() => Ok(token),
             "meta.k8s.io/v1" => Err(invalid("encoded start key is empty".to_owned())),
             other => Err(invalid(format!("server does not recognize this encoded version {other:?}"))),
@@ -135,8 +143,8 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
             let token = Continue::decode(token)?;
-            let after = token.key(&selection);
-            at_revision(call, &*cache()?, &selection, Some(after), token.rv, limit).await?
+            let at = if token.rv < 0 { api.caches.fresh().await? } else { token.rv.unsigned_abs() };
+            at_revision(call, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
         }
         None => match Wanted::parse(query, limit)? {
             Wanted::Exact(revision) => {
@@ -300,6 +308,9 @@ mod tests {
     fn a_continue_token_survives_and_nonsense_does_not() {
         let token = Continue { v: "meta.k8s.io/v1".to_owned(), rv: 7, start: "ns/a\0".to_owned() };
         assert_eq!(Continue::decode(&token.encode()).expect("its own token"), token);
+        let newest = Continue { rv: -1, ..token };
+        assert!(Continue::decode(&newest.encode()).is_ok());
+        assert!(Continue::decode(&Continue { rv: 0, ..newest }.encode()).is_err());
         for bad in ["", "!!", "e30"] {
             assert_eq!(Continue::decode(bad).expect_err("refused").code(), 400, "{bad}");
         }
