@@ -57,8 +57,9 @@ fn check_manager(manager: &str, errors: &mut ErrorList) {
     if manager.len() > MAX_MANAGER {
         errors.push(Error::too_long(&path, MAX_MANAGER));
     }
-    if manager.chars().any(char::is_control) {
-        errors.push(Error::invalid(&path, manager, "should only contain printable characters"));
+    if let Some((at, c)) = manager.char_indices().find(|(_, c)| c.is_control() || c.is_whitespace() && *c != ' ') {
+        let why = format!("invalid character U+{:04X} (at position {at})", u32::from(c));
+        errors.push(Error::invalid(&path, manager, &why));
     }
 }
 
@@ -106,7 +107,7 @@ impl Deletion {
         } else {
             let mut value: Value = serde_json::from_slice(body)
                 .map_err(|e| ApiError::bad_request(format!("couldn't get version/kind; json parse error: {e}")))?;
-            let kind = value["kind"].as_str().unwrap_or("DeleteOptions");
+            let kind = value["kind"].as_str().filter(|kind| !kind.is_empty()).unwrap_or("DeleteOptions");
             if kind != "DeleteOptions" {
                 return Err(ApiError::bad_request(format!(
                     "decoded object cannot be converted to DeleteOptions: {kind}"
@@ -178,7 +179,7 @@ fn from_query(query: &Query) -> Result<DeleteOptions, ApiError> {
     Ok(DeleteOptions {
         dry_run: (!dry_run.is_empty()).then_some(dry_run),
         grace_period_seconds: query.integer("gracePeriodSeconds")?,
-        propagation_policy: query.filled("propagationPolicy").map(str::to_owned),
+        propagation_policy: query.get("propagationPolicy").map(str::to_owned),
         preconditions: Some(Preconditions {
             uid: query.filled("uid").map(str::to_owned),
             resource_version: query.filled("resourceVersion").map(str::to_owned),
@@ -211,6 +212,13 @@ mod tests {
     }
 
     #[test]
+    fn a_manager_is_printable() {
+        check("fieldManager=a+b", Ok(false));
+        let error = WriteOptions::parse(&Query::parse("fieldManager=a%C2%A0"), "CreateOptions").expect_err("refused");
+        assert!(error.to_string().ends_with("invalid character U+00A0 (at position 1)"), "{error}");
+    }
+
+    #[test]
     fn deletions() {
         let parse = |body: &str, query: &str| Deletion::parse(body.as_bytes(), &Query::parse(query));
         let body = r#"{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":0,"propagationPolicy":"Foreground",
@@ -221,6 +229,7 @@ mod tests {
             (Propagation::Foreground, Some(0), Some("u"))
         );
         assert_eq!(parse("", "propagationPolicy=Orphan").expect("valid").propagation, Propagation::Orphan);
+        assert!(parse(r#"{"kind":""}"#, "").is_ok() && parse("", "propagationPolicy=").is_err());
         assert_eq!(parse("{}", "").expect("valid").propagation, Propagation::Default);
         assert_eq!(parse(r#"{"propagationPolicy":"Maybe"}"#, "").expect_err("refused").code(), 422);
         assert_eq!(parse(r#"{"propagationPolicy":""}"#, "").expect_err("refused").code(), 422);
