@@ -227,6 +227,8 @@ async fn lists_in_pages_tables_and_selections() {
     let yaml: Value = daemon::config::yaml(yaml.as_str().expect("no JSON")).expect("YAML");
     assert_eq!((names(&yaml).len(), &yaml["items"]), (6, &c.get(&format!("{MAPS}?pretty=true")).await.1["items"]));
     let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io,application/json")];
+    let (_, _, odd) = c.exchange(http::Method::GET, &format!("{MAPS}?includeObject=x"), &table, Vec::new()).await;
+    assert!(odd["message"].as_str().is_some_and(|why| why.ends_with("'None', or empty")), "{odd}");
     let (_, _, table) = c.exchange(http::Method::GET, MAPS, &table, Vec::new()).await;
     assert_eq!((&table["kind"], table["rows"].as_array().map(Vec::len)), (&json!("Table"), Some(6)));
     assert_eq!(table["columnDefinitions"][0]["name"], "Name");
