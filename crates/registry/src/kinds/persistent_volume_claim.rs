@@ -101,6 +101,10 @@ fn settle_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVo
 /// The new spec with what may change put back: the volume while none is bound, the size.
 fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, bound: bool) -> PersistentVolumeClaimSpec {
     let mut spec = new.clone();
+    if let (Some(now), Some(was)) = (&mut spec.resources, &old.resources) {
+        resources::respell_list(&mut now.requests, &was.requests);
+        resources::respell_list(&mut now.limits, &was.limits);
+    }
     if text(&old.volume_name).is_empty() {
         spec.volume_name.clone_from(&old.volume_name);
     }

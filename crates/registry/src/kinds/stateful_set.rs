@@ -121,19 +121,10 @@ fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec
         let now = now.spec.as_mut().and_then(|of| of.resources.as_mut());
         let was = was.spec.as_ref().and_then(|of| of.resources.as_ref());
         let (Some(now), Some(was)) = (now, was) else { continue };
-        keep_notation(&mut now.requests, &was.requests);
-        keep_notation(&mut now.limits, &was.limits);
+        resources::respell_list(&mut now.requests, &was.requests);
+        resources::respell_list(&mut now.limits, &was.limits);
     }
     Some(claims)
-}
-
-fn keep_notation(new: &mut Option<resources::ResourceList>, old: &Option<resources::ResourceList>) {
-    for (name, now) in new.iter_mut().flatten() {
-        let was = old.as_ref().and_then(|all| all.get(name));
-        if let Some(was) = was.filter(|was| resources::value(&was.0) == resources::value(&now.0)) {
-            now.clone_from(was);
-        }
-    }
 }
 
 fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {

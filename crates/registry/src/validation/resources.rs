@@ -58,7 +58,7 @@ pub(super) fn respell(new: Option<&mut Quantity>, old: Option<&Quantity>) {
     }
 }
 
-pub(super) fn respell_list(new: &mut Option<ResourceList>, old: &Option<ResourceList>) {
+pub(crate) fn respell_list(new: &mut Option<ResourceList>, old: &Option<ResourceList>) {
     for (name, amount) in new.iter_mut().flatten() {
         respell(Some(amount), old.as_ref().and_then(|old| old.get(name)));
     }
