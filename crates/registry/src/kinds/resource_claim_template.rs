@@ -4,7 +4,7 @@ use k8s_openapi::api::resource::v1::ResourceClaimTemplate;
 
 use crate::defaults::device as defaults;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{ErrorList, device, immutable, selector, spec};
+use crate::validation::{ErrorList, device, immutable, spec, volume};
 
 pub struct Rules;
 
@@ -20,9 +20,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &ResourceClaimTemplate, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if let Some(metadata) = &object.spec.metadata {
-            let path = spec().child("metadata");
-            selector::labels(&metadata.labels, &path.child("labels"), &mut errs);
-            selector::annotations(&metadata.annotations, &path.child("annotations"), &mut errs);
+            volume::claim_metadata(metadata, &spec(), &mut errs);
         }
         device::claim::spec(&object.spec.spec, &spec().child("spec"), &mut errs);
         errs

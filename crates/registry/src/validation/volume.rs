@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, EphemeralVolumeSource, HostPathVolumeSource, KeyToPath, ProjectedVolumeSource, Volume,
     VolumeProjection,
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::volume_mount::descending;
 use super::{
@@ -172,26 +173,31 @@ fn ephemeral(e: &EphemeralVolumeSource, path: &Path, errs: &mut ErrorList) {
         return;
     };
     if let Some(of) = &template.metadata {
-        selector::labels(&of.labels, &path.child("metadata.labels"), errs);
-        selector::annotations(&of.annotations, &path.child("metadata.annotations"), errs);
-        let set = [
-            (!text(&of.name).is_empty(), "name"),
-            (!text(&of.generate_name).is_empty(), "generateName"),
-            (!text(&of.namespace).is_empty(), "namespace"),
-            (!text(&of.self_link).is_empty(), "selfLink"),
-            (!text(&of.uid).is_empty(), "uID"),
-            (!text(&of.resource_version).is_empty(), "resourceVersion"),
-            (of.generation.is_some_and(|generation| generation != 0), "generation"),
-            (of.creation_timestamp.is_some(), "creationTimestamp"),
-            (of.deletion_timestamp.is_some(), "deletionTimestamp"),
-            (of.deletion_grace_period_seconds.is_some(), "deletionGracePeriodSeconds"),
-            (of.owner_references.as_ref().is_some_and(|all| !all.is_empty()), "ownerReferences"),
-            (of.finalizers.as_ref().is_some_and(|all| !all.is_empty()), "finalizers"),
-            (of.managed_fields.as_ref().is_some_and(|all| !all.is_empty()), "managedFields"),
-        ];
-        forbid_set(&set, "cannot be set", &path.child("metadata"), errs);
+        claim_metadata(of, &path, errs);
     }
     crate::kinds::persistent_volume_claim::claim_spec(&template.spec, &path.child("spec"), errs);
+}
+
+/// The template of a claim, for a volume or for devices, has only labels and annotations.
+pub(crate) fn claim_metadata(of: &ObjectMeta, path: &Path, errs: &mut ErrorList) {
+    selector::labels(&of.labels, &path.child("metadata.labels"), errs);
+    selector::annotations(&of.annotations, &path.child("metadata.annotations"), errs);
+    let set = [
+        (!text(&of.name).is_empty(), "name"),
+        (!text(&of.generate_name).is_empty(), "generateName"),
+        (!text(&of.namespace).is_empty(), "namespace"),
+        (!text(&of.self_link).is_empty(), "selfLink"),
+        (!text(&of.uid).is_empty(), "uID"),
+        (!text(&of.resource_version).is_empty(), "resourceVersion"),
+        (of.generation.is_some_and(|generation| generation != 0), "generation"),
+        (of.creation_timestamp.is_some(), "creationTimestamp"),
+        (of.deletion_timestamp.is_some(), "deletionTimestamp"),
+        (of.deletion_grace_period_seconds.is_some(), "deletionGracePeriodSeconds"),
+        (of.owner_references.as_ref().is_some_and(|all| !all.is_empty()), "ownerReferences"),
+        (of.finalizers.as_ref().is_some_and(|all| !all.is_empty()), "finalizers"),
+        (of.managed_fields.as_ref().is_some_and(|all| !all.is_empty()), "managedFields"),
+    ];
+    forbid_set(&set, "cannot be set", &path.child("metadata"), errs);
 }
 
 /// A template may leave the reference to whatever fills it in.

@@ -384,3 +384,9 @@ fn too_many_binding_conditions_are_not_compared() {
     let many = "spec.devices[0].bindingConditions: Too many: 5: must have at most 4 items";
     check("ResourceSlice", with(sliced(), "/spec/devices", json!([device])), many);
 }
+
+#[test]
+fn a_template_does_not_name_its_claims() {
+    let template = json!({"spec": {"metadata": {"name": "a"}, "spec": {}}});
+    check("ResourceClaimTemplate", template, "spec.metadata.name: Forbidden: cannot be set");
+}
