@@ -19,8 +19,8 @@ pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
         Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
             each(names::dns_subdomain(domain), domain, path, errs);
             if !rest.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c)) {
-                let detail = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
-                errs.push(Error::invalid(path, rest, detail));
+                let detail = api::names::regex_error("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[]);
+                errs.push(Error::invalid(path, rest, &detail));
             }
         }
         _ => {

@@ -125,3 +125,10 @@ fn ranges_of_services() {
     let fixed = "spec.cidrs: Invalid value: [\"10.0.0.0/24\"]: field is immutable";
     check_update("ServiceCIDR", both, old, fixed);
 }
+
+#[test]
+fn a_controller_is_named_by_a_path() {
+    let wrong = "spec.controller: Invalid value: \"c d\": Invalid path (regex used for validation is \
+        '[A-Za-z0-9/\\-._~%!$&'()*+,;=:]+')";
+    check("IngressClass", json!({"spec": {"controller": "a.b/c d"}}), wrong);
+}
