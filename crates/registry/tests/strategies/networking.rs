@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{check, check_update, defaulted, with};
+use crate::support::{check, check_status, check_update, defaulted, with};
 
 fn policy() -> Value {
     json!({"metadata": {"name": "p"}, "spec": {"podSelector": {}, "ingress": [{"ports": [{"port": 80}]}]}})
@@ -131,4 +131,12 @@ fn a_controller_is_named_by_a_path() {
     let wrong = "spec.controller: Invalid value: \"c d\": Invalid path (regex used for validation is \
         '[A-Za-z0-9/\\-._~%!$&'()*+,;=:]+')";
     check("IngressClass", json!({"spec": {"controller": "a.b/c d"}}), wrong);
+}
+
+#[test]
+fn a_padded_address_is_no_host_name() {
+    let new = with(ingress(), "/status/loadBalancer/ingress", json!([{"hostname": "01.2.3.4"}]));
+    let wrong =
+        r#"status.loadBalancer.ingress[0].hostname: Invalid value: "01.2.3.4": must be a DNS name, not an IP address"#;
+    check_status("Ingress", ingress(), new, wrong);
 }
