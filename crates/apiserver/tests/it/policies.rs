@@ -175,6 +175,11 @@ async fn policies_change_objects() {
     let (code, made) = c.post(DEPLOYMENTS, &replicas("a", 2)).await;
     let annotations = json!({"mutated-by": "admission-policy", "a/b": "2"});
     assert_eq!((code, &made["metadata"]["annotations"]), (201, &annotations), "{made}");
+
+    let all = json!([{"op": "add", "path": "/spec/matchConstraints/resourceRules/0/operations", "value": ["*"]},
+        {"op": "add", "path": "/spec/matchConditions", "value": [{"name": "c", "expression": "object.spec.replicas > 0"}]}]);
+    assert_eq!(c.patch(&format!("{GROUP}/mutatingadmissionpolicies/p"), "json", &all).await.0, 200);
+    assert_eq!(c.delete(&format!("{DEPLOYMENTS}/a"), &json!({})).await.0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
