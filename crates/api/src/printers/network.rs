@@ -99,18 +99,21 @@ fn subsets(endpoints: &Value) -> String {
     if subsets.is_empty() {
         return NONE.to_owned();
     }
-    let mut found = Vec::new();
+    // Addresses times ports can be a billion: they are counted, not made.
+    let (mut shown, mut count) = (Vec::new(), 0);
     for subset in subsets {
-        let addresses = || list(subset, "/addresses").iter().map(|a| text(a, "/ip"));
-        let ports = list(subset, "/ports");
-        if ports.is_empty() {
-            found.extend(addresses().map(str::to_owned));
-        }
-        for port in ports {
-            found.extend(addresses().map(|ip| host_port(ip, number(port, "/port"))));
+        let (addresses, ports) = (list(subset, "/addresses"), list(subset, "/ports"));
+        let pairs = addresses.len() * ports.len().max(1);
+        count += pairs;
+        for at in 0..pairs.min(3 - shown.len()) {
+            let (ip, port) = (text(&addresses[at % addresses.len()], "/ip"), ports.get(at / addresses.len()));
+            shown.push(port.map_or_else(|| ip.to_owned(), |port| host_port(ip, number(port, "/port"))));
         }
     }
-    at_most_three(&found)
+    match count - shown.len() {
+        0 => shown.join(","),
+        more => format!("{} + {more} more...", shown.join(",")),
+    }
 }
 
 fn host_port(ip: &str, port: i64) -> String {

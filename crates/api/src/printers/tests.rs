@@ -367,3 +367,10 @@ fn unusual_states() {
     let metric = json!({"type": "Pods", "pods": {"target": {"averageValue": "1", "averageUtilization": 5}}});
     one(("autoscaling", "v2", "HorizontalPodAutoscaler"), json!({"spec": {"metrics": [metric]}}), 2, "<unknown>/1");
 }
+
+#[test]
+fn endpoints_beyond_the_first_are_only_counted() {
+    let [addresses, ports] = [json!({"ip": "a"}), json!({"port": 1})].map(|one| vec![one; 20_000]);
+    let object = json!({"subsets": [{"addresses": addresses, "ports": ports}]});
+    assert_eq!(cells(("", "v1", "Endpoints"), &object)[1], "a:1,a:1,a:1 + 399999997 more...");
+}
