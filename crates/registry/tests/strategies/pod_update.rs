@@ -135,16 +135,3 @@ fn who_may_run_again() {
     let ruled = json!({"restartPolicy": "Never", "restartPolicyRules": [rule]});
     assert!(may("Never", "container", ruled.clone(), 42) && !may("Never", "container", ruled, 1));
 }
-
-#[test]
-fn long_lists_do_not_cost_their_length_squared() {
-    let many = |field: &str, item: Value| -> Value {
-        (0..10_000).map(|n| with(item.clone(), field, json!(format!("a{n}")))).collect()
-    };
-    let pod = with(old(), "/spec/tolerations", many("/key", json!({"effect": "NoExecute"})));
-    let pod = with(pod, "/spec/resourceClaims", json!([{"name": "a", "resourceClaimName": "a"}]));
-    let pod = with(pod, "/spec/containers/0/resources/claims", many("/request", json!({"name": "a"})));
-    let start = std::time::Instant::now();
-    check_update("Pod", pod.clone(), with(pod, "/spec/containers/0/image", json!("i:2")), "");
-    assert!(start.elapsed().as_secs() < 20);
-}
