@@ -10,7 +10,7 @@ use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, immutable, job_policy, job_status, maybe_non_negative, metadata, names,
-    reference, resources, selector, shown, spec, supported, template as check, text,
+    pod_update, reference, selector, shown, spec, supported, template as check, text,
 };
 use crate::warnings;
 
@@ -336,19 +336,9 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
         new.scheduling_gates.clone_from(&old.scheduling_gates);
         template.metadata.clone_from(&was.template.metadata);
     }
-    template.spec.iter_mut().zip(&was.template.spec).for_each(|(new, old)| amounts_as_written(new, old));
+    template.spec.iter_mut().zip(&was.template.spec).for_each(|(new, old)| pod_update::respell(new, old));
     if template != was.template {
         immutable(&now.template, &was.template, &spec().child("template"), errs);
-    }
-}
-
-fn amounts_as_written(new: &mut PodSpec, old: &PodSpec) {
-    let init = new.init_containers.iter_mut().flatten().zip(old.init_containers.iter().flatten());
-    for (new, old) in new.containers.iter_mut().zip(&old.containers).chain(init) {
-        if let (Some(now), Some(was)) = (&mut new.resources, &old.resources) {
-            resources::respell_list(&mut now.requests, &was.requests);
-            resources::respell_list(&mut now.limits, &was.limits);
-        }
     }
 }
 

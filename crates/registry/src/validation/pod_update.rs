@@ -115,7 +115,8 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     spec
 }
 
-fn respell(new: &mut PodSpec, old: &PodSpec) {
+/// What is only written in another way is written as before.
+pub(crate) fn respell(new: &mut PodSpec, old: &PodSpec) {
     let containers = new.containers.iter_mut().chain(new.init_containers.iter_mut().flatten());
     for (new, old) in containers.zip(old.containers.iter().chain(old.init_containers.iter().flatten())) {
         resources::respell_all(new.resources.as_mut(), old.resources.as_ref());
