@@ -92,6 +92,13 @@ pub fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
     }
 }
 
+/// Templates of claims were once stored with both, whichever their manifest names.
+pub fn data_sources_as_before(new: &mut PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec) {
+    if old.data_source.is_some() && old.data_source_ref.is_some() {
+        data_sources(new);
+    }
+}
+
 fn old_drivers(v: &mut Volume) {
     if let Some(iscsi) = &mut v.iscsi {
         fill_text(&mut iscsi.iscsi_interface, "default");

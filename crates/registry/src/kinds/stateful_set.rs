@@ -114,13 +114,13 @@ fn masked(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
     }
 }
 
-/// The new claim templates, in which an amount that is only written in another way is written as before.
+/// The new claim templates, in which what is only written in another way is written as before.
 fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec<PersistentVolumeClaim>> {
     let mut claims = new.volume_claim_templates.clone()?;
     for (now, was) in claims.iter_mut().zip(old.volume_claim_templates.iter().flatten()) {
-        let now = now.spec.as_mut().and_then(|of| of.resources.as_mut());
-        let was = was.spec.as_ref().and_then(|of| of.resources.as_ref());
-        let (Some(now), Some(was)) = (now, was) else { continue };
+        let (Some(now), Some(was)) = (&mut now.spec, &was.spec) else { continue };
+        volume::data_sources_as_before(now, was);
+        let (Some(now), Some(was)) = (&mut now.resources, &was.resources) else { continue };
         resources::respell_list(&mut now.requests, &was.requests);
         resources::respell_list(&mut now.limits, &was.limits);
     }

@@ -123,9 +123,15 @@ pub(crate) fn respell(new: &mut PodSpec, old: &PodSpec) {
     }
     resources::respell_all(new.resources.as_mut(), old.resources.as_ref());
     resources::respell_list(&mut new.overhead, &old.overhead);
-    let volumes = new.volumes.iter_mut().flatten().zip(old.volumes.iter().flatten());
-    for (new, old) in volumes.filter_map(|(new, old)| new.empty_dir.as_mut().zip(old.empty_dir.as_ref())) {
-        resources::respell(new.size_limit.as_mut(), old.size_limit.as_ref());
+    for (new, old) in new.volumes.iter_mut().flatten().zip(old.volumes.iter().flatten()) {
+        if let (Some(now), Some(was)) = (&mut new.empty_dir, &old.empty_dir) {
+            resources::respell(now.size_limit.as_mut(), was.size_limit.as_ref());
+        }
+        if let (Some(now), Some(was)) = (&mut new.ephemeral, &old.ephemeral)
+            && let (Some(now), Some(was)) = (&mut now.volume_claim_template, &was.volume_claim_template)
+        {
+            crate::defaults::volume::data_sources_as_before(&mut now.spec, &was.spec);
+        }
     }
 }
 

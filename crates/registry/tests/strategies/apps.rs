@@ -293,3 +293,20 @@ fn a_revision_to_go_back_to() {
     check("Deployment", back("-1"), "spec.rollback.version: Invalid value: -1: must be greater than or equal to 0");
     check("Deployment", back("x"), "spec.rollback.version: Invalid value: \"x\": must be an integer");
 }
+
+#[test]
+fn a_claim_template_with_both_data_sources_may_be_written_with_one() {
+    let source = json!({"kind": "PersistentVolumeClaim", "name": "x"});
+    let both = json!({"dataSource": source, "dataSourceRef": source});
+    let set = with(workload("StatefulSet"), "/spec/volumeClaimTemplates", json!([{"metadata": {"name": "a"}}]));
+    let pod = json!({"spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "a"}]}});
+    for (kind, object, at) in [
+        ("StatefulSet", set, "/spec/volumeClaimTemplates/0/spec"),
+        ("Pod", pod, "/spec/volumes/0/ephemeral/volumeClaimTemplate/spec"),
+    ] {
+        let old = prepared(kind, with(object, at, both.clone()));
+        for field in ["dataSource", "dataSourceRef"] {
+            check_update(kind, old.clone(), with(old.clone(), &format!("{at}/{field}"), Value::Null), "");
+        }
+    }
+}
