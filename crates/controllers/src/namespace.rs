@@ -28,9 +28,9 @@ impl Findings {
     }
 }
 
+/// Also one that had no finalizers when it was deleted: nobody else would end it.
 pub fn needs_finalizing(namespace: &Namespace) -> bool {
-    namespace.deleting()
-        && namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten()).any(|name| name == FINALIZER)
+    namespace.deleting() && (is_held_by_us(namespace) || !is_held_by_others(namespace))
 }
 
 /// Shows the findings; with none, lets the namespace go.
@@ -48,10 +48,15 @@ pub fn plan(namespace: &Namespace, findings: &Findings, now: jiff::Timestamp) ->
         let spec = copy.spec.get_or_insert_default();
         spec.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
         plan.push(Op::update_sub(&copy, "finalize"));
-    } else if copy.status != namespace.status {
+    } else if copy.status != namespace.status && is_held_by_us(namespace) {
+        // One that nothing holds would go with this write, and leave its content behind.
         plan.push(Op::update_status(&copy));
     }
     plan
+}
+
+fn is_held_by_us(namespace: &Namespace) -> bool {
+    namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten()).any(|name| name == FINALIZER)
 }
 
 fn is_held_by_others(namespace: &Namespace) -> bool {
@@ -166,5 +171,16 @@ mod tests {
             held["status"] = status(&run(&held)).expect("written");
             assert_eq!(line(&run(&held).ops[0]), "update namespaces/n/finalize");
         }
+    }
+
+    #[test]
+    fn one_without_finalizers_is_not_written_until_it_is_empty() {
+        let mut bare: Namespace = object(json!({"metadata": {"name": "n", "deletionTimestamp": time(at(0))}}));
+        assert!(needs_finalizing(&bare));
+        let full = Findings { remaining: [("pods.".into(), 2)].into(), ..Findings::default() };
+        assert_eq!(plan(&bare, &full, at(0)).ops, []);
+        assert_eq!(line(&plan(&bare, &Findings::default(), at(0)).ops[0]), "update namespaces/n/finalize");
+        bare.metadata.finalizers = Some(vec!["x.io/f".into()]);
+        assert!(!needs_finalizing(&bare));
     }
 }
