@@ -12,7 +12,6 @@ use crate::http::query::Query;
 
 const RETRY_SECONDS: i32 = 5;
 const LARGE_BODY_BYTES: u64 = 64 << 10;
-const PAGE_BYTES: u64 = 4096;
 
 #[derive(Debug)]
 pub struct Ceiling(Option<u64>);
@@ -38,7 +37,7 @@ impl Ceiling {
             }
             _ => return Ok(()),
         };
-        let used = fs::read_to_string("/proc/self/statm").ok().and_then(|text| resident(&text));
+        let used = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident(&text));
         if used.is_none_or(|used| used <= ceiling) {
             return Ok(());
         }
@@ -46,9 +45,10 @@ impl Ceiling {
     }
 }
 
-/// The second number, in pages.
-fn resident(statm: &str) -> Option<u64> {
-    Some(statm.split(' ').nth(1)?.parse::<u64>().ok()? * PAGE_BYTES)
+/// In bytes. `statm` counts pages, whose size differs between kernels.
+fn resident(status: &str) -> Option<u64> {
+    let amount = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(amount.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
 /// Where the limits of the groups stand in which a process is, of both versions: of its own and of those around it.
@@ -101,6 +101,6 @@ mod tests {
             [own, "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]
         );
         assert_eq!(files("3:cpu,cpuacct:/a\n2:memory:/\n"), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
-        assert_eq!(resident("900 25 3 0 0\n"), Some(25 * 4096));
+        assert_eq!(resident("VmHWM:\t 900 kB\nVmRSS:\t  25 kB\n"), Some(25 * 1024));
     }
 }
