@@ -28,7 +28,7 @@ impl WriteOptions {
             errors.push(Error::not_supported(&Path::new("fieldValidation"), validation, &supported));
             FieldValidation::Warn
         });
-        check_manager(query.get("fieldManager").unwrap_or_default(), &mut errors);
+        check_manager(query.get("fieldManager").unwrap_or_default(), || Path::new("fieldManager"), &mut errors);
         refuse("meta.k8s.io", kind, &errors)?;
         Ok(Self { dry_run, field_validation, force: false })
     }
@@ -52,14 +52,13 @@ impl WriteOptions {
     }
 }
 
-fn check_manager(manager: &str, errors: &mut ErrorList) {
-    let path = Path::new("fieldManager");
+pub(super) fn check_manager(manager: &str, path: impl Fn() -> Path, errors: &mut ErrorList) {
     if manager.len() > MAX_MANAGER {
-        errors.push(Error::too_long(&path, MAX_MANAGER));
+        errors.push(Error::too_long(&path(), MAX_MANAGER));
     }
     if let Some((at, c)) = manager.char_indices().find(|(_, c)| c.is_control() || c.is_whitespace() && *c != ' ') {
         let why = format!("invalid character U+{:04X} (at position {at})", u32::from(c));
-        errors.push(Error::invalid(&path, manager, &why));
+        errors.push(Error::invalid(&path(), manager, &why));
     }
 }
 

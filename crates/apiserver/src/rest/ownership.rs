@@ -2,14 +2,15 @@
 
 use std::borrow::Cow;
 
+use api::field::{Error, Path};
 use api::table::{Resource, Sub};
-use api::{ApiError, meta};
+use api::{ApiError, ErrorList, meta};
 use schema::apply::{self, FieldSet, Managed};
 use schema::{Gvk, Node};
 use serde_json::{Map, Value, json};
 
 use super::conversions;
-use super::options::MAX_MANAGER;
+use super::options::{MAX_MANAGER, check_manager};
 use super::write::Writer;
 use crate::catalog::Kind;
 use crate::http::request::Request;
@@ -25,6 +26,7 @@ const SERVER: &str = "kube-apiserver";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// All annotations of an object together are not larger.
 const MAX_ANNOTATIONS: usize = 256 << 10;
+const MAX_SUBRESOURCE: usize = 256;
 
 /// What the endpoints of a kind reset, and nobody can own through them.
 #[derive(Clone, Debug, Default)]
@@ -189,6 +191,19 @@ pub fn keep_readable(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
         writer.warn(format!(".metadata.managedFields was in an invalid state after admission; {why}: {error}"));
         Managed::of(before).unwrap_or_default().write(mutated);
     }
+}
+
+/// What is wrong with the names of the owners, unless the object was stored with wrong ones.
+pub fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
+    let mut errors = ErrorList::new();
+    for (at, entry) in new["metadata"]["managedFields"].as_array().into_iter().flatten().enumerate() {
+        let path = |field: &str| Path::new("metadata.managedFields").index(at).child(field);
+        check_manager(entry["manager"].as_str().unwrap_or_default(), || path("manager"), &mut errors);
+        if entry["subresource"].as_str().is_some_and(|name| name.len() > MAX_SUBRESOURCE) {
+            errors.push(Error::too_long(&path("subresource"), MAX_SUBRESOURCE));
+        }
+    }
+    if errors.is_empty() || old.is_none_or(|old| validate(old, None).is_empty()) { errors } else { ErrorList::new() }
 }
 
 /// The owners as the client sent them, which may change them, or as they are.
@@ -402,5 +417,15 @@ mod tests {
         let before = changed.clone();
         settle_times(&owners("1"), &mut changed);
         assert_eq!(changed, before);
+    }
+
+    #[test]
+    fn the_names_of_owners_are_short_and_printable() {
+        for (manager, bytes, faults) in [("a".repeat(128), 256, 0), ("\t".repeat(129), 257, 3)] {
+            let owner = json!({"manager": manager, "subresource": "s".repeat(bytes)});
+            let object = json!({"metadata": {"managedFields": [owner]}});
+            assert_eq!(validate(&object, Some(&json!({}))).len(), faults);
+            assert!(validate(&object, Some(&object)).is_empty());
+        }
     }
 }

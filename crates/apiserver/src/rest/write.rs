@@ -298,6 +298,7 @@ pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) ->
         Some(old) => api::objectmeta::validate_update(&own, &metadata(kind, old)?, &path),
         None => api::objectmeta::validate_create(&own, row.scope, row.name_rule, &path),
     };
+    errors.extend(super::ownership::validate(new, old));
     errors.extend(known_finalizers(kind, &own));
     let check = || kind.strategy.check(new, old, ctx);
     let checked = if WITH_EXPRESSIONS.contains(&&*row.group) { busy::apart(check) } else { check() };
