@@ -3,7 +3,7 @@
 use api::field::{Error, Path};
 use api::selector::Selector;
 use api::table::Resource;
-use api::{ApiError, ErrorList, meta};
+use api::{ApiError, meta};
 use http::StatusCode;
 use schema::FieldValidation;
 use serde_json::{Map, Value, json};
@@ -61,9 +61,10 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
                 let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
                 return apply(&kind.row, &new, &scale);
             }
-            let scale =
+            let mut scale =
                 patch.checked(request, Form::builtin(&row), &to_scale(&kind.row, old), options.field_validation)?;
             update::check_name(&scale, &info.name)?;
+            write::settle_namespace(kind, &mut scale, &info.namespace)?;
             apply(&kind.row, old, &scale)
         })
         .await?
@@ -94,9 +95,11 @@ fn reply(call: &Call<'_>, object: &Value) -> Result<Reply, ApiError> {
 /// What a scale asks for, done to the object.
 pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiError> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
+    let mut errors = api::objectmeta::validate_labels(&meta::labels(scale), &Path::new("metadata.labels"));
     if replicas < 0 {
-        let path = Path::new("spec").child("replicas");
-        let errors = ErrorList::from_iter([Error::invalid(&path, replicas, "must be greater than or equal to 0")]);
+        errors.push(Error::invalid(&Path::new("spec.replicas"), replicas, "must be greater than or equal to 0"));
+    }
+    if !errors.is_empty() {
         return Err(ApiError::invalid("autoscaling", "Scale", meta::name(old), &errors));
     }
     let mut new = old.clone();

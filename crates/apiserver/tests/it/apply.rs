@@ -70,6 +70,10 @@ async fn every_writer_owns_what_it_writes() {
     assert_eq!(owned(&scaled, "hpa", "scale"), json!({"f:spec": {"f:replicas": {}}}), "{scaled}");
     assert_eq!(owned(&scaled, "maker", "")["f:spec"]["f:replicas"], Value::Null);
 
+    for (metadata, code) in [(json!({"namespace": "elsewhere"}), 400), (json!({"labels": {"a b": ""}}), 422)] {
+        assert_eq!(c.patch(&format!("{path}/scale"), "merge", &json!({"metadata": metadata})).await.0, code);
+    }
+
     // A scale is applied like anything else.
     let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "web"},
         "spec": {"replicas": 2}});
