@@ -60,11 +60,20 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let (signed, seconds) = issue(call, private, audiences, seconds)?;
     let expires = request.now + SignedDuration::from_secs(seconds);
     token["spec"]["expirationSeconds"] = seconds.into();
-    token["metadata"] =
-        json!({"name": info.name, "namespace": info.namespace, "creationTimestamp": meta::format_time(request.now)});
+    identify(&mut token, &info.namespace, &info.name, &account.uid);
+    meta::set_text(&mut token, "creationTimestamp", &meta::format_time(request.now));
     let shown = if options.dry_run { "" } else { signed.as_str() };
     token["status"] = json!({"token": shown, "expirationTimestamp": meta::format_time(expires)});
     Ok(Reply::json(StatusCode::CREATED, &token))
+}
+
+/// The answer is named like its account, and keeps the client's labels and annotations.
+fn identify(token: &mut Value, namespace: &str, name: &str, uid: &str) {
+    let mut metadata = json!({"name": name, "namespace": namespace, "uid": uid});
+    for field in ["annotations", "labels"] {
+        meta::copy(&mut metadata, &token["metadata"], field);
+    }
+    token["metadata"] = metadata;
 }
 
 /// The token, and for how many seconds it is said to hold.
@@ -168,4 +177,16 @@ fn check_pod(call: &Call<'_>, account: &Entry, pod: &Entry, private: &mut Privat
         private.node = Some(Ref { name: node.to_owned(), uid });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_has_the_accounts_uid_and_the_clients_labels() {
+        let mut token = json!({"metadata": {"labels": {"a": "b"}, "selfLink": "x"}});
+        identify(&mut token, "n", "a", "u");
+        assert_eq!(token["metadata"], json!({"name": "a", "namespace": "n", "uid": "u", "labels": {"a": "b"}}));
+    }
 }
