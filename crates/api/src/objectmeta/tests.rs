@@ -106,3 +106,9 @@ fn an_owner_has_one_group_and_one_version() {
         );
     }
 }
+
+#[test]
+fn an_update_brings_no_prefix_that_no_name_could_have() {
+    let [new, old] = ["a/", "a-"].map(|prefix| meta(json!({"generateName": prefix, "resourceVersion": "1"})));
+    assert_eq!([&old, &new].map(|old| validate_update(&new, old, &Path::new("metadata")).len()), [1, 0]);
+}
