@@ -37,7 +37,7 @@ pub fn resource_slice() -> Printer {
     printer(columns, |slice| {
         vec![
             meta::name(slice).into(),
-            slice.pointer("/spec/nodeName").cloned().unwrap_or_default().into(),
+            text(slice, "/spec/nodeName").into(),
             text(slice, "/spec/driver").into(),
             text(slice, "/spec/pool/name").into(),
             age(slice),

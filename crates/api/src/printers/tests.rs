@@ -374,3 +374,8 @@ fn endpoints_beyond_the_first_are_only_counted() {
     let object = json!({"subsets": [{"addresses": addresses, "ports": ports}]});
     assert_eq!(cells(("", "v1", "Endpoints"), &object)[1], "a:1,a:1,a:1 + 399999997 more...");
 }
+
+#[test]
+fn a_slice_of_no_node_has_an_empty_cell() {
+    assert_eq!(cells(("resource.k8s.io", "v1", "ResourceSlice"), &json!({}))[1], "");
+}
