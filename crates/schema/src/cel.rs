@@ -70,6 +70,8 @@ pub struct Scope {
     pub device: bool,
     /// It is a rule of a custom resource: it may name `self` and `oldSelf`, and nothing else of all this.
     pub rule: bool,
+    /// It words a policy's refusal: it may not name `authorizer`.
+    pub message: bool,
     /// It stands in a configuration file: it may name this, and nothing else of all this.
     pub only: Option<&'static str>,
 }

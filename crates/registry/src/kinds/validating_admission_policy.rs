@@ -11,7 +11,9 @@ use schema::cel::{Scope, Wanted};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::admission::{FAILURE_POLICIES, Names, conditions, expression, matching, policy};
+use crate::validation::admission::{
+    FAILURE_POLICIES, Names, conditions, expression, matching, message_expression, policy,
+};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, condition, each, items, required, spec, status, supported, text,
 };
@@ -100,7 +102,7 @@ fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorLis
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
     } else if !message.is_empty() {
-        expression(message, known, Wanted::String, "", &at, errs);
+        message_expression(message, known, &at, errs);
     }
     absent_or_one_of(&rule.reason, REASONS, &path.child("reason"), errs);
 }

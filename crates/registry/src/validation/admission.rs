@@ -39,6 +39,12 @@ pub(crate) fn expression(text: &str, known: &Names, wanted: Wanted, missing: &st
     }
 }
 
+pub(crate) fn message_expression(text: &str, known: &Names, path: &Path, errs: &mut ErrorList) {
+    if let Err(error) = known.models.admit(text, Scope { message: true, ..known.scope }, Wanted::String) {
+        errs.push(Error::invalid(path, text, &error.to_string()));
+    }
+}
+
 pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
     let given = list.as_deref().unwrap_or_default();
     if given.len() > MAX_CONDITIONS {

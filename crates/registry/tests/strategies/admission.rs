@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::samples::{binding, hook, hooks, mutation, policy};
-use crate::support::{check, defaulted, prepared, with};
+use crate::support::{check, context, defaulted, prepared, rules, with};
 
 #[test]
 fn a_webhook_is_completed() {
@@ -201,4 +201,12 @@ fn white_space_in_a_policy() {
     let broken = r#"spec.validations[0].message: Invalid value: "a\nb": must not contain line breaks"#;
     one("/spec/validations/0/message", json!("a\nb"), broken);
     one("/spec/auditAnnotations", json!([{"key": "a", "valueExpression": format!("{:6000}", "'a'")}]), "");
+}
+
+#[test]
+fn a_message_cannot_ask_the_authorizer() {
+    let (kind, asks) = ("ValidatingAdmissionPolicy", json!("authorizer.path('/').check('get').reason()"));
+    let object = prepared(kind, with(policy(), "/spec/validations/0/messageExpression", asks));
+    let errors = rules(kind).validate_create(&object, &context()).expect("decodes");
+    assert!(errors.to_string().contains("undeclared reference to 'authorizer'"), "{errors}");
 }

@@ -5,7 +5,15 @@ use super::*;
 mod library;
 mod sharing;
 
-const ALL: Scope = Scope { params: true, variables: true, makes_objects: true, device: false, rule: false, only: None };
+const ALL: Scope = Scope {
+    params: true,
+    variables: true,
+    makes_objects: true,
+    device: false,
+    rule: false,
+    message: false,
+    only: None,
+};
 
 fn variables() -> Variables {
     let mut variables = Variables::default();

@@ -67,6 +67,7 @@ impl Walk {
         match name {
             _ if self.bound.iter().any(|bound| bound == name) => true,
             _ if self.scope.only == Some(name) => true,
+            AUTHORIZER if self.scope.message => false,
             "object" | "oldObject" | "request" | "namespaceObject" | AUTHORIZER => {
                 !self.scope.device && !self.scope.rule && self.scope.only.is_none()
             }

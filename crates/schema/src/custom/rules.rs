@@ -13,8 +13,15 @@ use crate::cel::budget::{EXCEEDED, EXHAUSTED};
 use crate::cel::shapes::Shapes;
 use crate::cel::{Expression, Scope, Variables, values};
 
-pub(super) const SCOPE: Scope =
-    Scope { params: false, variables: false, makes_objects: false, device: false, rule: true, only: None };
+pub(super) const SCOPE: Scope = Scope {
+    params: false,
+    variables: false,
+    makes_objects: false,
+    device: false,
+    rule: true,
+    message: false,
+    only: None,
+};
 
 #[derive(Debug)]
 pub(super) struct Rule {
