@@ -211,8 +211,9 @@ fn classes(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
 
 fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     let fields = source(s);
-    let mut set = SOURCES.split(' ').filter(|name| fields.get(name).is_some());
-    let Some(first) = set.next() else { return errs.push(Error::required(&spec(), "must specify a volume type")) };
+    let Some(first) = SOURCES.split(' ').find(|name| fields.get(name).is_some()) else {
+        return errs.push(Error::required(&spec(), "must specify a volume type"));
+    };
 
     if let Some(path) = &s.host_path {
         volume::host_path(path, &spec().child("hostPath"), errs);
@@ -229,7 +230,14 @@ fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     volume_driver::sources(&source, &spec(), errs);
     volume_driver::secret_namespaces(&source, &spec(), errs);
     s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));
-    set.for_each(|name| errs.push(Error::forbidden(&spec().child(name), "may not specify more than 1 volume type")));
+    single_source(s, &spec(), errs);
+}
+
+pub(super) fn single_source(s: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
+    let fields = source(s);
+    for name in SOURCES.split(' ').filter(|name| fields.get(name).is_some()).skip(1) {
+        errs.push(Error::forbidden(&path.child(name), "may not specify more than 1 volume type"));
+    }
 }
 
 pub(super) fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {

@@ -97,6 +97,7 @@ fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
     } else {
         errs.push(Error::required(&path.child("csi"), &format!("has to be specified {HERE}")));
     }
+    persistent_volume::single_source(volume, path, errs);
     persistent_volume::access_modes(&volume.access_modes, &path.child("accessModes"), errs);
     if !matches!(text(&volume.persistent_volume_reclaim_policy), "" | "Retain") {
         let detail = format!("may only be Retain {HERE}");
