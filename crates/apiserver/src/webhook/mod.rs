@@ -96,7 +96,9 @@ impl Endpoint {
     ) -> Result<Address, Error> {
         let timed = |url: &str| format!("{url}?timeout={seconds}s");
         let Some(service) = &self.service else {
-            let url = timed(self.url.as_deref().unwrap_or_default());
+            let mut url = timed(self.url.as_deref().unwrap_or_default());
+            let scheme_end = url.find("://").unwrap_or(0);
+            url[..scheme_end].make_ascii_lowercase();
             let name = host(&url).to_owned();
             return Ok(Address { target: url.clone(), url, name });
         };
@@ -135,6 +137,7 @@ mod tests {
 
     #[test]
     fn where_a_webhook_is() {
+        check(&json!({"url": "HTTPS://a/X"}), ["https://a/X?timeout=7s", "https://a/X?timeout=7s", "a"]);
         check(
             &json!({"url": "https://[::1]:9/x"}),
             ["https://[::1]:9/x?timeout=7s", "https://[::1]:9/x?timeout=7s", "::1"],

@@ -61,6 +61,7 @@ fn webhooks_are_checked() {
         "webhooks[0].rules[0].resources: Invalid value: [\"*/*\",\"pods\"]: if '*/*' is present, must not specify other \
          resources",
     );
+    one("/clientConfig", json!({"url": "HTTPS://a/b"}), "");
     one("/rules/0/operations", json!([]), "webhooks[0].rules[0].operations: Required value");
     let twice = hooks(json!([hook(), hook()]));
     check("MutatingWebhookConfiguration", twice, r#"webhooks[1].name: Duplicate value: "a.example.com""#);

@@ -146,7 +146,7 @@ fn client_config(config: &WebhookClientConfig, path: &Path, errs: &mut ErrorList
 
 pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    if scheme != "https" {
+    if !scheme.eq_ignore_ascii_case("https") {
         errs.push(Error::invalid(path, scheme, &format!("'https' is the only allowed URL scheme; {FORM}")));
     }
     let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
