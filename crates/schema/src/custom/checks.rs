@@ -155,6 +155,10 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
     if let Some(factor) = checks.multiple_of.filter(|factor| *factor > 0.0 && !is_multiple(value, *factor)) {
         errors.push(invalid(path, value, &format!("should be a multiple of {factor}")));
     }
+    if let Some(factor) = checks.multiple_of.filter(|factor| *factor <= 0.0) {
+        let why = format!("factor MultipleOf declared for {path} must be positive: {factor}");
+        errors.push(Error::invalid_shown(&field(path), &factor.to_string(), &why));
+    }
     let or_equal = |exclusive: bool| if exclusive { "" } else { " or equal to" };
     // Large integers that differ may be the same as floats.
     let compare = |limit: &Limit| {

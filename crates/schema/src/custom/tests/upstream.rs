@@ -100,6 +100,7 @@ fn values() {
         {"properties": {"type": {"enum": ["IP"]}, "value": {"anyOf": [{"format": "ipv4"}, {"format": "ipv6"}]}}}]);
     let nullable = || fields(json!({"a": with(of("string"), "nullable", true)}));
     for (spec, value, expected) in [
+        (with(of("integer"), "multipleOf", 0), json!(3), "declared for spec must be positive: 0"),
         (with(of("number"), "multipleOf", 0.1), json!(0.3), ""),
         (with(of("number"), "multipleOf", 0.1), json!(0.35), "should be a multiple of 0.1"),
         (
