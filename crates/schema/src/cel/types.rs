@@ -53,7 +53,12 @@ impl<'n> Fields<'n> {
                 field.map(|field| Type::of(&field.node)).or(object.open.then_some(Type::Unknown))
             }
             // A resource has them, whatever its schema says.
-            Self::Schema(_) if name == "metadata" => Some(Type::Unknown),
+            Self::Schema(schema) if name == "metadata" => {
+                match schema.properties.as_ref().and_then(|all| all.get(name)) {
+                    Some(own) if !is_bare_object(own) => Some(Type::Unknown),
+                    _ => Self::Model(crate::Schemas::builtin().kind("", "v1", "Namespace")?).get(name),
+                }
+            }
             Self::Schema(schema) if matches!(name, "apiVersion" | "kind") => {
                 Some(schema.properties.as_ref().and_then(|fields| fields.get(name)).map_or(STRING, Type::of_schema))
             }
@@ -62,6 +67,10 @@ impl<'n> Fields<'n> {
             }
         }
     }
+}
+
+fn is_bare_object(schema: &JSONSchemaProps) -> bool {
+    schema.type_.as_deref() == Some("object") && schema.properties.is_none() && schema.additional_properties.is_none()
 }
 
 impl fmt::Display for Type<'_> {

@@ -196,6 +196,7 @@ mod tests {
         for (rule, expected) in [
             ("self.n", "cel expression must evaluate to a bool"),
             ("self.at > '2026'", "'_>_' applied to '(timestamp, string)'"),
+            ("self.metadata.name == 1", "'_==_' applied to '(string, int)'"),
             ("self.n && true", "expected type 'bool' but found 'int'"),
             ("self.counts.all(k, v, v == k)", "'_==_' applied to '(int, string)'"),
             ("self.refs.filter(r, r.a != '').all(r, r.b == '')", "undefined field 'b'"),
