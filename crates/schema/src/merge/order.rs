@@ -32,6 +32,11 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
             (Some(_), Some(new)) => new,
         };
         let key = if of_objects(&merged, &[])? { key } else { None };
+        if let Some(key) = key
+            && let Some(item) = wanted.iter().filter_map(Value::as_object).find(|item| !item.contains_key(key))
+        {
+            return Err(no_key(item, key));
+        }
         let arranged = arrange(merged, &wanted, &old.unwrap_or_default(), key);
         original.insert(name.to_owned(), Value::Array(arranged));
         patch.remove(name);

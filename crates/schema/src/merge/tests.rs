@@ -177,6 +177,11 @@ fn refusals() {
         400,
         "The order in patch list:\n[map[name:a]]\n doesn't match $setElementOrder/ list:\n[map[name:b]]\n",
     );
+    check(
+        json!({"spec": {"$setElementOrder/containers": [{"x": "a"}]}}),
+        400,
+        "map: map[x:a] does not contain declared merge key: name",
+    );
     check(json!([]), 400, "json: cannot unmarshal array into Go value of type map[string]interface {}");
     check(json!({"spec": {"containers": [[]]}}), 422, "lists of lists are not supported");
 }
