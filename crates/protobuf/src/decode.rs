@@ -155,7 +155,7 @@ fn scalar(kind: Scalar, wire: Wire<'_>) -> Result<Option<Value>, Error> {
         Scalar::IntOrString => int_or_string(wire.bytes()?)?,
         Scalar::Quantity => {
             let first = Fields(wire.bytes()?).next().transpose()?;
-            first.map(|(_, wire)| wire.text().map(Value::from)).transpose()?
+            Some(first.map_or(Ok("0"), |(_, wire)| wire.text())?.into())
         }
         Scalar::Time => time(wire.bytes()?, false)?,
         Scalar::MicroTime => time(wire.bytes()?, true)?,
@@ -282,5 +282,10 @@ mod tests {
         for raw in [&[0x0a, 0x05][..], &[0x0a, 0x02, 0x0a, 0x09], &[0x08, 0x01], &[0xff; 11]] {
             assert!(decode(raw, node).is_err(), "{raw:?}");
         }
+    }
+
+    #[test]
+    fn an_empty_quantity_is_zero() {
+        assert_eq!(scalar(Scalar::Quantity, Wire::Bytes(&[])), Ok(Some(json!("0"))));
     }
 }
