@@ -52,6 +52,7 @@ struct Inner<T> {
     is_backlogs_turn: bool,
     waiting: HashSet<T>,
     active: HashMap<T, Turn>,
+    most_of_lane: usize,
     delayed: BTreeMap<(Instant, u64), T>,
     due: HashMap<T, (Instant, u64)>,
     failures: HashMap<T, u32>,
@@ -96,6 +97,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             is_backlogs_turn: false,
             waiting: HashSet::new(),
             active: HashMap::new(),
+            most_of_lane: usize::MAX,
             delayed: BTreeMap::new(),
             due: HashMap::new(),
             failures: HashMap::new(),
@@ -109,6 +111,11 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     pub fn held(self) -> Self {
         self.inner.lock().is_held = true;
         self
+    }
+
+    /// No more keys of one lane are worked on at a time.
+    pub fn limit_lanes(&self, most: usize) {
+        self.inner.lock().most_of_lane = most;
     }
 
     /// `None` unless it is held.
@@ -284,8 +291,11 @@ impl<T: Clone + Eq + Hash> Inner<T> {
 
     fn take(&mut self) -> Option<T> {
         self.is_backlogs_turn = !self.is_backlogs_turn || self.ready.len() == 0;
-        let old = if self.is_backlogs_turn { self.backlog.pop() } else { None };
-        let (key, since) = old.or_else(|| self.ready.pop())?;
+        let (active, lane_of, most) = (&self.active, self.ready.lane_of, self.most_of_lane);
+        let is_open =
+            |lane: &str| active.len() < most || active.keys().filter(|key| lane_of(key) == lane).count() < most;
+        let old = if self.is_backlogs_turn { self.backlog.pop(&is_open) } else { None };
+        let (key, since) = old.or_else(|| self.ready.pop(&is_open)).or_else(|| self.backlog.pop(&is_open))?;
         self.waiting.remove(&key);
         let begun = Instant::now();
         self.active.insert(key.clone(), Turn { begun, waited: begun - since });
@@ -416,5 +426,20 @@ mod tests {
         queue.inner.lock().release();
         assert_eq!((queue.next().await, begun.elapsed()), ("urgent", Duration::ZERO));
         assert_eq!((queue.next().await, begun.elapsed()), ("delayed", backlog::HEAD_START));
+    }
+
+    #[test]
+    fn a_lane_that_has_its_share_is_passed_over() {
+        let queue = Queue::in_lanes(|key: &&'static str| &key[..1]).held();
+        queue.limit_lanes(1);
+        ["c1", "b1", "a2", "a1"].into_iter().for_each(|key| queue.add(key));
+        queue.inner.lock().release();
+        queue.add("a3");
+        let taken = || Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().take()));
+        assert_eq!(taken(), ["a1", "b1", "c1"]);
+        queue.add("d1");
+        assert_eq!(taken(), ["d1"]);
+        queue.finish("a1", Outcome::Done);
+        assert_eq!((taken().len(), queue.depth()), (1, 1));
     }
 }

@@ -172,7 +172,8 @@ impl Work {
         self.queue.add_after(key, delay);
     }
 
-    /// Works with `workers` tasks until the token is cancelled.
+    /// Works until the token is cancelled. A namespace gets `workers` tasks, and one more is there for the others, should its
+    /// writes hang. A single worker stays alone: its controller may count on that.
     pub async fn run<F, Fut>(&self, workers: usize, token: &CancellationToken, sync: F)
     where
         F: Fn(Key) -> Fut + Clone + Send + Sync + 'static,
@@ -192,7 +193,8 @@ impl Work {
                 outcome
             }
         };
-        self.queue.run(workers, token, timed).await;
+        self.queue.limit_lanes(workers);
+        self.queue.run(workers + usize::from(workers > 1), token, timed).await;
     }
 
     /// Every change of an object wakes the object itself.

@@ -71,11 +71,11 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         self.resumes
     }
 
-    pub fn pop(&mut self) -> Option<(T, Instant)> {
+    pub fn pop(&mut self, is_open: &dyn Fn(&str) -> bool) -> Option<(T, Instant)> {
         if self.resumes.take_if(|at| *at <= Instant::now()).is_some() {
             self.line_up(0, usize::MAX);
         }
-        let next = std::iter::from_fn(|| self.order.pop()).find(|(key, _)| self.keys.remove(key).is_some());
+        let next = std::iter::from_fn(|| self.order.pop(is_open)).find(|(key, _)| self.keys.remove(key).is_some());
         if self.keys.is_empty() {
             self.keys.shrink_to_fit();
         }

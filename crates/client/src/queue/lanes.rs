@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 pub(super) struct Lanes<T> {
-    lane_of: fn(&T) -> &str,
+    pub lane_of: fn(&T) -> &str,
     /// None is empty. With each key since when it waits.
     by_name: HashMap<Arc<str>, VecDeque<(T, Instant)>>,
     turns: VecDeque<Arc<str>>,
@@ -32,8 +32,10 @@ impl<T> Lanes<T> {
         self.by_name.insert(name, [(key, Instant::now())].into());
     }
 
-    pub fn pop(&mut self) -> Option<(T, Instant)> {
-        let name = self.turns.pop_front()?;
+    /// A lane that is not open keeps its place.
+    pub fn pop(&mut self, is_open: &dyn Fn(&str) -> bool) -> Option<(T, Instant)> {
+        let turn = self.turns.iter().position(|name| is_open(name))?;
+        let name = self.turns.remove(turn)?;
         let lane = self.by_name.get_mut(&name)?;
         let first = lane.pop_front();
         if lane.is_empty() {

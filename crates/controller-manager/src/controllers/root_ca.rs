@@ -21,7 +21,7 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.namespaces);
     let waker = work.clone();
     setup.informers.config_maps.on_change(move |change| waker.add(Key::new("", change.object().namespace())));
-    built(work, 1, Shell { caches: setup.caches.clone(), pem: setup.flags.root_ca.clone() })
+    built(work, 2, Shell { caches: setup.caches.clone(), pem: setup.flags.root_ca.clone() })
 }
 
 impl Controller for Shell {

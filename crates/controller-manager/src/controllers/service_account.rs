@@ -25,7 +25,7 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::new("", account.namespace()));
         }
     });
-    built(work, 1, Shell { caches: setup.caches.clone() })
+    built(work, 2, Shell { caches: setup.caches.clone() })
 }
 
 impl Controller for Shell {

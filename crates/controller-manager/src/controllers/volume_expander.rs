@@ -19,7 +19,7 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("volume_expand");
     work.on_self(&mut setup.informers.claims);
-    built(work, 1, Shell { claims: setup.caches.claims.clone(), volumes: setup.caches.volumes.clone() })
+    built(work, 2, Shell { claims: setup.caches.claims.clone(), volumes: setup.caches.volumes.clone() })
 }
 
 impl Controller for Shell {
