@@ -1,6 +1,7 @@
 //! What controllers ask of a pod: is it active, ready, available, and which ones go first when there are too many.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use k8s_openapi::Metadata;
 use k8s_openapi::Resource;
@@ -9,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::meta::{Meta, after_seconds, controller_reference, seconds_since};
-use crate::plan::{Op, PatchType, Target};
+use crate::plan::{Op, PatchType, Plan, Target};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -66,6 +67,12 @@ pub fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp
 
 pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> bool {
     available_at(pod, min_ready_seconds).is_some_and(|at| at <= now)
+}
+
+/// Looks again when the next ready pod has been ready for long enough.
+pub fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
+    let times = pods.iter().filter_map(|pod| available_at(pod, min_ready_seconds));
+    times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
 
 /// Tells a pod why it is about to be deleted.

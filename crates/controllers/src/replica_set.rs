@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::claim::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
+use crate::pods::await_availability;
 use crate::replicas::{Counts, Set, claimable};
 use crate::selector;
 
@@ -41,7 +42,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     }
     if !set.deleting() {
         replicas.scale(&claimed.mine, observed.related, now, &mut plan);
-        replicas.requeue_for_availability(&claimed.mine, now, &mut plan);
+        await_availability(&claimed.mine, replicas.min_ready_seconds, now, &mut plan);
     }
     plan
 }

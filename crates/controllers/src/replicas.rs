@@ -87,19 +87,6 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
             "Error deleting: {error}",
         ))
     }
-
-    /// Looks again when the next ready pod has been ready for long enough.
-    pub fn requeue_for_availability(&self, mine: &[Arc<Pod>], now: jiff::Timestamp, plan: &mut Plan) {
-        let next = mine
-            .iter()
-            .filter(|pod| pods::is_active(pod))
-            .filter_map(|pod| pods::available_at(pod, self.min_ready_seconds))
-            .filter(|at| *at > now)
-            .min();
-        if let Some(at) = next {
-            plan.requeue_at(at, now);
-        }
-    }
 }
 
 /// Pods that have ended are neither adopted, to be deleted with the set, nor released.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 use crate::claim::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
+use crate::pods::await_availability;
 use crate::replicas::{Counts, Set, claimable};
 use crate::selector;
 
@@ -41,7 +42,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     }
     if !controller.deleting() {
         set.scale(&claimed.mine, &claimed.mine, now, &mut plan);
-        set.requeue_for_availability(&claimed.mine, now, &mut plan);
+        await_availability(&claimed.mine, set.min_ready_seconds, now, &mut plan);
     }
     plan
 }

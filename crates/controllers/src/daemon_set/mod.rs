@@ -90,7 +90,7 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     let desired = observed.nodes.iter().map(|node| i32::from(placement::decide(set, node).should_run)).sum();
     let mut view = View { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
     view.write_status(&mut plan);
-    view.await_availability(&mut plan);
+    pods::await_availability(&claimed.mine, view.min_ready_seconds(), now, &mut plan);
     view.place(backoff, &mut plan);
     view.update(&mut plan);
     view.write_changes(&mut plan);
@@ -142,11 +142,6 @@ impl<'a> View<'a> {
 
     fn available(&self, pod: &Pod) -> bool {
         pods::is_available(pod, self.min_ready_seconds(), self.now)
-    }
-
-    fn await_availability(&self, plan: &mut Plan) {
-        let times = self.by_node.values().flatten().filter_map(|pod| pods::available_at(pod, self.min_ready_seconds()));
-        times.filter(|at| *at > self.now).for_each(|at| plan.requeue_at(at, self.now));
     }
 
     fn updated(&self, pod: &Pod) -> bool {

@@ -67,7 +67,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let claimed = claim_members(set, spec, observed.pods, &mut plan);
     let view = View::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
     view.write_status(&claimed, &mut plan);
-    view.await_availability(&claimed, &mut plan);
+    pods::await_availability(&claimed, view.min_ready_seconds(), now, &mut plan);
     if !set.deleting() {
         view.step(&mut plan);
     }
@@ -215,11 +215,6 @@ impl<'a> View<'a> {
             }
         }
         true
-    }
-
-    fn await_availability(&self, pods: &[Arc<Pod>], plan: &mut Plan) {
-        let times = pods.iter().filter_map(|pod| pods::available_at(pod, self.min_ready_seconds()));
-        times.filter(|at| *at > self.now).for_each(|at| plan.requeue_at(at, self.now));
     }
 
     fn deletion(&self, pod: &Pod) -> Op {
