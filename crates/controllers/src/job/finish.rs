@@ -118,7 +118,7 @@ impl View<'_> {
             let (reason, message) = (target.reason.unwrap_or_default(), target.message.unwrap_or_default());
             self.set_condition("Failed", "True", &reason, &message);
             let known = FAILURES.iter().find(|known| **known == reason).unwrap_or(&FAILURES[0]);
-            self.plan.events.push(warning(&about, known, message));
+            self.news = Some(warning(&about, known, message));
         } else {
             // The clock that began it may have been ahead of this one.
             self.status.completion_time = Some(time(self.now)).max(self.status.start_time.clone());
@@ -129,7 +129,7 @@ impl View<'_> {
                 let message = "Too many succeeded pods running after completion count reached";
                 self.plan.events.push(warning(&about, "TooManySucceededPods", message));
             }
-            self.plan.events.push(normal(&about, "Completed", "Job completed"));
+            self.news = Some(normal(&about, "Completed", "Job completed"));
         }
     }
 
@@ -141,12 +141,12 @@ impl View<'_> {
             (true, _) => {
                 self.set_condition("Suspended", "True", "JobSuspended", "Job suspended");
                 self.status.start_time = None;
-                self.plan.events.push(normal(&about, "Suspended", "Job suspended"));
+                self.news = Some(normal(&about, "Suspended", "Job suspended"));
             }
             (false, Some("True")) => {
                 self.set_condition("Suspended", "False", "JobResumed", "Job resumed");
                 self.status.start_time = Some(time(self.now));
-                self.plan.events.push(normal(&about, "Resumed", "Job resumed"));
+                self.news = Some(normal(&about, "Resumed", "Job resumed"));
             }
             (false, _) => {}
         }
@@ -177,8 +177,7 @@ impl View<'_> {
         if old != self.status {
             let changed = Job { status: Some(self.status.clone()), ..self.job.clone() };
             let mut op = Op::update_status(&changed).counted(super::tally::progress(self.job, &changed));
-            // The last event tells of a new condition, which is not so before it is written.
-            op.announce.success = self.plan.events.pop();
+            op.announce.success = self.news.take();
             self.plan.push(op);
         }
         self.release_noted();

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::claim::claim;
 use crate::meta::Meta;
-use crate::plan::{Guard, Kind, Op, Plan, Target};
+use crate::plan::{Event, Guard, Kind, Op, Plan, Target};
 use crate::{pods, selector};
 use policy::Verdict;
 pub use streak::Streak;
@@ -44,6 +44,8 @@ struct View<'a> {
     pods: Vec<Arc<Pod>>,
     /// The status as the plan will leave it.
     status: JobStatus,
+    /// Of a new condition, which is not so before it is written.
+    news: Option<Event>,
     /// Terminated pods whose uids are in `status` but whose counters are not.
     uncounted_succeeded: BTreeSet<String>,
     uncounted_failed: BTreeSet<String>,
@@ -134,6 +136,7 @@ impl<'a> View<'a> {
             uncounted_failed: uncounted.failed.into_iter().flatten().collect(),
             succeeded_indexes,
             failed_indexes,
+            news: None,
             has_unnoted: false,
             backoff_until: None,
             status,
