@@ -98,6 +98,10 @@ impl Error {
         }
     }
 
+    fn is_denial(&self) -> bool {
+        matches!(self.code(), 400 | 403 | 422)
+    }
+
     fn is_unanswered(&self) -> bool {
         matches!(self, Self::Timeout { .. } | Self::Transport { .. })
     }
@@ -129,7 +133,7 @@ impl Done {
     fn fail(&mut self, op: &Op, error: Error) {
         match error {
             Error::Conflict { .. } if op.stale_is_ok => self.stale = Some(error),
-            _ if op.is_aside && !error.is_unanswered() => {
+            _ if (op.is_aside && !error.is_unanswered()) || (op.denied_is_ok && error.is_denial()) => {
                 self.spared.insert(op.target.clone());
                 self.stale = Some(error);
             }

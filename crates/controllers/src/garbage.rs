@@ -275,6 +275,7 @@ fn op(node: &Node, verb: Verb) -> Op {
         exists_is_ok: false,
         stale_is_ok: false,
         is_aside: false,
+        denied_is_ok: false,
         needs: Vec::new(),
     }
 }

@@ -170,6 +170,8 @@ pub struct Op {
     pub stale_is_ok: bool,
     /// If it is refused, only what else the plan has for the same object is left out.
     pub is_aside: bool,
+    /// The same, but only if admission or authorization denies it: a conflict still shows that the plan is out of date.
+    pub denied_is_ok: bool,
     /// It is left out, too, if such a write to one of these was refused.
     pub needs: Vec<Target>,
 }
@@ -187,6 +189,7 @@ impl Op {
             exists_is_ok: false,
             stale_is_ok: false,
             is_aside: false,
+            denied_is_ok: false,
             needs: Vec::new(),
         }
     }
@@ -288,6 +291,11 @@ impl Op {
 
     pub fn after(mut self, others: impl IntoIterator<Item = Target>) -> Self {
         self.needs.extend(others);
+        self
+    }
+
+    pub fn or_denied(mut self) -> Self {
+        self.denied_is_ok = true;
         self
     }
 

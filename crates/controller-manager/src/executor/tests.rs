@@ -199,3 +199,13 @@ async fn what_was_there_already_is_not_announced() {
     tokio::time::sleep(REQUEST_TIMEOUT).await;
     assert_eq!(*sent.lock(), 1);
 }
+
+#[tokio::test]
+async fn a_plan_may_go_on_after_a_denial_and_yet_end_with_a_conflict() {
+    for (code, sent) in [(403, 2), (422, 2), (409, 1), (429, 1)] {
+        let (executor, log) = executor(1, code);
+        let ops = vec![Op::create(&PersistentVolumeClaim::default()).or_denied(), Op::create(&Pod::default())];
+        assert!(executor.execute(&Plan { ops, ..Plan::default() }).await.error.is_some());
+        assert_eq!(log.lock().len(), sent, "{code}");
+    }
+}

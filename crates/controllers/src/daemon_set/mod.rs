@@ -260,7 +260,7 @@ impl<'a> View<'a> {
         status.number_available = nonzero(available);
         status.number_unavailable = nonzero(status.desired_number_scheduled - available);
         if self.set.status.as_ref() != Some(&status) {
-            plan.push(Op::update_status(&DaemonSet { status: Some(status), ..self.set.clone() }));
+            plan.push(Op::update_status(&DaemonSet { status: Some(status), ..self.set.clone() }).or_denied());
         }
     }
 }

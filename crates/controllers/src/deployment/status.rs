@@ -171,7 +171,7 @@ impl Rollout<'_> {
             if let Some(number) = self.revision.take() {
                 copy.metadata.annotations.get_or_insert_default().insert(super::REVISION.to_owned(), number);
             }
-            self.plan.ops.insert(0, Op::update_status(&copy).or_stale());
+            self.plan.ops.insert(0, Op::update_status(&copy).or_stale().or_denied());
         }
     }
 

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::policy::{Verdict, handled};
 use super::{TRACKING_FINALIZER, View, indexes, is_let_go, size, untrack};
 use crate::meta::Meta;
+use crate::plan::Target;
 use crate::pods;
 
 /// Uids in the status at a time; the rest waits for the next round.
@@ -114,8 +115,8 @@ impl View<'_> {
             pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };
         let policy = self.spec.pod_failure_policy.as_ref();
-        let ops: Vec<_> =
-            self.pods.iter().filter(release).map(|pod| untrack(pod).aside().counted(handled(policy, pod))).collect();
+        let let_go = |pod: &Pod| untrack(pod).aside().after([Target::of(self.job)]).counted(handled(policy, pod));
+        let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| let_go(pod)).collect();
         self.plan.ops.extend(ops);
     }
 }

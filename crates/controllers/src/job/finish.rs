@@ -178,7 +178,8 @@ impl View<'_> {
             let changed = Job { status: Some(self.status.clone()), ..self.job.clone() };
             let mut op = Op::update_status(&changed).counted(super::tally::progress(self.job, &changed));
             op.announce.success = self.news.take();
-            self.plan.push(op);
+            // Pods that were stopped for a verdict that is not written could bring about another.
+            self.plan.push(if self.is_judged() { op } else { op.or_denied() });
         }
         self.release_noted();
         self.plan.ops.extend(later);

@@ -260,3 +260,10 @@ fn a_pod_that_cannot_be_dismissed_keeps_no_other_alive() {
     let plan = run(&job(json!({"suspend": true}), json!({})), &[pod("a", "Running", true)]);
     assert!(plan.ops.iter().any(|op| op.target.name == "a" && !op.is_delete() && op.is_aside), "{plan:?}");
 }
+
+#[test]
+fn a_denied_status_holds_up_only_the_counting() {
+    let plan = run(&job(json!({"parallelism": 1}), json!({})), &[pod("a", "Succeeded", true)]);
+    let [noting, release, creation] = &plan.ops[..] else { panic!("{plan:?}") };
+    assert!(noting.denied_is_ok && release.needs.contains(&noting.target) && creation.needs.is_empty());
+}

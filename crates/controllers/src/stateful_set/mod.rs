@@ -298,7 +298,7 @@ impl<'a> View<'a> {
             conditions: self.set.status.as_ref().and_then(|status| status.conditions.clone()),
         };
         if self.set.status.as_ref() != Some(&status) {
-            plan.push(Op::update_status(&StatefulSet { status: Some(status), ..self.set.clone() }));
+            plan.push(Op::update_status(&StatefulSet { status: Some(status), ..self.set.clone() }).or_denied());
         }
     }
 }
