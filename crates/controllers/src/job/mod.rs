@@ -67,7 +67,10 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     }
     if finished_condition(job).is_some() {
         let held = |pod: &&Arc<Pod>| pod.has_finalizer(TRACKING_FINALIZER) && pod.controlled_by(job.uid());
-        return Plan { ops: observed.pods.iter().filter(held).map(|pod| untrack(pod)).collect(), ..Plan::default() };
+        return Plan {
+            ops: observed.pods.iter().filter(held).map(|pod| untrack(pod).aside()).collect(),
+            ..Plan::default()
+        };
     }
     let claimed = claim(job, observed.pods, |labels| {
         spec.selector.as_ref().is_some_and(|wanted| !selector::is_empty(wanted) && selector::matches(wanted, labels))

@@ -267,3 +267,9 @@ fn a_denied_status_holds_up_only_the_counting() {
     let [noting, release, creation] = &plan.ops[..] else { panic!("{plan:?}") };
     assert!(noting.denied_is_ok && release.needs.contains(&noting.target) && creation.needs.is_empty());
 }
+
+#[test]
+fn a_finished_job_lets_each_pod_go_by_itself() {
+    let finished = job(json!({}), json!({"conditions": [{"type": "Complete", "status": "True"}]}));
+    assert!(run(&finished, &[pod("a", "Succeeded", true)]).ops[0].is_aside);
+}

@@ -68,12 +68,12 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let view = View::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
     view.write_status(&claimed, &mut plan);
     pods::await_availability(&claimed, view.min_ready_seconds(), now, &mut plan);
+    let live = |revision: &ControllerRevision| view.is_live(revision, &claimed);
+    let limit = spec.revision_history_limit.unwrap_or(10);
+    plan.ops.extend(revision::clean_up(&history.mine, &live, limit).into_iter().map(Op::aside));
     if !set.deleting() {
         view.step(&mut plan);
     }
-    let live = |revision: &ControllerRevision| view.is_live(revision, &claimed);
-    let limit = spec.revision_history_limit.unwrap_or(10);
-    plan.ops.extend(revision::clean_up(&history.mine, &live, limit));
     plan
 }
 
@@ -156,8 +156,9 @@ impl<'a> View<'a> {
 
     fn step(&self, plan: &mut Plan) {
         self.own_claims(plan);
-        let living = self.replicas.iter().filter(|(_, pod)| !pod.deleting());
-        plan.ops.extend(living.filter_map(|(ordinal, pod)| identity::repair(self.set, pod, *ordinal)));
+        let living = self.replicas.iter().filter(|(_, pod)| pods::is_active(pod));
+        plan.ops
+            .extend(living.filter_map(|(ordinal, pod)| identity::repair(self.set, pod, *ordinal)).map(Op::or_denied));
         if self.fill(plan) && self.shrink(plan) {
             self.roll(plan);
         }
@@ -174,7 +175,7 @@ impl<'a> View<'a> {
                 }
                 Some(pod) => match self.health(pod) {
                     Health::Finished => {
-                        plan.push(self.deletion(pod));
+                        plan.push(self.deletion(pod).or_denied());
                         false
                     }
                     Health::Terminating | Health::NotReady => {

@@ -239,3 +239,10 @@ fn a_claim_that_cannot_be_owned_holds_up_only_its_own_pod() {
         ["d-db-0", "db-0"].map(|name| plan.ops.iter().rfind(|op| op.target.name == name).expect("a write"));
     assert!(owning.is_aside && deletion.needs.contains(&owning.target), "{plan:?}");
 }
+
+#[test]
+fn neither_the_status_nor_a_failed_pod_holds_up_a_parallel_set() {
+    let plan = run(json!({"replicas": 2, "podManagementPolicy": "Parallel"}), &[(0, "Failed", false, "new")], &[]);
+    assert_eq!(writes(&plan), ["delete pods/db-0", "create pods/db-1"]);
+    assert!(plan.ops.iter().all(|op| op.is_create() || op.denied_is_ok), "{plan:?}");
+}
