@@ -245,7 +245,7 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
             "metadata": {"uid": node.meta().uid, "resourceVersion": node.meta().resource_version},
             "spec": {"taints": taints},
         });
-        plan.push(Op::patch(Target::of(node), PatchType::Merge, patch).counted(eviction));
+        plan.push(Op::patch(Target::of(node), PatchType::Merge, patch).or_denied().counted(eviction));
     }
 }
 
@@ -367,5 +367,12 @@ mod tests {
     fn the_older_labels_name_zones_too() {
         let labels = json!({"topology.kubernetes.io/region": "r", "failure-domain.beta.kubernetes.io/zone": "z"});
         assert_eq!(zone_of(&object(json!({"metadata": {"labels": labels}}))), "r:z");
+    }
+
+    #[test]
+    fn denied_taints_keep_no_pod_ready() {
+        let silent = node("Unknown", json!([]));
+        let observed = Observed { node: &silent, lease: None, pods: &[], turn: Turn::Now };
+        assert!(plan(&observed, &mut None, &CONFIG, at(0)).ops[0].denied_is_ok);
     }
 }
