@@ -79,7 +79,7 @@ fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
     is_due.then(|| {
         let mut claim = claim.clone();
         devices::reserve(&mut claim, pod.name(), pod.uid());
-        Op::update_status(&claim)
+        Op::update_status(&claim).aside()
     })
 }
 

@@ -110,7 +110,7 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
     let is_stray = |name: &str| strays.iter().any(|stray| attaches(stray, name));
     wanted.retain(|of| !of.name.starts_with(CSI) || (is_stray(&of.name) && is_in_use(node, &of.name)));
     let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, &needed, cluster));
-    plan.ops.extend(idle.map(|stray| Op::delete(&***stray).guarded(Guard::unchanged(node))));
+    plan.ops.extend(idle.map(|stray| Op::delete(&***stray).aside().guarded(Guard::unchanged(node))));
     let mut wanted: BTreeMap<String, &str> =
         wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
     for attachment in attachments.iter().filter(|of| !of.deleting() && super::tally::is_attached(of)) {
@@ -214,7 +214,7 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneed
     }
     *unneeded = waiting;
     attach(&name, observed, cluster, &mut plan);
-    plan
+    plan.each_aside()
 }
 
 /// Each pod gets it by the PersistentVolume of its own claim; a second node only if all that are in use allow it.

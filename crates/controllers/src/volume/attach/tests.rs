@@ -174,3 +174,9 @@ fn a_deleted_pod_needs_its_volumes_only_while_it_runs() {
     };
     assert_eq!(["running", "waiting", "terminated"].map(needs), [true, false, false]);
 }
+
+#[test]
+fn the_nodes_of_a_shared_volume_do_not_wait_for_each_other() {
+    let plan = World { mode: "ReadWriteMany", ..world(&["b", "c"], json!({})) }.plan(&["a"], 0);
+    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.is_aside)), [true; 3]);
+}
