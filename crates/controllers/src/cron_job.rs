@@ -50,7 +50,10 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     view.warn();
     // Until the status says so, a Job is the only proof that its time has been served. The next plan goes on.
     let recorded = observed.cron_job.status.as_ref().and_then(|status| status.last_schedule_time.as_ref());
-    if recorded == view.status.last_schedule_time.as_ref() {
+    // That one has ended is written first, too: the next may be refused.
+    let active = |status: &CronJobStatus| status.active.as_ref().map_or(0, Vec::len);
+    let has_ended = active(&view.status) < observed.cron_job.status.as_ref().map_or(0, active);
+    if recorded == view.status.last_schedule_time.as_ref() && !has_ended {
         view.clean_up();
         view.plan = view.plan.each_aside();
         if !view.cron_job.deleting() {
@@ -449,5 +452,11 @@ mod tests {
             assert_eq!(status(&plan).expect("written")["lastScheduleTime"], "2026-02-01T00:05:00Z");
             assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(58 * 60));
         }
+    }
+
+    #[test]
+    fn the_end_of_a_job_is_written_before_the_next_can_be_refused() {
+        let plan = run(json!({}), &[job("old", Some("Complete"))], "2026-01-01T00:10:00Z");
+        assert!(writes(&plan).is_empty() && status(&plan).expect("written")["active"].is_null());
     }
 }
