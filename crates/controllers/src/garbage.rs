@@ -393,4 +393,17 @@ mod tests {
         assert_eq!(Graph::default().unknown_owners(&owned), owned.owners);
         assert!(Graph::default().unknown_owners(&Node { deleting: true, ..owned }).is_empty());
     }
+
+    #[test]
+    fn a_refused_dependent_holds_up_only_its_owner() {
+        let (mut graph, mut plan) = (Graph::default(), Plan::default());
+        let owner = node("o", None, json!([]));
+        graph.observe(owner.clone());
+        for uid in ["a", "b"] {
+            graph.observe(node(uid, None, json!([{"apiVersion": "v1", "kind": "X", "name": "o", "uid": "o"}])));
+        }
+        graph.release_dependents(&owner, &mut plan);
+        let [a, b, last] = &plan.ops[..] else { panic!("{plan:?}") };
+        assert!([a, b].iter().all(|op| op.is_aside && op.needs.is_empty() && last.needs.contains(&op.target)));
+    }
 }
