@@ -42,17 +42,18 @@ pub async fn run(client: Client, nodes: HashSet<String>, run_for: Duration, toke
     let waker = queue.clone();
     let assigned = watcher::Config::default().fields("spec.nodeName!=");
     let informer = Informer::builder(Api::<Pod>::all(client.clone()), assigned)
-        .on_change(move |change| {
-            let pod = change.object();
-            if nodes.contains(&pod.spec.node_name) {
-                waker.add(Key::of(pod.as_ref()));
-            }
-        })
+        .on_change(move |change| wake(&waker, &nodes, change.object()))
         .start(token.clone());
     // Another process, or an earlier one, has most likely begun far from here.
     let addresses = AtomicU32::new(Timestamp::now().subsec_nanosecond().unsigned_abs());
     let pods = Arc::new(Pods { client, copy: informer, run_for, addresses });
     queue.run(WORKERS, &token, move |key| pods.clone().sync(key)).await;
+}
+
+fn wake(queue: &Queue<Key>, nodes: &HashSet<String>, pod: &Pod) {
+    if nodes.contains(&pod.spec.node_name) {
+        queue.add(Key::of(pod));
+    }
 }
 
 fn next(pod: &Pod, run_for: Duration) -> Option<Step> {
@@ -190,5 +191,16 @@ mod tests {
             Some(Step::Recover),
         );
         check(json!({"metadata": going(0), "status": {"phase": "Succeeded"}}), None);
+    }
+
+    #[test]
+    fn pods_of_other_nodes_are_left_alone() {
+        let (queue, nodes) = (Queue::new(), HashSet::from(["own".to_owned()]));
+        for (node, depth) in [("other", 0), ("own", 1)] {
+            let pod: Pod =
+                serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": {"nodeName": node}})).expect("a pod");
+            wake(&queue, &nodes, &pod);
+            assert_eq!(queue.depth(), depth);
+        }
     }
 }
