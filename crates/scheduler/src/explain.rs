@@ -9,6 +9,7 @@ use daemon::metrics::Metrics as Registry;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use kube::Api;
+use kube::api::ListParams;
 use scheduling::explain::{Explanation, Objection};
 use scheduling::record::Record;
 use scheduling::{PodInfo, Profile};
@@ -51,22 +52,35 @@ pub async fn explain(
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
     let mut explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod);
-    let group = match &pod.group {
-        Some(name) => {
-            Api::<PodGroup>::namespaced(client, namespace).get_opt(name).await.context("cannot read the pod's group")?
-        }
-        None => None,
-    };
-    explanation.anywhere.extend(beside_plugins(&config, &pod, group.as_ref()));
+    let (group, fellows) = group_of(&pod, &Api::namespaced(client, namespace), &pods).await?;
+    explanation.anywhere.extend(beside_plugins(&config, &pod, group.as_ref(), &fellows));
     Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
 }
 
+/// With its other pods that have not ended.
+async fn group_of(
+    pod: &PodInfo,
+    groups: &Api<PodGroup>,
+    pods: &Api<Pod>,
+) -> anyhow::Result<(Option<PodGroup>, Vec<PodInfo>)> {
+    let Some(name) = &pod.group else { return Ok((None, Vec::new())) };
+    let group = groups.get_opt(name).await.context("cannot read the pod's group")?;
+    let living = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
+    let all = pods.list(&living).await.context("cannot list the pods of its group")?;
+    let fellows = all.items.iter().map(PodInfo::new).filter(|other| other.group == pod.group && other.uid != pod.uid);
+    Ok((group, fellows.collect()))
+}
+
 /// What else may hold a pod back, and what the scheduler, which has asked them all, has last said then.
-fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>) -> Vec<Objection> {
+fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>, fellows: &[PodInfo]) -> Vec<Objection> {
     let of_group = pod.group.as_ref().and_then(|name| {
         let Some(group) = group else { return Some(format!("there is no PodGroup {name:?}")) };
-        let count = group.spec.scheduling_policy.gang.as_ref()?.min_count;
-        Some(format!("only once {count} pods of PodGroup {name:?} are there and fit"))
+        let count = usize::try_from(group.spec.scheduling_policy.gang.as_ref()?.min_count).ok()?;
+        if fellows.len() + 1 < count {
+            return Some(format!("only once {count} pods of PodGroup {name:?} are there and fit"));
+        }
+        let placed = fellows.iter().filter(|other| !other.node_name.is_empty()).count();
+        (placed + 1 < count).then(|| format!("only if enough other pods of PodGroup {name:?} fit, too"))
     });
     let extenders = config.extenders.iter().filter(|extender| extender.is_interested(pod));
     let extenders =
@@ -105,12 +119,19 @@ mod tests {
         let mut config = Config::load(None).expect("the defaults");
         let said = json!({"type": "PodScheduled", "status": "False", "message": "no"});
         let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));
-        assert_eq!(beside_plugins(&config, &pod, None), []);
+        assert_eq!(beside_plugins(&config, &pod, None, &[]), []);
         pod.group = Some("g".into());
-        assert_eq!(beside_plugins(&config, &pod, None)[0].1, r#"there is no PodGroup "g""#);
+        assert_eq!(beside_plugins(&config, &pod, None, &[])[0].1, r#"there is no PodGroup "g""#);
         config.extenders.push(from_value(json!({"urlPrefix": "http://x"})).expect("an extender"));
         let group = from_value(json!({"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})).expect("a group");
-        let who = Vec::from_iter(beside_plugins(&config, &pod, Some(&group)).into_iter().map(|(who, _)| who));
+        let who = Vec::from_iter(beside_plugins(&config, &pod, Some(&group), &[]).into_iter().map(|(who, _)| who));
         assert_eq!(who, ["GangScheduling", "Extender", "PodScheduled"]);
+        let beside = |node: &str| {
+            let fellow =
+                PodInfo::new(&from_value(json!({"spec": {"containers": [], "nodeName": node}})).expect("a pod"));
+            beside_plugins(&config, &pod, Some(&group), &[fellow]).remove(0)
+        };
+        assert_eq!(beside("").1, r#"only if enough other pods of PodGroup "g" fit, too"#);
+        assert_eq!(beside("n").0, "Extender");
     }
 }
