@@ -63,7 +63,7 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::new(new.namespace(), &format!("{POD}{}", new.name())));
         }
     });
-    built(work, 1, Shell { caches: setup.caches.clone(), looked_up: Mutex::default() })
+    built(work, 2, Shell { caches: setup.caches.clone(), looked_up: Mutex::default() })
 }
 
 fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {

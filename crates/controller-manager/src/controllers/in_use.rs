@@ -41,7 +41,7 @@ pub fn claims(setup: &mut Setup) -> Built {
     });
     built(
         work,
-        1,
+        2,
         Claims {
             claims: setup.caches.claims.clone(),
             pods: setup.indexes.pods_by_claim.clone(),
@@ -100,7 +100,7 @@ pub fn pod_groups(setup: &mut Setup) -> Built {
             .into_iter()
             .for_each(|key| waker.add(key));
     });
-    built(work, 1, Groups { groups: setup.caches.pod_groups.clone(), pods: setup.caches.pods.clone() })
+    built(work, 2, Groups { groups: setup.caches.pod_groups.clone(), pods: setup.caches.pods.clone() })
 }
 
 impl Controller for Groups {
