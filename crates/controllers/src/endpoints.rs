@@ -60,6 +60,14 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
+/// The API server deletes Endpoints with their Service, but tries only once. What was written since may be for a namesake.
+pub fn is_left_by(endpoints: &Endpoints, deleted: &Service) -> bool {
+    let version = |meta: &ObjectMeta| meta.resource_version.as_ref()?.parse::<u64>().ok();
+    endpoints.label(MANAGED_BY) != Some(CONTROLLER)
+        && !endpoints.deleting()
+        && version(&endpoints.metadata).zip(version(&deleted.metadata)).is_some_and(|(written, gone)| written < gone)
+}
+
 fn trigger_time(service: &Service, observed: &Observed, wanted: &Endpoints) -> Option<Timestamp> {
     fn ready(endpoints: &Endpoints) -> BTreeSet<&str> {
         let addresses = endpoints.subsets.iter().flatten().flat_map(|subset| subset.addresses.iter().flatten());
@@ -217,5 +225,11 @@ mod tests {
         assert_eq!(after(&[pod("a", "10.0.0.1", true)]).as_deref(), Some("1970-01-01T00:00:00Z"));
         assert_eq!(after(&[pod("a", "10.0.0.1", true)]), None);
         assert_eq!(after(&[]).as_deref(), Some(""));
+    }
+
+    #[test]
+    fn a_service_leaves_only_what_was_written_before_its_end() {
+        let of = |version: &str| json!({"metadata": {"resourceVersion": version}});
+        assert_eq!(["9", "11"].map(|written| is_left_by(&object(of(written)), &object(of("10")))), [true, false]);
     }
 }

@@ -1,13 +1,16 @@
 //! Woken by Services, the pods behind them, and changes of Endpoints by others.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::{Change, Key};
 use controllers::endpoints::{self, Observed};
 use controllers::meta::Meta;
+use controllers::plan::Op;
 use controllers::{Failure, Plan, pods, service_pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
 use crate::informers::{Cache, Caches};
@@ -15,14 +18,25 @@ use crate::work::{Controller, Work};
 
 struct Shell {
     caches: Caches,
+    /// Services whose hand-written Endpoints have not been seen to go with them.
+    deleted: Arc<Mutex<HashMap<Key, Arc<Service>>>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint");
+    let shell = Shell { caches: setup.caches.clone(), deleted: Arc::default() };
+    let (all, deleted) = (setup.caches.endpoints.clone(), shell.deleted.clone());
+    setup.informers.services.on_change(move |change| {
+        let Change::Deleted(service) = change else { return };
+        let key = Key::of(service.as_ref());
+        if all.get(&key).is_some_and(|found| endpoints::is_left_by(&found, service)) {
+            deleted.lock().insert(key, service.clone());
+        }
+    });
     work.on_self(&mut setup.informers.services);
     work.on_self(&mut setup.informers.endpoints);
     on_pods(setup, &work);
-    built(work, setup.flags.concurrent_endpoint_syncs, Shell { caches: setup.caches.clone() })
+    built(work, setup.flags.concurrent_endpoint_syncs, shell)
 }
 
 /// Pods wake the Services that select them, before or after the change.
@@ -58,9 +72,21 @@ pub fn selected(pods: &Cache<Pod>, service: &Service) -> Vec<Arc<Pod>> {
     selected
 }
 
+impl Shell {
+    fn delete_left(&self, key: &Key) -> Option<Op> {
+        let service = self.deleted.lock().remove(key)?;
+        let left = self.caches.endpoints.get(key).filter(|found| endpoints::is_left_by(found, &service))?;
+        self.deleted.lock().entry(key.clone()).or_insert(service);
+        Some(Op::delete_unchanged(&*left))
+    }
+}
+
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let service = self.caches.services.get(key);
+        if let Some(op) = self.delete_left(key).filter(|_| service.is_none()) {
+            return Plan { ops: vec![op], ..Plan::default() };
+        }
         let pods = service.as_ref().map(|service| selected(&self.caches.pods, service)).unwrap_or_default();
         let endpoints = self.caches.endpoints.get(key);
         endpoints::plan(&Observed { service: service.as_deref(), endpoints: endpoints.as_deref(), pods: &pods })
