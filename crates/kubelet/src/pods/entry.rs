@@ -147,8 +147,9 @@ impl Entry {
             // Whoever ended it: from there is no way back.
             own = PodStatus { phase: shown.phase, reason: shown.reason, message: shown.message, ..own };
         }
-        let theirs = shown.conditions.unwrap_or_default();
+        let mut theirs = shown.conditions.unwrap_or_default();
         let conditions = own.conditions.get_or_insert_default();
+        theirs.retain(|their| conditions.iter().all(|known| known.type_ != their.type_));
         // Readiness gates and the like are others' to say.
         conditions.extend(theirs.into_iter().filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())));
         own.resource_claim_statuses = shown.resource_claim_statuses;
@@ -171,4 +172,16 @@ fn seed(pod: &Pod) -> BTreeMap<String, Probed> {
     let id = |id: &str| id.rsplit_once("://").map_or(id, |(_, id)| id).to_owned();
     let passed = Probed { startup: Some(podsync::Outcome::Success), ..Probed::default() };
     started.filter_map(|s| Some((id(s.container_id.as_deref()?), passed))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_condition_is_there_twice() {
+        let pod = serde_json::json!({"metadata": {}, "status": {"conditions": [{"type": "gate", "status": "True"}]}});
+        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        assert_eq!(entry.pod().status, entry.desired().pod.status);
+    }
 }
