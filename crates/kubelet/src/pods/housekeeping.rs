@@ -107,6 +107,20 @@ async fn remove_runtime(ctx: &Context, uid: &str, grace_seconds: i64) -> cri::Re
     Ok(())
 }
 
+/// The containers, sandboxes, logs and groups of a pod that has ended. Whether they are gone.
+pub async fn remove_remains(ctx: &Context, pod: &Pod, runtime: &podsync::PodRuntime) -> bool {
+    // First: on a full disk the runtime cannot write down that it removes something.
+    let _ = std::fs::remove_dir_all(crate::container::sandbox::log_dir(ctx, pod));
+    let mut gone = true;
+    for container in &runtime.containers {
+        gone &= remove_container(ctx, &container.id).await;
+    }
+    for sandbox in &runtime.sandboxes {
+        gone &= remove_sandbox(ctx, &sandbox.id).await;
+    }
+    gone && ctx.cgroups.remove_pod(podsync::pod::uid(pod)).await
+}
+
 /// Whether it is gone.
 pub async fn remove_container(ctx: &Context, id: &str) -> bool {
     let removed = ctx.cri.remove_container(RemoveContainerRequest { container_id: id.to_owned() }).await;

@@ -13,7 +13,6 @@ use daemon::CancellationToken;
 use futures::StreamExt;
 
 use crate::context::Context;
-use crate::pods::worker::uid_of;
 use crate::pods::{Pods, housekeeping};
 use crate::server::rotate;
 use crate::volumes;
@@ -130,4 +129,9 @@ async fn snapshot(ctx: &Context) -> cri::Result<Snapshot> {
     }
     all.values_mut().for_each(|list| list.sort());
     Ok(all)
+}
+
+/// The uid in a sandbox's or container's labels.
+fn uid_of(labels: &std::collections::HashMap<String, String>) -> Option<String> {
+    labels.get(podsync::labels::POD_UID).cloned()
 }

@@ -13,14 +13,14 @@ use daemon::CancellationToken;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use podsync::plan::{Part, deadline};
-use podsync::{Group, Input, Job, Kill, Memory, Plan, PodRuntime, Reason, Resize, Stage, labels, pod as spec};
+use podsync::{Group, Input, Job, Kill, Memory, Plan, PodRuntime, Reason, Resize, Stage, pod as spec};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::container::config;
 use crate::context::Context;
 use crate::pods::entry::View;
-use crate::pods::housekeeping::{remove_container, remove_sandbox};
+use crate::pods::housekeeping::{remove_container, remove_remains, remove_sandbox};
 use crate::pods::observe::Observer;
 use crate::pods::starter::{Note, Starter};
 use crate::pods::{Entry, Pods, admission, killer, publish, resizer};
@@ -536,10 +536,12 @@ impl Worker {
             return Next::At(Some(Timestamp::now() + pause));
         }
         let deleted = pod.metadata.deletion_timestamp.is_some() || desired.removed;
-        if !deleted {
-            return Next::At(None);
-        }
         let again = Next::At(Some(Timestamp::now() + FINISH_RETRY));
+        if !deleted {
+            // What its containers wrote may be the very thing that it was evicted for.
+            let stays = status.reason.as_deref() != Some(podsync::victim::EVICTED);
+            return if stays || remove_remains(&self.ctx, pod, runtime).await { Next::At(None) } else { again };
+        }
         if !self.handed_back {
             if let Err(error) = self.hand_back(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "cannot finish the pod's deletion at the API server");
@@ -547,18 +549,9 @@ impl Worker {
             }
             self.handed_back = true;
         }
-        let mut gone = true;
-        for container in &runtime.containers {
-            gone &= remove_container(&self.ctx, &container.id).await;
-        }
-        for sandbox in &runtime.sandboxes {
-            gone &= remove_sandbox(&self.ctx, &sandbox.id).await;
-        }
-        if !(gone && self.ctx.cgroups.remove_pod(&self.entry.uid).await) {
+        if !remove_remains(&self.ctx, pod, runtime).await {
             return again;
         }
-        let logs = crate::container::sandbox::log_dir(&self.ctx, pod);
-        let _ = std::fs::remove_dir_all(logs);
         self.pods.forget(&self.ctx, &self.entry.uid);
         Next::Gone
     }
@@ -588,9 +581,4 @@ impl Worker {
 enum Next {
     At(Option<Timestamp>),
     Gone,
-}
-
-/// The uid in a sandbox's or container's labels.
-pub fn uid_of(labels: &std::collections::HashMap<String, String>) -> Option<String> {
-    labels.get(labels::POD_UID).cloned()
 }
