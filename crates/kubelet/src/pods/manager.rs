@@ -110,6 +110,11 @@ impl Pods {
         self.start_static(ctx);
     }
 
+    /// Whether a manifest has the uid of this pod that was removed, and so cannot start before it is forgotten.
+    pub fn is_awaited(&self, entry: &Entry) -> bool {
+        entry.desired().removed && self.table.lock().manifests.iter().any(|pod| spec::uid(pod) == entry.uid)
+    }
+
     fn start(self: &Arc<Self>, ctx: &Arc<Context>, pod: Arc<Pod>) {
         let entry = Arc::new(Entry::new(pod.clone()));
         if spec::is_static(&pod) {
@@ -257,5 +262,26 @@ impl Pods {
 
     pub fn take_stale(&self, uid: &str) -> bool {
         self.table.lock().stale.remove(uid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn manifest(hash: &str) -> Arc<Pod> {
+        let mut pod = Pod::default();
+        pod.metadata.uid = Some("u".into());
+        pod.metadata.annotations = Some([(podsync::labels::CONFIG_HASH.into(), hash.into())].into());
+        Arc::new(pod)
+    }
+
+    #[test]
+    fn a_manifest_that_is_back_awaits_its_pod() {
+        let (pods, entry) = (Pods::default(), Entry::new(manifest("a")));
+        entry.update(|desired| desired.removed = true);
+        assert!(!pods.is_awaited(&entry));
+        pods.table.lock().manifests.push(manifest("a"));
+        assert!(pods.is_awaited(&entry));
     }
 }

@@ -542,7 +542,8 @@ impl Worker {
             let stays = status.reason.as_deref() != Some(podsync::victim::EVICTED);
             return if stays || remove_remains(&self.ctx, pod, runtime).await { Next::At(None) } else { again };
         }
-        if !self.handed_back {
+        // It may be the API server itself that waits to start again; the mirror is then its successor's affair.
+        if !self.handed_back && !self.pods.is_awaited(&self.entry) {
             if let Err(error) = self.hand_back(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "cannot finish the pod's deletion at the API server");
                 return again;
