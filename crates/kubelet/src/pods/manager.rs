@@ -48,6 +48,11 @@ fn key(pod: &Pod) -> (String, String) {
     (spec::namespace(pod).to_owned(), spec::name(pod).to_owned())
 }
 
+/// A manifest may name its uid, and keep it when it changes.
+fn is_same(manifest: &Pod, running: &Pod) -> bool {
+    spec::uid(manifest) == spec::uid(running) && mirror::hash(manifest) == mirror::hash(running)
+}
+
 impl Pods {
     /// A change at the API server.
     pub fn apply(self: &Arc<Self>, ctx: &Arc<Context>, change: &Change<Pod>) {
@@ -77,10 +82,9 @@ impl Pods {
         let mut names = BTreeSet::new();
         pods.retain(|pod| names.insert(key(pod)));
         let starting = self.starting.lock();
-        let wanted: BTreeSet<String> = pods.iter().map(|p| spec::uid(p).to_owned()).collect();
         for entry in self.all() {
             let desired = entry.desired();
-            if spec::is_static(&desired.pod) && !desired.removed && !wanted.contains(&entry.uid) {
+            if spec::is_static(&desired.pod) && !desired.removed && !pods.iter().any(|pod| is_same(pod, &desired.pod)) {
                 entry.update(|desired| desired.removed = true);
             }
         }
@@ -283,5 +287,10 @@ mod tests {
         assert!(!pods.is_awaited(&entry));
         pods.table.lock().manifests.push(manifest("a"));
         assert!(pods.is_awaited(&entry));
+    }
+
+    #[test]
+    fn a_changed_manifest_is_another_pod_whatever_its_uid() {
+        assert!(is_same(&manifest("a"), &manifest("a")) && !is_same(&manifest("a"), &manifest("b")));
     }
 }

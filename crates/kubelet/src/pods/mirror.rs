@@ -13,7 +13,7 @@ use crate::pods::{Entry, publish};
 
 const RETRY: Duration = Duration::from_secs(5);
 
-fn hash(pod: &Pod) -> Option<&String> {
+pub fn hash(pod: &Pod) -> Option<&String> {
     pod.metadata.annotations.as_ref()?.get(labels::CONFIG_HASH)
 }
 
