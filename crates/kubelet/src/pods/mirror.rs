@@ -87,8 +87,9 @@ pub fn ensure(ctx: &Arc<Context>, entry: &Arc<Entry>) {
 pub fn remove(ctx: &Arc<Context>, pod: &Arc<Pod>) {
     let (ctx, pod) = (ctx.clone(), pod.clone());
     tokio::spawn(async move {
-        if let Err(error) = publish::delete(&ctx, &pod).await {
+        while let Err(error) = publish::delete(&ctx, &pod).await {
             tracing::warn!(%error, pod = spec::name(&pod), "cannot remove a mirror pod");
+            tokio::time::sleep(RETRY).await;
         }
     });
 }
