@@ -56,9 +56,9 @@ fn manifests(dir: &Path) -> Vec<PathBuf> {
 
 /// A file that cannot be read as a pod stands for the one that it was last `known` to be: a slip of the editor ends nothing.
 fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> {
-    let paths = manifests(dir);
-    known.retain(|path, _| paths.contains(path));
-    for path in paths {
+    // Not by the listing, which is empty too when no descriptor is to be had.
+    known.retain(|path, _| path.is_file());
+    for path in manifests(dir) {
         let text = std::fs::read_to_string(&path);
         let is_blank = text
             .as_ref()
@@ -154,6 +154,7 @@ mod tests {
             read(dir.path(), "n1", &mut known).remove(0).metadata.uid
         });
         assert!(first == commented && first == broken);
+        assert_eq!(read(&dir.path().join("cannot be listed"), "n1", &mut known).len(), 1);
         std::fs::write(&file, "# off").expect("written");
         assert!(read(dir.path(), "n1", &mut known.clone()).is_empty());
         std::fs::remove_file(file).expect("removed");
