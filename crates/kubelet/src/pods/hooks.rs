@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::recorder::Type;
-use k8s_openapi::api::core::v1::{Container, LifecycleHandler, Pod};
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Pod};
 
 use crate::context::Context;
 use crate::probes::{http, tls};
@@ -63,17 +63,24 @@ async fn http_get(target: &http::Target, asking: &http::Asking<'_>) -> Result<Wa
     match http::get(target, asking).await {
         Ok(_) => Ok(Way::AsAsked),
         Err(error) if error.contains(tls::PLAIN_HTTP) => {
+            let action = without_credentials(asking.action);
+            let plain = http::Asking { action: &action, user_agent: asking.user_agent, timeout: asking.timeout };
             // The first error tells more than that of a second attempt.
-            http::get(&target.without_tls(), asking).await.map(|_| Way::WithoutTls).map_err(|_| error)
+            http::get(&target.without_tls(), &plain).await.map(|_| Way::WithoutTls).map_err(|_| error)
         }
         Err(error) => Err(error),
     }
 }
 
+fn without_credentials(action: &HTTPGetAction) -> HTTPGetAction {
+    let mut action = action.clone();
+    action.http_headers.get_or_insert_default().retain(|header| !header.name.eq_ignore_ascii_case("authorization"));
+    action
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use k8s_openapi::api::core::v1::HTTPGetAction;
     use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
     #[tokio::test]
@@ -95,5 +102,14 @@ mod tests {
         check("HTTPS", "HTTP/1.1 404 No\r\ncontent-length: 0\r\n\r\n", Some(Way::WithoutTls)).await;
         check("HTTP", "", None).await;
         check("HTTPS", "rubbish", None).await;
+    }
+
+    #[test]
+    fn credentials_meant_for_tls_are_not_sent_without() {
+        let with = |names: &[&str]| -> HTTPGetAction {
+            let headers = Vec::from_iter(names.iter().map(|name| serde_json::json!({"name": name, "value": "v"})));
+            serde_json::from_value(serde_json::json!({"port": 1, "httpHeaders": headers})).expect("an action")
+        };
+        assert_eq!(without_credentials(&with(&["Authorization", "Accept"])), with(&["Accept"]));
     }
 }
