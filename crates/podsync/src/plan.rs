@@ -130,10 +130,11 @@ pub fn plan(input: &Input) -> Plan {
     plan
 }
 
-/// When `activeDeadlineSeconds` ends the pod.
+/// When `activeDeadlineSeconds` ends the pod, unless it has ended.
 pub fn deadline(pod: &Pod) -> Option<Timestamp> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
-    let start = pod.status.as_ref()?.start_time.as_ref()?.0;
+    let status = pod.status.as_ref().filter(|said| !matches!(said.phase.as_deref(), Some("Succeeded" | "Failed")))?;
+    let start = status.start_time.as_ref()?.0;
     Some(start + SignedDuration::from_secs(seconds))
 }
 

@@ -319,6 +319,8 @@ fn the_deadline_wakes_the_worker() {
     let mut case = case(spec).with(vec![running("a", 0)]);
     case.pod.status = Some(serde_json::from_value(json!({"startTime": at(90).to_string()})).expect("a status"));
     assert_eq!(case.plan().wake_at, Some(at(120)));
+    case.pod.status.get_or_insert_default().phase = Some("Succeeded".into());
+    assert_eq!(deadline(&case.pod), None);
 }
 
 fn ruled(action: &str) -> Value {
