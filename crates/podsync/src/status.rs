@@ -183,10 +183,11 @@ impl View<'_> {
     }
 
     fn status(&self, spec: &Spec, old: Option<&ContainerStatus>) -> ContainerStatus {
-        let status = match self.input.runtime.latest(&spec.name) {
+        let mut status = match self.input.runtime.latest(&spec.name) {
             Some(container) => self.of_instance(spec, container, old),
             None => self.of_none(spec, old),
         };
+        keep_last_words(&mut status, old);
         let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(mounted).collect());
         ContainerStatus { volume_mounts, ..status }
     }
@@ -327,6 +328,17 @@ impl View<'_> {
 
     fn waiting(&self, spec: &Spec) -> ContainerState {
         waiting(self.wait_reason(spec, true).unwrap_or_else(|| self.default_reason()))
+    }
+}
+
+/// Their file goes with the volumes of a pod that has ended, so the next kubelet cannot read them again.
+fn keep_last_words(status: &mut ContainerStatus, old: Option<&ContainerStatus>) {
+    let before = || old.into_iter().flat_map(|old| old.state.iter().chain(&old.last_state));
+    for end in status.state.iter_mut().chain(&mut status.last_state).filter_map(|state| state.terminated.as_mut()) {
+        let mut ends = before().filter_map(|state| state.terminated.as_ref());
+        if let Some(said) = ends.find(|said| said.container_id == end.container_id && said.message.is_some()) {
+            end.message.clone_from(&said.message);
+        }
     }
 }
 

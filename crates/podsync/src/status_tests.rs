@@ -22,7 +22,11 @@ fn case(spec: Value, containers: Vec<Container>) -> Case {
 
 impl Case {
     fn status(&self) -> PodStatus {
-        let pod = pod_of(self.spec.clone());
+        self.status_after(None)
+    }
+
+    fn status_after(&self, old: Option<PodStatus>) -> PodStatus {
+        let pod = Pod { status: old, ..pod_of(self.spec.clone()) };
         let runtime =
             PodRuntime { sandboxes: vec![sandbox("sb", self.sandbox_ready)], containers: self.containers.clone() };
         let probes = BTreeMap::new();
@@ -211,4 +215,14 @@ fn containers_are_told_by_name_and_none_waits_in_a_pod_that_has_ended() {
     late.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "")) };
     (late.sandbox_ready, late.memory.stopped) = (false, ["sb".into()].into());
     assert!(words(&late.status()).starts_with("Failed; a=exit 137 z=exit 137;"), "{}", words(&late.status()));
+}
+
+#[test]
+fn last_words_outlive_their_file() {
+    let mut talker = exited("a", 0, 0, 50);
+    let State::Exited(exit) = &mut talker.state else { panic!("it has exited") };
+    exit.message = "bye".into();
+    let said = case(one("Never"), vec![talker]).status();
+    let again = case(one("Never"), vec![exited("a", 0, 0, 50)]).status_after(Some(said.clone()));
+    assert_eq!(again.container_statuses, said.container_statuses);
 }
