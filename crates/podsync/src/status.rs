@@ -51,9 +51,10 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         false if matches!(input.stage, Stage::Run) && one_returns(input) => Phase::Running,
         false => phase(pod, &init, &main),
     };
+    // An instance that is made and yet to start is not judged by the end of the one before.
+    let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && !plan.tears_down);
     // A pod that has ended has given back its ports and its room: not before its sidecars have.
-    let by_containers = match by_containers.is_terminal() && input.runtime.containers.iter().any(Container::is_running)
-    {
+    let by_containers = match by_containers.is_terminal() && input.runtime.containers.iter().any(is_alive) {
         true if old.phase.as_deref() == Some("Pending") && has_failed_to_initialize(input) => Phase::Pending,
         true => Phase::Running,
         false => by_containers,

@@ -226,3 +226,9 @@ fn last_words_outlive_their_file() {
     let again = case(one("Never"), vec![exited("a", 0, 0, 50)]).status_after(Some(said.clone()));
     assert_eq!(again.container_statuses, said.container_statuses);
 }
+
+#[test]
+fn a_pod_does_not_fail_between_the_making_and_the_start_of_a_container() {
+    let made = crate::testing::container("a", 1, State::Created);
+    assert_eq!(case(one("Never"), vec![made, exited("a", 0, 143, 50)]).status().phase.as_deref(), Some("Running"));
+}
