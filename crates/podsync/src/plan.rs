@@ -347,13 +347,7 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
                 if !restart::follows(input.pod, spec, exit.code) && !is_restarting(input, c) => {}
             Some((c, State::Unknown)) => {
                 kept += 1;
-                kill(
-                    input,
-                    plan,
-                    c,
-                    pod::grace_period(input.pod),
-                    "Container is in unknown state, try killing it before restart",
-                );
+                kill_unknown(input, plan, c);
             }
             _ => {
                 kept += 1;
@@ -383,6 +377,13 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initial
     for (index, spec) in specs.iter().enumerate() {
         let through = main_began || index < reached;
         let instance = here(&spec.name);
+        if let Some(unknown) = instance.filter(|c| c.state == State::Unknown) {
+            kill_unknown(input, plan, unknown);
+            if through {
+                continue;
+            }
+            return Initialized { starts, done: false, failed: false };
+        }
         if pod::is_sidecar(spec) {
             match instance.map(|c| (c, &c.state)) {
                 Some((c, State::Running { .. })) => {
@@ -452,6 +453,11 @@ fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Containe
     let message = if restarted { format!("{message}, will be restarted") } else { message };
     let own = probe.and_then(|p| p.termination_grace_period_seconds);
     kill(input, plan, container, own.unwrap_or_else(|| pod::grace_period(input.pod)), &message);
+}
+
+fn kill_unknown(input: &Input, plan: &mut Plan, container: &Container) {
+    let message = "Container is in unknown state, try killing it before restart";
+    kill(input, plan, container, pod::grace_period(input.pod), message);
 }
 
 fn kill(input: &Input, plan: &mut Plan, container: &Container, grace_seconds: i64, message: &str) {

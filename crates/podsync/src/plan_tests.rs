@@ -437,3 +437,9 @@ fn a_count_outlives_its_container_and_a_failed_pull_is_no_crash() {
     changed.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(99));
     check(changed, "a: ImagePullBackOff");
 }
+
+#[test]
+fn an_init_container_that_may_still_run_gets_no_twin() {
+    check(case(with_init()).with(vec![container("i1", 0, State::Unknown)]), "kill i1-0");
+    check(case(with_init()).with(vec![running("a", 0), container("s", 0, State::Unknown)]), "kill s-0");
+}
