@@ -179,6 +179,7 @@ fn first_starts(input: &Input) -> Vec<Start> {
         let latest = latest.filter(|c| !is_restarting(input, c));
         match latest.and_then(Container::exit) {
             Some(exit) => restart::follows(input.pod, spec, exit.code),
+            None if is_spent(input, spec) => false,
             None => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
         }
     };
@@ -247,11 +248,23 @@ fn start(input: &Input, spec: &Spec) -> Start {
 
 /// Of a container that the runtime knows no more, or not yet.
 fn reported_runs(pod: &Pod, name: &str) -> u32 {
-    let lists = pod.status.iter().flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+    let lists = pod.status.iter().flat_map(|status| {
+        [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
+    });
     let said = lists.flatten().flatten().find(|said| said.name == name);
     let ran =
         said.filter(|said| said.container_id.is_some() || said.last_state.iter().any(|last| last.terminated.is_some()));
     ran.map_or(0, |said| said.restart_count.unsigned_abs() + 1)
+}
+
+/// The runtime knows it no more, but by the last report it has had its run. One that vanished counts as killed.
+fn is_spent(input: &Input, spec: &Spec) -> bool {
+    let mut all = input.pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let Some(said) = all.find(|said| said.name == spec.name) else { return false };
+    let ran = said.state.iter().chain(&said.last_state).any(|was| was.running.is_some() || was.terminated.is_some());
+    let code = said.state.as_ref().and_then(|state| state.terminated.as_ref()).map_or(137, |end| end.exit_code);
+    let is_final = !restart::follows(input.pod, spec, code) && !restart::may_restart_all(input.pod);
+    ran && is_final && input.runtime.latest(&spec.name).is_none()
 }
 
 fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
@@ -305,7 +318,7 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     }
     let mut job = Job { create_sandbox: None, start: starts };
     for spec in pod::ephemeral_containers(input.pod) {
-        if input.runtime.latest(&spec.name).is_none() {
+        if input.runtime.latest(&spec.name).is_none() && reported_runs(input.pod, &spec.name) == 0 {
             job.start.push(start(input, &spec));
         }
     }
@@ -345,6 +358,7 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
             }
             Some((c, State::Exited(exit)))
                 if !restart::follows(input.pod, spec, exit.code) && !is_restarting(input, c) => {}
+            None if is_spent(input, spec) => {}
             Some((c, State::Unknown)) => {
                 kept += 1;
                 kill_unknown(input, plan, c);

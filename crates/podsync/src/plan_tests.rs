@@ -443,3 +443,16 @@ fn an_init_container_that_may_still_run_gets_no_twin() {
     check(case(with_init()).with(vec![container("i1", 0, State::Unknown)]), "kill i1-0");
     check(case(with_init()).with(vec![running("a", 0), container("s", 0, State::Unknown)]), "kill s-0");
 }
+
+#[test]
+fn what_has_had_its_run_has_no_second_when_it_is_pruned() {
+    let pruned = |policy: &str, state: Value| {
+        let mut pruned = case(with_policy(policy));
+        let said = json!({"containerStatuses": [{"name": "a", "containerID": "x", "state": state}]});
+        pruned.pod.status = serde_json::from_value(said).ok();
+        pruned
+    };
+    check(pruned("Never", json!({"running": {}})), "stop sb");
+    check(pruned("OnFailure", json!({"running": {}})), "start a#1");
+    check(pruned("OnFailure", json!({"terminated": {"exitCode": 0}})), "stop sb");
+}
