@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::memory::Memory;
 use crate::phase::Phase;
 use crate::plan::Reason;
 use crate::pod;
@@ -55,7 +56,7 @@ pub fn all(
 /// Conditions that are there only while they are true.
 pub const PASSING: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
-pub fn resizes(pod: &Pod, pending: Option<&Reason>, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
+pub fn resizes(pod: &Pod, memory: &Memory, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let one = |type_: &str| condition(old, type_, Verdict::yes(), pod.metadata.generation, now);
     let waits = |why: &Reason| PodCondition {
@@ -63,7 +64,12 @@ pub fn resizes(pod: &Pod, pending: Option<&Reason>, in_progress: bool, now: Time
         message: Some(why.message.clone()),
         ..one(PASSING[0])
     };
-    pending.map(waits).into_iter().chain(in_progress.then(|| one(PASSING[1]))).collect()
+    let goes_on = || PodCondition {
+        reason: memory.resize_failure.as_ref().map(|_| "Error".to_owned()),
+        message: memory.resize_failure.clone(),
+        ..one(PASSING[1])
+    };
+    memory.unresized.iter().map(waits).chain(in_progress.then(goes_on)).collect()
 }
 
 /// Of a pod all of whose containers have had to begin again: true until the first has.

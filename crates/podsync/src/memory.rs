@@ -46,6 +46,8 @@ pub struct Memory {
     pub stopped: BTreeSet<String>,
     /// Why the pod does not have the resources that it asks for.
     pub unresized: Option<Reason>,
+    /// Why the last try to give it those that it was granted has failed.
+    pub resize_failure: Option<String>,
     /// The pod's own cgroup as it is; unknown after a restart.
     pub group: Option<Group>,
 }

@@ -65,9 +65,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     let mut conditions = conditions::all(pod, phase, sandbox_ready, &init, &main, input.now);
     let group = input.memory.group.as_ref();
     let resizes = !plan.resizes.is_empty() || (plan.regroup && group.is_some());
-    let pending = input.memory.unresized.as_ref();
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
-    conditions.extend(conditions::resizes(pod, pending, resizes, input.now));
+    conditions.extend(conditions::resizes(pod, input.memory, resizes, input.now));
     if let Some(cut) = Cut::of(pod, input.runtime).filter(|_| matches!(input.stage, Stage::Run)) {
         let is_anew = input.runtime.containers.iter().all(|instance| cut.voids(instance));
         conditions.push(conditions::restarting(pod, is_anew, input.now));

@@ -232,3 +232,10 @@ fn a_pod_does_not_fail_between_the_making_and_the_start_of_a_container() {
     let made = crate::testing::container("a", 1, State::Created);
     assert_eq!(case(one("Never"), vec![made, exited("a", 0, 143, 50)]).status().phase.as_deref(), Some("Running"));
 }
+
+#[test]
+fn a_resize_that_fails_says_why() {
+    let memory = Memory { resize_failure: Some("in use".into()), ..Memory::default() };
+    let said = conditions::resizes(&Pod::default(), &memory, true, at(0)).remove(0);
+    assert_eq!((said.reason.as_deref(), said.message.as_deref()), (Some("Error"), Some("in use")));
+}

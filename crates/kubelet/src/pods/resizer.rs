@@ -25,12 +25,12 @@ impl Record for Resized {
 }
 
 /// Those that could be changed, and what the pod's own group is like now, if it could. That bounds those of the
-/// containers: it grows before them and shrinks after them.
-pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>, Option<Group>) {
+/// containers: it grows before them and shrinks after them. Last, the first thing that failed.
+pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>, Option<Group>, Option<String>) {
     // Not yet possible where it shrinks, and then no reason to stop.
     let _ = ctx.cgroups.create_pod(pod).await;
     let mut done = Vec::new();
-    let mut failed = false;
+    let mut failure = None;
     for resize in resizes {
         let record = Resized { id: resize.id.clone(), resources: resize.resources.clone() };
         let dir = ctx.settings.pod_dir(podsync::pod::uid(pod));
@@ -41,9 +41,9 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
                 done.push(resize);
             }
             Err(message) => {
-                failed = true;
                 tracing::warn!(message, container = resize.id, "cannot resize the container");
                 ctx.events.container(pod, &resize.name, Type::Warning, "ResizeError", &message);
+                failure = failure.or(Some(message));
             }
         }
     }
@@ -51,11 +51,12 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
     if let Err(error) = &grouped {
         tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "cannot resize the pod");
         ctx.events.pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));
+        failure = failure.or_else(|| Some(format!("{error:#}")));
     }
-    if failed || grouped.is_err() {
+    if failure.is_some() {
         tokio::time::sleep(RETRY).await;
     }
-    (done, grouped.ok().map(|()| Group::of(pod)))
+    (done, grouped.ok().map(|()| Group::of(pod)), failure)
 }
 
 async fn one(ctx: &Context, resize: &Resize) -> Result<(), String> {

@@ -43,8 +43,8 @@ enum Done {
     /// The sandboxes that were.
     Stopped(Vec<String>),
     Refreshed(volumes::Result<volumes::Volumes>),
-    /// The containers that run with other resources now, and the pod's own group.
-    Resized(Vec<Resize>, Option<Group>),
+    /// The containers that run with other resources now, the pod's own group, and what failed.
+    Resized(Vec<Resize>, Option<Group>, Option<String>),
 }
 
 pub struct Worker {
@@ -196,7 +196,8 @@ impl Worker {
                     Err(message) => self.retry_volumes(&[message]),
                 }
             }
-            Some(Done::Resized(resizes, group)) => {
+            Some(Done::Resized(resizes, group, failure)) => {
+                self.memory.resize_failure = failure;
                 self.resizing = false;
                 // Files of the downward API may tell them.
                 if !resizes.is_empty() {
@@ -366,12 +367,14 @@ impl Worker {
         for kill in plan.kills.drain(..) {
             self.kill(pod, kill, ip.clone());
         }
-        if (plan.regroup || !plan.resizes.is_empty()) && !self.resizing {
+        if !plan.regroup && plan.resizes.is_empty() {
+            self.memory.resize_failure = None;
+        } else if !self.resizing {
             self.resizing = true;
             let (ctx, pod, resizes) = (self.ctx.clone(), pod.clone(), std::mem::take(&mut plan.resizes));
             self.tasks.spawn(async move {
-                let (resizes, group) = resizer::run(&ctx, &pod, resizes).await;
-                Done::Resized(resizes, group)
+                let (resizes, group, failure) = resizer::run(&ctx, &pod, resizes).await;
+                Done::Resized(resizes, group, failure)
             });
         }
         if !plan.stop_sandboxes.is_empty() && !self.stopping {
