@@ -36,10 +36,30 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
     };
     match tokio::time::timeout(timeout, call).await {
         Ok(Ok(answer)) if answer.get_ref().status == SERVING => Ok(()),
-        Ok(Ok(answer)) => Err(format!("service unhealthy (responded with {:?})", answer.get_ref().status)),
+        Ok(Ok(answer)) => Err(unhealthy(answer.get_ref().status)),
         Ok(Err(error)) => Err(error),
         Err(_) => {
             Err(format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout)))
         }
+    }
+}
+
+fn unhealthy(status: i32) -> String {
+    let name = match status {
+        0 => "UNKNOWN".to_owned(),
+        2 => "NOT_SERVING".to_owned(),
+        3 => "SERVICE_UNKNOWN".to_owned(),
+        other => other.to_string(),
+    };
+    format!("service unhealthy (responded with {name:?})")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_told_by_its_name() {
+        assert_eq!(unhealthy(2), r#"service unhealthy (responded with "NOT_SERVING")"#);
     }
 }
