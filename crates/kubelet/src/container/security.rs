@@ -188,6 +188,10 @@ pub fn check_non_root(pod: &Pod, container: &Container, image: &Present) -> Resu
         (None, Some(0), _) | (None, None, "") => {
             Err(format!("container has runAsNonRoot and image will run as root {about}"))
         }
+        // The runtime keeps 32 bits of it, and 4294967296 would be root.
+        (None, Some(uid), _) if !(1..=i64::from(i32::MAX)).contains(&uid) => {
+            Err(format!("container has runAsNonRoot and image has an invalid user id ({uid}) {about}"))
+        }
         (None, Some(_), _) => Ok(()),
         (None, None, user) => Err(format!(
             "container has runAsNonRoot and image has non-numeric user ({user}), cannot verify user is non-root {about}"
@@ -234,6 +238,9 @@ mod tests {
             Err("image will run as root (pod: \"p_n(u)\", container: c)"),
         );
         check(json!({"runAsNonRoot": true}), Some(1000), "", Ok(()));
+        for uid in [1 << 32, -(1 << 32)] {
+            check(json!({"runAsNonRoot": true}), Some(uid), "", Err("invalid user id"));
+        }
         check(json!({"runAsNonRoot": true}), None, "nginx", Err("non-numeric user (nginx)"));
         check(json!({"runAsNonRoot": true, "runAsUser": 0}), None, "", Err("breaks non-root policy"));
         check(json!({"runAsNonRoot": true, "runAsUser": 5}), None, "", Ok(()));
