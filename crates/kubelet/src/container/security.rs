@@ -115,12 +115,14 @@ fn runtime_default() -> SeccompProfile {
 
 pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     let context = pod_context(pod);
-    let all = podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod));
+    // The runtime goes by what it is told of the sandbox with each container, not by what that was made with.
+    let debuggers = podsync::pod::ephemeral_containers(pod);
+    let mut all = podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod)).chain(&debuggers);
     // The sandbox's own process never needs more than the runtime's default profile.
     let profile = context.seccomp_profile.clone().unwrap_or_else(runtime_default);
     LinuxSandboxSecurityContext {
         namespace_options: Some(namespaces(pod)),
-        privileged: all.clone().any(is_privileged),
+        privileged: all.any(is_privileged),
         supplemental_groups: groups(&context),
         supplemental_groups_policy: groups_policy(pod).into(),
         run_as_user: id(context.run_as_user),
@@ -244,5 +246,15 @@ mod tests {
         check(json!({"runAsNonRoot": true}), None, "nginx", Err("non-numeric user (nginx)"));
         check(json!({"runAsNonRoot": true, "runAsUser": 0}), None, "", Err("breaks non-root policy"));
         check(json!({"runAsNonRoot": true, "runAsUser": 5}), None, "", Ok(()));
+    }
+
+    fn sandbox_of(spec: Value) -> LinuxSandboxSecurityContext {
+        sandbox(&serde_json::from_value(json!({"spec": spec})).expect("a pod"), Path::new("/"))
+    }
+
+    #[test]
+    fn a_debugger_may_be_the_only_one_with_privileges() {
+        let debugger = json!({"name": "d", "securityContext": {"privileged": true}});
+        assert!(sandbox_of(json!({"containers": [], "ephemeralContainers": [debugger]})).privileged);
     }
 }
