@@ -118,8 +118,8 @@ pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     // The runtime goes by what it is told of the sandbox with each container, not by what that was made with.
     let debuggers = podsync::pod::ephemeral_containers(pod);
     let mut all = podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod)).chain(&debuggers);
-    // The sandbox's own process never needs more than the runtime's default profile.
-    let profile = context.seccomp_profile.clone().unwrap_or_else(runtime_default);
+    // The sandbox's own process never needs more than the runtime's default profile, and the pod's may allow it too little.
+    let profile = runtime_default();
     LinuxSandboxSecurityContext {
         namespace_options: Some(namespaces(pod)),
         privileged: all.any(is_privileged),
@@ -256,5 +256,12 @@ mod tests {
     fn a_debugger_may_be_the_only_one_with_privileges() {
         let debugger = json!({"name": "d", "securityContext": {"privileged": true}});
         assert!(sandbox_of(json!({"containers": [], "ephemeralContainers": [debugger]})).privileged);
+    }
+
+    #[test]
+    fn the_pods_seccomp_profile_is_not_the_sandboxs() {
+        let context = json!({"seccompProfile": {"type": "Localhost", "localhostProfile": "narrow.json"}});
+        let made = sandbox_of(json!({"containers": [], "securityContext": context}));
+        assert_eq!(made.seccomp.expect("a profile").profile_type(), ProfileType::RuntimeDefault);
     }
 }
