@@ -6,6 +6,7 @@ use cri::v1::{
 };
 use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SELinuxOptions, SeccompProfile};
 use std::path::Path;
+use std::sync::LazyLock;
 
 use crate::images::Present;
 
@@ -24,6 +25,15 @@ const MASKED: [&str; 12] = [
     "/sys/devices/virtual/powercap",
 ];
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+
+static ALL_MASKED: LazyLock<Vec<String>> = LazyLock::new(|| masked(Path::new("/sys/devices/system/cpu")));
+
+/// How often a processor was too hot tells what others compute.
+fn masked(processors: &Path) -> Vec<String> {
+    let each = std::fs::read_dir(processors).into_iter().flatten().flatten();
+    let counters = each.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
+    MASKED.into_iter().map(String::from).chain(counters.map(|path| path.to_string_lossy().into_owned())).collect()
+}
 
 fn pod_context(pod: &Pod) -> PodSecurityContext {
     pod.spec.as_ref().and_then(|s| s.security_context.clone()).unwrap_or_default()
@@ -151,7 +161,7 @@ pub fn container(
     let default = seccomp_default.then(runtime_default);
     let profile = own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref()).or(default.as_ref());
     let unmasked = own.proc_mount.as_deref() == Some("Unmasked");
-    let paths = |list: &[&str]| if unmasked { Vec::new() } else { list.iter().map(|p| (*p).to_owned()).collect() };
+    let paths = |list: &[String]| if unmasked { Vec::new() } else { list.to_vec() };
     let caps = own.capabilities.clone().unwrap_or_default();
     LinuxContainerSecurityContext {
         capabilities: Some(Capability {
@@ -170,8 +180,8 @@ pub fn container(
         supplemental_groups_policy: groups_policy(pod).into(),
         apparmor: app_armor(container, &all),
         no_new_privs: own.allow_privilege_escalation == Some(false),
-        masked_paths: paths(&MASKED),
-        readonly_paths: paths(&READ_ONLY),
+        masked_paths: paths(ALL_MASKED.as_slice()),
+        readonly_paths: paths(&READ_ONLY.map(String::from)),
         seccomp: Some(seccomp(profile, root)),
         ..LinuxContainerSecurityContext::default()
     }
@@ -263,5 +273,13 @@ mod tests {
         let context = json!({"seccompProfile": {"type": "Localhost", "localhostProfile": "narrow.json"}});
         let made = sandbox_of(json!({"containers": [], "securityContext": context}));
         assert_eq!(made.seccomp.expect("a profile").profile_type(), ProfileType::RuntimeDefault);
+    }
+
+    #[test]
+    fn the_heat_of_processors_is_masked() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [hot, other] = ["cpu0/thermal_throttle", "cpufreq"].map(|name| dir.path().join(name));
+        std::fs::create_dir_all(&hot).and(std::fs::create_dir(other)).expect("writable");
+        assert_eq!(masked(dir.path())[MASKED.len()..], [hot.to_str().expect("text")]);
     }
 }
