@@ -212,17 +212,21 @@ impl Client {
         self.call("stop_container", limit, Box::pin(service.stop_container(request))).await.map(drop)
     }
 
-    /// Runs a command to its end; a zero `timeout` means none of the caller's own.
+    /// Runs a command to its end; a zero `timeout` means none.
     pub async fn exec_sync(&self, container_id: &str, cmd: Vec<String>, timeout: Duration) -> Result<ExecSyncResponse> {
         let timeout = timeout.min(Duration::from_secs(MAX_WAIT_SECONDS.unsigned_abs()));
         let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
         let mut request =
             Request::new(ExecSyncRequest { container_id: container_id.to_owned(), cmd, timeout: seconds });
-        let limit = timeout + CALL_TIMEOUT;
+        let limit = exec_limit(timeout);
         request.set_timeout(limit);
         let mut service = self.runtime.clone();
         self.call("exec_sync", limit, Box::pin(service.exec_sync(request))).await
     }
+}
+
+fn exec_limit(timeout: Duration) -> Duration {
+    if timeout.is_zero() { Duration::from_secs(MAX_WAIT_SECONDS.unsigned_abs()) } else { timeout + CALL_TIMEOUT }
 }
 
 #[cfg(test)]
@@ -238,5 +242,11 @@ mod tests {
         check("/run/x.sock", Some("/run/x.sock"));
         check("tcp://127.0.0.1:1", None);
         check("", None);
+    }
+
+    #[test]
+    fn a_command_without_a_timeout_takes_its_time() {
+        assert!(exec_limit(Duration::ZERO).as_secs() > 86_400);
+        assert_eq!(exec_limit(Duration::from_secs(1)).as_secs(), 121);
     }
 }
