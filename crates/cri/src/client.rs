@@ -13,7 +13,7 @@ use crate::v1::runtime_service_client::RuntimeServiceClient;
 use crate::v1::*;
 
 /// Upstream's `runtimeRequestTimeout`.
-const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// A sandbox waits for its network.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
 /// A pull has no useful bound of its own; this one only catches a hung runtime.
@@ -154,7 +154,7 @@ impl Client {
     }
 
     /// `asked` is boxed: the generated futures are large, and callers hold several.
-    async fn call<T>(
+    pub(crate) async fn call<T>(
         &self,
         name: &'static str,
         limit: Duration,

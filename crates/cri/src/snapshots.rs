@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use containerd_client::services::v1::snapshots::snapshots_client::SnapshotsClient;
 use containerd_client::services::v1::snapshots::{MountsRequest, RemoveSnapshotRequest, ViewSnapshotRequest};
 use containerd_client::types::Mount;
-use tonic::{Code, Request};
+use tonic::Request;
 
-use crate::client::{Client, Result, rpc_error};
+use crate::client::{CALL_TIMEOUT, Client, Error, Result};
 use crate::events::CRI_NAMESPACE;
 
 /// What containerd's garbage collection leaves alone.
@@ -30,22 +30,24 @@ pub async fn view(client: &Client, snapshotter: &str, key: &str, parent: &str) -
         parent: parent.to_owned(),
         labels: HashMap::from([(ROOT_LABEL.to_owned(), "true".to_owned())]),
     };
-    match service.view(named(asked)).await {
-        Ok(answer) => Ok(answer.into_inner().mounts),
-        Err(status) if status.code() == Code::AlreadyExists => {
+    let viewed = client.call("view_snapshot", CALL_TIMEOUT, Box::pin(service.view(named(asked)))).await;
+    match viewed {
+        Ok(answer) => Ok(answer.mounts),
+        Err(Error::Rpc { code: "AlreadyExists", .. }) => {
             let asked = MountsRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
-            let answer = service.mounts(named(asked)).await.map_err(|status| rpc_error("mounts", status))?;
-            Ok(answer.into_inner().mounts)
+            let answer = client.call("snapshot_mounts", CALL_TIMEOUT, Box::pin(service.mounts(named(asked)))).await?;
+            Ok(answer.mounts)
         }
-        Err(status) => Err(rpc_error("view", status)),
+        Err(error) => Err(error),
     }
 }
 
 /// What is not there is removed.
 pub async fn remove(client: &Client, snapshotter: &str, key: &str) -> Result<()> {
     let asked = RemoveSnapshotRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
-    match SnapshotsClient::new(client.channel()).remove(named(asked)).await {
-        Err(status) if status.code() != Code::NotFound => Err(rpc_error("remove", status)),
+    let mut service = SnapshotsClient::new(client.channel());
+    match client.call("remove_snapshot", CALL_TIMEOUT, Box::pin(service.remove(named(asked)))).await {
+        Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }
 }
