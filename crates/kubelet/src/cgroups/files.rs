@@ -130,7 +130,10 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
 fn leaves_room(dir: &Path, limit: i64) -> anyhow::Result<()> {
     let read = |file| std::fs::read_to_string(dir.join(file)).ok();
     let text = ["memory.current", "memory.usage_in_bytes"].into_iter().find_map(read).unwrap_or_default();
-    let used: i64 = text.trim().parse().unwrap_or(0);
+    // Any group that reads files fills up with their pages, which the kernel just drops.
+    let stat = read("memory.stat").unwrap_or_default();
+    let idle = stat.lines().filter_map(|line| line.split_once("inactive_file ")?.1.parse::<i64>().ok()).max();
+    let used = text.trim().parse::<i64>().unwrap_or(0) - idle.unwrap_or(0);
     anyhow::ensure!(used <= limit, "attempting to set pod memory limit ({limit}) below current usage ({used})");
     Ok(())
 }
@@ -200,5 +203,7 @@ mod tests {
         std::fs::write(dir.path().join("memory.current"), "4096\n").expect("writable");
         assert!(leaves_room(dir.path(), 4096).is_ok());
         assert!(leaves_room(dir.path(), 4095).is_err_and(|error| error.to_string().contains("below current usage")));
+        std::fs::write(dir.path().join("memory.stat"), "anon 1024\ninactive_file 3072\n").expect("writable");
+        assert!(leaves_room(dir.path(), 1024).is_ok() && leaves_room(dir.path(), 1023).is_err());
     }
 }
