@@ -29,7 +29,8 @@ fn name(path: &str) -> &str {
 fn properties(limits: Limits, pids: Option<i64>, is_unified: bool) -> Vec<(&'static str, u64)> {
     let given = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
     let quota = given(limits.cpu_quota).zip(given(limits.cpu_period));
-    let quota = quota.map(|(quota, period)| (quota * 1_000_000 / period).next_multiple_of(QUOTA_STEP_USEC));
+    let quota =
+        quota.map(|(quota, period)| (quota.saturating_mul(1_000_000) / period).next_multiple_of(QUOTA_STEP_USEC));
     let (weight, memory) = match is_unified {
         true => (("CPUWeight", given(resources::cpu_weight(limits.cpu_shares))), "MemoryMax"),
         false => (("CPUShares", given(limits.cpu_shares)), "MemoryLimit"),
@@ -86,5 +87,11 @@ mod tests {
         let expected =
             [("CPUShares", 1024), ("CPUQuotaPerSecUSec", 130_000), ("MemoryLimit", u64::MAX), ("TasksMax", 7)];
         assert_eq!(properties(limits, Some(7), false), expected);
+    }
+
+    #[test]
+    fn a_pod_may_name_any_limit() {
+        let limits = Limits { cpu_quota: 1 << 58, cpu_period: 100_000, ..Limits::default() };
+        assert!(properties(limits, None, true)[1].1 > 1 << 40);
     }
 }
