@@ -215,7 +215,7 @@ fn hosts_mount(ctx: &Context, wanted: &Wanted<'_>, mounts: &[Mount]) -> Result<O
     let path = ctx.settings.pod_dir(spec::uid(wanted.pod)).join("etc-hosts");
     let host = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
     let text = hosts::render(wanted.pod, wanted.pod_ips, &ctx.settings.config.cluster_domain, &host);
-    std::fs::write(&path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+    hosts::write(&path, &text).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
     Ok(Some(bind(&path, "/etc/hosts")))
 }
 

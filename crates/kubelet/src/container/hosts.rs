@@ -1,5 +1,9 @@
 //! The pod's own /etc/hosts.
 
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
 use k8s_openapi::api::core::v1::Pod;
 
 const LOOPBACK: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n";
@@ -45,6 +49,17 @@ pub fn render(pod: &Pod, ips: &[String], cluster_domain: &str, host: &str) -> St
     text
 }
 
+/// For any user, whatever the umask. Containers that run have the same file, and find it empty while it is written.
+pub fn write(path: &Path, text: &str) -> std::io::Result<()> {
+    // They may also have made it of any size.
+    let mut found = Vec::new();
+    let _ = std::fs::File::open(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
+    if found != text.as_bytes() {
+        std::fs::write(path, text)?;
+    }
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,5 +82,15 @@ mod tests {
         let spec = json!({"containers": [], "hostname": "a", "subdomain": "b", "hostnameOverride": "c.example"});
         let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
         assert_eq!(hostname(&pod, "cluster.local"), ("c.example".to_owned(), None));
+    }
+
+    #[test]
+    fn the_file_is_everybodys_and_written_once() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        write(file.path(), "a").expect("writable");
+        file.as_file().set_modified(std::time::UNIX_EPOCH).expect("ours");
+        write(file.path(), "a").expect("writable");
+        let found = file.path().metadata().expect("there");
+        assert_eq!((found.permissions().mode() & 0o777, found.modified().ok()), (0o644, Some(std::time::UNIX_EPOCH)));
     }
 }
