@@ -12,13 +12,27 @@ use serde::Deserialize;
 /// By the patterns of their images.
 pub type Keyring = BTreeMap<String, Login>;
 
-#[derive(Clone, Default, Deserialize)]
-#[serde(default)]
+type Fields = Option<BTreeMap<String, serde_json::Value>>;
+
+#[derive(Clone, Deserialize)]
+#[serde(from = "Fields")]
 pub struct Login {
     username: String,
     password: String,
     auth: String,
     identitytoken: String,
+}
+
+/// As Go reads it: names in any case, and `null` for nothing.
+impl From<Fields> for Login {
+    fn from(fields: Fields) -> Self {
+        let text = |name: &str| {
+            let mut named = fields.iter().flatten().filter(|(key, _)| key.eq_ignore_ascii_case(name));
+            named.find_map(|(_, value)| value.as_str()).unwrap_or_default().to_owned()
+        };
+        let [username, password, auth, identitytoken] = ["username", "password", "auth", "identitytoken"].map(text);
+        Self { username, password, auth, identitytoken }
+    }
 }
 
 impl std::fmt::Debug for Login {
@@ -133,5 +147,12 @@ mod tests {
         ["localhost/app", "reg.example/app", "a.reg.example.evil/app", "a.reg.example:1/app"]
             .into_iter()
             .for_each(|image| check(image, &[]));
+    }
+
+    #[test]
+    fn capitals_and_nulls_are_read() {
+        let config = br#"{"auths": {"a.example": {"Username": "u", "Password": "p", "auth": null}, "b": null}}"#;
+        let found = matching(&of_config(config).expect("valid"), "a.example/app");
+        assert_eq!((found[0].username.as_str(), found[0].password.as_str()), ("u", "p"));
     }
 }
