@@ -200,7 +200,7 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -
 pub fn effective_limit(container: &Container, name: &str, allocatable: &BTreeMap<String, Quantity>) -> Quantity {
     limit(container, name)
         .filter(|limit| quantity::milli(limit) > 0)
-        .or_else(|| allocatable.get(name))
+        .or_else(|| allocatable.get(name).filter(|_| !name.starts_with(HUGE_PAGES)))
         .cloned()
         .unwrap_or_else(|| Quantity("0".into()))
 }
@@ -326,5 +326,11 @@ mod tests {
     #[test]
     fn weights() {
         assert_eq!((cpu_weight(2), cpu_weight(1024), cpu_weight(262_144)), (1, 39, 10_000));
+    }
+
+    #[test]
+    fn no_limit_of_huge_pages_is_none_of_them() {
+        let allocatable = BTreeMap::from([("hugepages-2Mi".to_owned(), Quantity("1Gi".into()))]);
+        assert_eq!(effective_limit(&Container::default(), "hugepages-2Mi", &allocatable).0, "0");
     }
 }
