@@ -55,7 +55,8 @@ fn earned(pod: &Pod) -> Qos {
     let exact = |c: Option<&ResourceRequirements>| {
         COMPUTE.iter().all(|name| {
             let (limit, request) = (amount(c, true, name), amount(c, false, name));
-            limit > 0 && (request == limit || request == 0)
+            let is_unsaid = quantity::get(c.and_then(|r| r.requests.as_ref()), name).is_none();
+            limit > 0 && (request == limit || is_unsaid)
         })
     };
     if all().all(exact) { Qos::Guaranteed } else { Qos::Burstable }
@@ -84,5 +85,6 @@ mod tests {
         check(json!({"limits": {"cpu": "1", "memory": "1Gi"}}), Qos::Guaranteed);
         let lower = json!({"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Mi"}});
         check(lower, Qos::Burstable);
+        check(json!({"limits": limits, "requests": {"cpu": "0"}}), Qos::Burstable);
     }
 }
