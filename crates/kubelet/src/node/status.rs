@@ -91,7 +91,7 @@ fn amounts(machine: &Machine, before: Option<&NodeStatus>, seen: &Observed) -> (
 /// Conditions merge by type. So would addresses, of which two may be of one type: their list is replaced.
 pub fn patch(status: &NodeStatus) -> serde_json::Value {
     let mut patch = serde_json::json!({"status": status});
-    if let Some(list) = patch["status"]["addresses"].as_array_mut() {
+    if let Some(list) = patch.pointer_mut("/status/addresses").and_then(serde_json::Value::as_array_mut) {
         list.push(serde_json::json!({"$patch": "replace"}));
     }
     patch
@@ -267,5 +267,10 @@ mod tests {
         assert!(!differs(&first, &second));
         let up = Observed { runtime_version: Some("v".into()), ..Observed::default() };
         assert!(differs(&first, &build(&machine, "n", 1, Some(&node), &up, at(60))));
+    }
+
+    #[test]
+    fn addresses_that_are_left_to_a_cloud_are_not_deleted() {
+        assert_eq!(patch(&NodeStatus::default()), serde_json::json!({"status": {}}));
     }
 }
