@@ -307,7 +307,9 @@ fn not_ready(conditions: &[cri::v1::RuntimeCondition]) -> Vec<String> {
 /// Compared in what we report only: the server keeps more in a status than this node writes.
 fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi::api::core::v1::NodeStatus) -> bool {
     let mut base = new.clone();
-    base.conditions.clone_from(&old.conditions);
+    let own = new.conditions.iter().flatten();
+    let told = own.filter_map(|own| old.conditions.iter().flatten().find(|told| told.type_ == own.type_));
+    base.conditions = Some(told.cloned().collect());
     base.addresses = base.addresses.and(Some(old.addresses.clone().unwrap_or_default()));
     for (base, old) in [(&mut base.capacity, &old.capacity), (&mut base.allocatable, &old.allocatable)] {
         for (name, amount) in base.iter_mut().flatten() {
@@ -322,4 +324,19 @@ fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi:
     base.images = Some(old.images.clone().unwrap_or_default());
     base.node_info.clone_from(&old.node_info);
     status::differs(&base, new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_of_others_and_their_order_are_no_difference() {
+        let with = |types: &[&str]| -> k8s_openapi::api::core::v1::NodeStatus {
+            let all = Vec::from_iter(types.iter().map(|kind| json!({"type": kind, "status": "True"})));
+            serde_json::from_value(json!({"conditions": all, "images": [], "volumesInUse": []})).expect("a status")
+        };
+        assert!(!differs_from(&with(&["Other", "Ready", "PIDPressure"]), &with(&["PIDPressure", "Ready"])));
+        assert!(differs_from(&with(&["Other"]), &with(&["Ready"])));
+    }
 }

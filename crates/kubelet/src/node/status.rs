@@ -119,6 +119,7 @@ fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
         .collect()
 }
 
+/// Not those of others: a copy would undo what they have written meanwhile.
 fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> Vec<NodeCondition> {
     let old = before.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let pressure = |type_: &str, of: Pressure, yes: (&str, &str), no: (&str, &str)| {
@@ -131,7 +132,7 @@ fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> V
         (_, false) => (false, "KubeletNotReady", seen.not_ready.join(", ")),
         _ => (true, "KubeletReady", "kubelet is posting ready status".to_owned()),
     };
-    let mut all = vec![
+    vec![
         pressure(
             "MemoryPressure",
             Pressure::Memory,
@@ -151,11 +152,7 @@ fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> V
             ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
         ),
         condition(old, "Ready", ready, reason, &message, now),
-    ];
-    // Others' conditions stay as they are.
-    let own: Vec<String> = all.iter().map(|c| c.type_.clone()).collect();
-    all.extend(old.iter().filter(|c| !own.contains(&c.type_)).cloned());
-    all
+    ]
 }
 
 fn condition(
@@ -272,5 +269,12 @@ mod tests {
     #[test]
     fn addresses_that_are_left_to_a_cloud_are_not_deleted() {
         assert_eq!(patch(&NodeStatus::default()), serde_json::json!({"status": {}}));
+    }
+
+    #[test]
+    fn conditions_of_others_are_not_written() {
+        let foreign = NodeCondition { type_: "NetworkUnavailable".into(), ..NodeCondition::default() };
+        let before = NodeStatus { conditions: Some(vec![foreign.clone()]), ..NodeStatus::default() };
+        assert!(!conditions(Some(&before), &Observed::default(), Timestamp::UNIX_EPOCH).contains(&foreign));
     }
 }
