@@ -190,7 +190,7 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
         }
         return ctx.node.report();
     };
-    ctx.node.learn(new.clone());
+    ctx.node.follow(old, new.clone());
     let [was, is] = [old, new].map(|node| node.status.as_ref());
     if old.spec != new.spec || was.map(|of| &of.capacity) != is.map(|of| &of.capacity) {
         ctx.node.report();

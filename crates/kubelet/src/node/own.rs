@@ -31,6 +31,15 @@ impl Own {
         });
     }
 
+    /// A step of the watch. It goes back when the store has been restored, and then what was known is void.
+    pub fn follow(&self, old: &Node, new: Arc<Node>) {
+        if version(&new) < version(old) {
+            self.known.send_replace(Some(new));
+        } else {
+            self.learn(new);
+        }
+    }
+
     pub fn forget(&self) {
         self.known.send_replace(None);
     }
@@ -63,5 +72,20 @@ mod tests {
             own.learn(Arc::new(node));
         }
         assert_eq!(own.get().as_deref().map(version), Some(10));
+    }
+
+    #[test]
+    fn a_restored_store_is_believed() {
+        let at = |version: &str| {
+            let mut node = Node::default();
+            node.metadata.resource_version = Some(version.into());
+            Arc::new(node)
+        };
+        let own = Own::default();
+        own.learn(at("10"));
+        own.follow(&at("8"), at("9"));
+        assert_eq!(own.get(), Some(at("10")));
+        own.follow(&at("9"), at("3"));
+        assert_eq!(own.get(), Some(at("3")));
     }
 }
