@@ -164,7 +164,12 @@ impl Registrar {
 
     async fn write(&self, name: &str, status: &k8s_openapi::api::core::v1::NodeStatus) -> kube::Result<Node> {
         let patch = Patch::Strategic(status::patch(status));
-        self.api.patch_status(name, &PatchParams::default(), &patch).await
+        let written = self.api.patch_status(name, &PatchParams::default(), &patch).await;
+        // The answer to an earlier write may have come after the news of the deletion.
+        if matches!(&written, Err(kube::Error::Api(refusal)) if refusal.code == 404) {
+            self.ctx.node.forget();
+        }
+        written
     }
 
     fn labels(&self) -> BTreeMap<String, String> {
