@@ -98,7 +98,8 @@ impl Registrar {
         if is_fetched {
             self.ctx.node.learn(node.clone());
         }
-        self.announce(&node).await;
+        // A runtime that hangs is told the next time.
+        let _ = tokio::time::timeout(RUNTIME_PATIENCE / 6, self.announce(&node)).await;
         let mut seen = self.observe_patiently().await;
         if self.ctx.is_shutting_down.load(std::sync::atomic::Ordering::Relaxed) {
             seen.not_ready.push("node is shutting down".to_owned());
