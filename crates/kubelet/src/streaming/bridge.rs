@@ -65,6 +65,8 @@ impl Form {
                 let data = BASE64.decode(data).ok()?;
                 Some([&[channel.parse().ok()?], data.as_slice()].concat().into())
             }
+            // Python's client sends strings so.
+            Message::Text(text) => Some(Bytes::copy_from_slice(text.as_bytes())),
             _ => None,
         }
     }
@@ -331,5 +333,10 @@ mod tests {
         let normal = CloseFrame { code: CloseCode::Normal, reason: Utf8Bytes::default() };
         let output = |channel: u8, text: &str| Message::binary([&[channel], text.as_bytes()].concat());
         assert_eq!(heard, [output(STDOUT, "out"), output(ERROR, "status"), Message::Close(Some(normal))]);
+    }
+
+    #[test]
+    fn input_may_come_as_text() {
+        assert_eq!(Form::of(Some(V4)).read(Message::text("\0a")).as_deref(), Some(&[STDIN, b'a'][..]));
     }
 }
