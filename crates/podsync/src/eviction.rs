@@ -135,6 +135,7 @@ fn threshold(
     let reclaim = config.minimum_reclaim.and_then(|all| all.get(name)).map(|text| amount(text));
     let reclaim = reclaim.transpose().map_err(|e| format!("evictionMinimumReclaim: {e}"))?;
     Ok(match amount(text)? {
+        Amount::Absolute(0) => return Err(format!("eviction threshold {text} must be positive")),
         Amount::Percent(off) if off == 0.0 || off == 100.0 => None,
         amount => Some(Threshold { signal: *signal, amount, grace, reclaim }),
     })
@@ -207,8 +208,8 @@ fn amount(text: &str) -> Result<Amount, String> {
     }
     let quantity: api::quantity::Quantity = text.parse().map_err(|_| format!("{text:?} is no quantity"))?;
     match u64::try_from(quantity.value()) {
-        Ok(amount) if amount > 0 => Ok(Amount::Absolute(amount)),
-        _ => Err(format!("eviction threshold {text} must be positive")),
+        Ok(amount) => Ok(Amount::Absolute(amount)),
+        Err(_) => Err(format!("eviction threshold {text} must be positive")),
     }
 }
 
@@ -297,5 +298,12 @@ mod tests {
         check("nodefs.available", "-1%", "between 0% and 100%");
         check("nodefs.available", "NaN%", "between 0% and 100%");
         check("nodefs.available", "x%", "is no percentage");
+    }
+
+    #[test]
+    fn a_minimum_reclaim_may_be_nothing() {
+        let (hard, reclaim) = (defaults(), map(&[("memory.available", "0Mi")]));
+        Thresholds::parse(&Config { hard: Some(&hard), minimum_reclaim: Some(&reclaim), ..Config::default() })
+            .expect("valid");
     }
 }
