@@ -2,7 +2,7 @@
 //! end for it ([`crate::victim`] says which), and what they keep from pods.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -97,6 +97,8 @@ pub struct Crossed {
 #[derive(Debug, Clone, Default)]
 pub struct Watch {
     since: BTreeMap<(Signal, bool), Timestamp>,
+    /// Those that pods have to end for: only they ask for the minimum reclaim.
+    met: BTreeSet<(Signal, bool)>,
     seen: BTreeMap<Pressure, Timestamp>,
 }
 
@@ -155,15 +157,17 @@ impl Watch {
         for threshold in &thresholds.0 {
             let Some(level) = levels.get(&threshold.signal) else { continue };
             let key = (threshold.signal, threshold.grace.is_some());
-            let extra = threshold.reclaim.filter(|_| self.since.contains_key(&key));
+            let extra = threshold.reclaim.filter(|_| self.met.contains(&key));
             let wanted = threshold.amount.of(level.capacity) + extra.map_or(0, |extra| extra.of(level.capacity));
             if level.available >= wanted {
                 self.since.remove(&key);
+                self.met.remove(&key);
                 continue;
             }
             self.seen.insert(threshold.signal.pressure(), now);
             let since = *self.since.entry(key).or_insert(now);
             if threshold.grace.is_none_or(|grace| now.duration_since(since) >= grace) {
+                self.met.insert(key);
                 let (signal, available) = (threshold.signal, level.available);
                 due = due.or(Some(Crossed { signal, threshold: wanted, available, soft: key.1 }));
             }
@@ -265,12 +269,15 @@ mod tests {
         };
         check(0, 100, false, None);
         check(10, 99, true, None);
-        check(40, 99, true, Some(150));
+        check(40, 99, true, Some(100));
         check(50, 149, true, Some(150));
         check(60, 150, true, None);
         check(70, 149, true, None);
         check(349, 149, true, None);
         check(350, 149, false, None);
+        check(360, 99, true, None);
+        check(370, 120, true, None);
+        check(400, 120, true, None);
         assert!(
             Thresholds::parse(&Config { soft: Some(&soft), ..Config::default() }).is_err_and(|e| e.contains("Grace"))
         );
