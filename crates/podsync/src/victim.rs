@@ -18,6 +18,7 @@ pub const EVICTED: &str = "Evicted";
 pub struct Usage {
     pub memory: u64,
     pub disk: u64,
+    pub inodes: u64,
     pub pids: u64,
     pub containers: Vec<ContainerUsage>,
 }
@@ -54,7 +55,8 @@ fn used(usage: &Usage, signal: Signal) -> i64 {
     let amount = match signal {
         Signal::MemoryAvailable => usage.memory,
         Signal::PidAvailable => usage.pids,
-        _ => usage.disk,
+        Signal::NodefsInodesFree | Signal::ImagefsInodesFree => usage.inodes,
+        Signal::NodefsAvailable | Signal::ImagefsAvailable => usage.disk,
     };
     i64::try_from(amount).unwrap_or(i64::MAX)
 }
@@ -156,5 +158,12 @@ mod tests {
             "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. Container c was \
              using 4Ki, request is 1Ki, has larger consumption of memory. "
         );
+    }
+
+    #[test]
+    fn files_count_when_inodes_run_out() {
+        let with = |name: &str, disk, inodes| (pod(name, "0", 0), Usage { disk, inodes, ..Usage::default() });
+        let pods = [with("large", 9000, 1), with("many", 1, 9000)];
+        assert_eq!(choose(Signal::NodefsInodesFree, &pods).map(|(pod, _)| pod::name(pod)), Some("many"));
     }
 }

@@ -129,6 +129,7 @@ async fn container_stats(ctx: &Context) -> BTreeMap<String, Usage> {
         let usage = by_pod.entry(label(labels::POD_UID)).or_default();
         usage.memory += container.memory;
         usage.disk += container.disk;
+        usage.inodes += one.writable_layer.as_ref().and_then(|layer| layer.inodes_used).map_or(0, |used| used.value);
         usage.containers.push(container);
     }
     by_pod
@@ -145,8 +146,11 @@ async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usa
             Signal::MemoryAvailable => {}
             Signal::PidAvailable => usage.pids = ctx.cgroups.pids(&pod),
             _ => {
-                let (files, logs) = (ctx.settings.pod_dir(uid), sandbox::log_dir(ctx, &pod));
-                usage.disk += sizes_in(files).await.values().chain(sizes_in(logs).await.values()).sum::<u64>();
+                for dir in [ctx.settings.pod_dir(uid), sandbox::log_dir(ctx, &pod)] {
+                    let used = tokio::task::spawn_blocking(move || disk::below(&dir)).await.unwrap_or_default();
+                    usage.disk += used.bytes;
+                    usage.inodes += used.inodes;
+                }
             }
         }
         all.push((pod, usage));
