@@ -61,7 +61,7 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
     if limited.is_empty() {
         return;
     }
-    let stats = container_stats(ctx).await;
+    let stats = container_stats(ctx).await.unwrap_or_default();
     for pod in limited {
         let uid = spec::uid(&pod);
         let mut usage = DiskUsage {
@@ -120,10 +120,11 @@ async fn evict(ctx: &Context, pods: &Pods, crossed: &Crossed, pod: &Pod, usage: 
 }
 
 /// By the uid of the pod.
-async fn container_stats(ctx: &Context) -> BTreeMap<String, Usage> {
+async fn container_stats(ctx: &Context) -> Option<BTreeMap<String, Usage>> {
     let stats = ctx.cri.list_container_stats(ListContainerStatsRequest::default()).await;
+    let stats = stats.inspect_err(|error| tracing::warn!(%error, "cannot tell what containers use")).ok()?;
     let mut by_pod: BTreeMap<String, Usage> = BTreeMap::new();
-    for one in stats.map(|list| list.stats).unwrap_or_default() {
+    for one in stats.stats {
         let label = |name: &str| one.attributes.as_ref().and_then(|a| a.labels.get(name)).cloned().unwrap_or_default();
         let container = of_container(label(labels::CONTAINER_NAME), &one);
         let usage = by_pod.entry(label(labels::POD_UID)).or_default();
@@ -132,12 +133,16 @@ async fn container_stats(ctx: &Context) -> BTreeMap<String, Usage> {
         usage.inodes += one.writable_layer.as_ref().and_then(|layer| layer.inodes_used).map_or(0, |used| used.value);
         usage.containers.push(container);
     }
-    by_pod
+    Some(by_pod)
 }
 
 /// Disks are looked through only when one is full.
 async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usage)> {
-    let by_pod = container_stats(ctx).await;
+    let by_pod = match container_stats(ctx).await {
+        // Any pod would be as good as the one that has the memory.
+        None if signal == Signal::MemoryAvailable => return Vec::new(),
+        known => known.unwrap_or_default(),
+    };
     let mut all = Vec::new();
     for pod in pods.active_except("") {
         let uid = spec::uid(&pod);
