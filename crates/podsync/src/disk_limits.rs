@@ -23,7 +23,7 @@ pub struct DiskUsage {
 fn on_disk(pod: &Pod) -> impl Iterator<Item = (&Volume, &EmptyDirVolumeSource)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let directories = volumes.filter_map(|volume| Some((volume, volume.empty_dir.as_ref()?)));
-    directories.filter(|(_, source)| source.medium.as_deref() != Some("Memory"))
+    directories.filter(|(_, source)| source.medium.as_deref().unwrap_or_default().is_empty())
 }
 
 /// Those that may only grow so far.
@@ -61,7 +61,7 @@ pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
         return Some(Reason::new(EVICTED, text));
     }
     containers(pod).find_map(|container| {
-        let limit = resources::limit(container, RESOURCE)?;
+        let limit = resources::limit(container, RESOURCE).filter(|limit| quantity::value(limit) > 0)?;
         let name = &container.name;
         let text = format!("Container {name} exceeded its local ephemeral storage limit {:?}. ", limit.0);
         above(of(&usage.containers, name), quantity::value(limit)).then(|| Reason::new(EVICTED, text))
@@ -98,5 +98,14 @@ mod tests {
         check(0, 1025, 0, Some("Container a exceeded its local ephemeral storage limit \"1Ki\". "));
         let whole = "Pod ephemeral local storage usage exceeds the total limit of containers 2Ki. ";
         check(500, 1000, 1000, Some(whole));
+    }
+
+    #[test]
+    fn huge_pages_are_no_disk_and_zero_is_no_limit() {
+        let limited = |name: &str, to: &str| json!({"name": name, "resources": {"limits": {RESOURCE: to}}});
+        let volume = json!({"name": "v", "emptyDir": {"medium": "HugePages-2Mi"}});
+        let pod = pod_of(json!({"containers": [limited("a", "0"), limited("b", "1Ki")], "volumes": [volume]}));
+        let usage = DiskUsage { volumes: [("v".to_owned(), 2 << 20)].into(), containers: [("a".to_owned(), 1)].into() };
+        assert!(exceeded(&pod, &usage).is_none());
     }
 }
