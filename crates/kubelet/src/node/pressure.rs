@@ -51,10 +51,15 @@ pub fn memory() -> Option<Level> {
 }
 
 pub fn pids() -> Option<Level> {
-    let max: u64 = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok()?.trim().parse().ok()?;
+    let max = most_tasks(|key| std::fs::read_to_string(format!("/proc/sys/kernel/{key}")).ok()?.trim().parse().ok())?;
     let load = std::fs::read_to_string("/proc/loadavg").ok()?;
     let threads: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;
     Some(Level { available: max.saturating_sub(threads), capacity: max })
+}
+
+/// systemd sets `pid_max` to millions, and the kernel runs out of threads long before.
+fn most_tasks(read: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
 }
 
 /// Nothing where the file system cannot be measured, or (of its inodes) where it has no fixed number of them.
@@ -79,5 +84,10 @@ mod tests {
         let disk = disk(Path::new("/"), Signal::NodefsAvailable, Signal::NodefsInodesFree);
         assert!(!disk.is_empty() && disk.iter().all(|(_, level)| sound(*level)), "{disk:?}");
         assert_eq!(super::disk(Path::new("/no/such/dir"), Signal::NodefsAvailable, Signal::NodefsInodesFree), []);
+    }
+
+    #[test]
+    fn the_lower_bound_of_tasks_counts() {
+        assert_eq!(most_tasks(|key| Some(if key == "pid_max" { 1 << 22 } else { 60_000 })), Some(60_000));
     }
 }
