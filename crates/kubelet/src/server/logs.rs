@@ -185,7 +185,8 @@ pub fn remove(dir: &Path, restart_count: u32) {
 
 struct Reader {
     path: PathBuf,
-    file: std::fs::File,
+    /// Who does not follow gets what there was when it asked.
+    file: std::io::Take<std::fs::File>,
     pending: BytesMut,
     filter: Filter,
 }
@@ -195,7 +196,8 @@ impl Reader {
         let mut file = std::fs::File::open(&path)?;
         let offset = options.tail.map_or(Ok(0), |lines| tail_offset(&mut file, lines))?;
         file.seek(SeekFrom::Start(offset))?;
-        Ok(Reader { path, file, pending: BytesMut::new(), filter: Filter::new(options) })
+        let length = if options.follow { u64::MAX } else { file.metadata()?.len().saturating_sub(offset) };
+        Ok(Reader { path, file: file.take(length), pending: BytesMut::new(), filter: Filter::new(options) })
     }
 
     /// The next chunk for the client; `None` at the end of the file.
@@ -224,10 +226,10 @@ impl Reader {
     /// After rotation the name leads to another file, which continues this one.
     fn follow_rotation(&mut self) -> std::io::Result<bool> {
         let Ok(named) = std::fs::metadata(&self.path) else { return Ok(false) };
-        if named.ino() == self.file.metadata()?.ino() {
+        if named.ino() == self.file.get_ref().metadata()?.ino() {
             return Ok(false);
         }
-        self.file = std::fs::File::open(&self.path)?;
+        self.file = std::fs::File::open(&self.path)?.take(u64::MAX);
         Ok(true)
     }
 }
@@ -400,5 +402,15 @@ mod tests {
         std::fs::write(&path, "2026-01-01T00:00:02Z stdout F new\n").expect("writable");
         assert!(reader.follow_rotation().expect("another file"));
         assert_eq!(reader.next().expect("read").as_deref(), Some(&b"new\n"[..]));
+    }
+
+    #[test]
+    fn a_tail_does_not_grow_while_it_is_read() {
+        let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+        file.write_all(LOG.as_bytes()).expect("writable");
+        let options = Options { tail: Some(1), ..Options::default() };
+        let mut reader = Reader::open(file.path().to_owned(), options).expect("readable");
+        file.write_all(LOG.as_bytes()).expect("writable");
+        assert_eq!(reader.next().expect("read").as_deref(), Some(&b"three\n"[..]));
     }
 }
