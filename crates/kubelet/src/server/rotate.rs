@@ -82,7 +82,9 @@ fn rotated(path: &Path) -> std::io::Result<Vec<PathBuf>> {
 fn compress(path: &Path) -> std::io::Result<()> {
     let packed = PathBuf::from(format!("{}.gz", path.display()));
     let unfinished = PathBuf::from(format!("{}.tmp", packed.display()));
-    let mut encoder = GzEncoder::new(std::fs::File::create(&unfinished)?, Compression::default());
+    let file = std::fs::File::create(&unfinished)?;
+    file.set_permissions(std::fs::metadata(path)?.permissions())?;
+    let mut encoder = GzEncoder::new(file, Compression::default());
     std::io::copy(&mut std::fs::File::open(path)?, &mut encoder)?;
     encoder.finish()?.flush()?;
     std::fs::rename(&unfinished, &packed)?;
@@ -110,5 +112,16 @@ mod tests {
         let packed = std::fs::File::open(dir.path().join("0.log.1.gz")).expect("there");
         std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(packed), &mut text).expect("gzip");
         assert_eq!(text, "0.log.1");
+    }
+
+    #[test]
+    fn a_packed_log_has_no_more_readers() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("0.log.1");
+        std::fs::write(&path, "").expect("writable");
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).expect("ours");
+        compress(&path).expect("packed");
+        assert_eq!(dir.path().join("0.log.1.gz").metadata().expect("there").permissions().mode() & 0o777, 0o640);
     }
 }
