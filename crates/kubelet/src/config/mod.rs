@@ -209,7 +209,7 @@ fn cri_endpoint(endpoint: &str) -> anyhow::Result<()> {
 }
 
 fn node_name(chosen: Option<&str>) -> anyhow::Result<String> {
-    let name = match chosen {
+    let name = match chosen.filter(|name| !name.is_empty()) {
         Some(name) => name.to_owned(),
         None => nix::unistd::gethostname()?.to_string_lossy().into_owned(),
     };
@@ -354,5 +354,10 @@ mod tests {
         );
         assert_eq!(config.authentication.x509.client_ca_file, Some(dir.path().join("ca")));
         assert_eq!(Vec::from_iter(config.eviction_hard.keys()), ["memory.available"]);
+    }
+
+    #[test]
+    fn an_empty_name_is_the_hosts() {
+        assert_eq!(node_name(Some("")).ok(), node_name(None).ok());
     }
 }
