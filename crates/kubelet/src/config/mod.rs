@@ -177,6 +177,7 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
         config.image_service_endpoint.is_empty() || config.image_service_endpoint == config.container_runtime_endpoint,
         "imageServiceEndpoint: images are asked of containerRuntimeEndpoint"
     );
+    validate_reserved(config)?;
     config.tls_policy()?;
     cri_endpoint(&config.container_runtime_endpoint)?;
     thresholds(config)?;
@@ -186,6 +187,18 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
             swaps.lines().count() <= 1,
             "running with swap on is not supported, please disable swap or set failSwapOn to false"
         );
+    }
+    Ok(())
+}
+
+fn validate_reserved(config: &KubeletConfiguration) -> anyhow::Result<()> {
+    for (field, list) in [("kubeReserved", &config.kube_reserved), ("systemReserved", &config.system_reserved)] {
+        for (name, text) in list {
+            let is_known = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage" | "pid");
+            ensure!(is_known, "{field}: cannot reserve {name:?} resource");
+            let is_amount = text.parse::<api::quantity::Quantity>().is_ok_and(|amount| amount.milli_value() >= 0);
+            ensure!(is_amount, "{field}: {name}: {text:?} is no amount");
+        }
     }
     Ok(())
 }
@@ -359,5 +372,13 @@ mod tests {
     #[test]
     fn an_empty_name_is_the_hosts() {
         assert_eq!(node_name(Some("")).ok(), node_name(None).ok());
+    }
+
+    #[test]
+    fn a_mistyped_reserve_is_refused() {
+        load("--kube-reserved=memory=1Gi,cpu=100m,pid=1000").expect("valid");
+        for bad in ["memory=1GB", "mem=1Gi", "cpu=-1"] {
+            assert!(load(&format!("--system-reserved={bad}")).is_err(), "{bad}");
+        }
     }
 }
