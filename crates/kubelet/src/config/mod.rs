@@ -44,7 +44,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
         total += value * unit;
         rest = &rest[length..];
     }
-    (!text.is_empty()).then(|| Duration::from_secs_f64(total))
+    Duration::try_from_secs_f64(total).ok().filter(|_| !text.is_empty())
 }
 
 /// Everything the daemon is told, checked.
@@ -276,6 +276,7 @@ mod tests {
         check("10", None);
         check("", None);
         check("5x", None);
+        check("99999999999999999999h", None);
     }
 
     #[test]
