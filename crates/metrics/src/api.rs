@@ -207,7 +207,9 @@ fn resource_url(node: &Object) -> Option<String> {
     let port =
         node.status.daemon_endpoints["kubeletEndpoint"]["Port"].as_u64().filter(|port| *port != 0).unwrap_or(10250);
     let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
-    Some(format!("https://{host}:{port}/metrics/resource"))
+    // A node writes its own address, and is not to choose a path that is asked for with our identity.
+    let is_host = address.chars().all(|c| c.is_ascii_alphanumeric() || ".:-_".contains(c));
+    is_host.then(|| format!("https://{host}:{port}/metrics/resource"))
 }
 
 /// All that run, or none: an autoscaler would take a part of them for the whole pod. The window is the oldest of theirs.
@@ -305,5 +307,12 @@ mod tests {
         assert_eq!(Arc::strong_count(&sample), 2);
         served.pods(None, None, "labelSelector=a").await.expect("a list");
         assert_eq!(Arc::strong_count(&sample), 1);
+    }
+
+    #[test]
+    fn an_address_brings_no_path() {
+        let address = json!({"type": "InternalIP", "address": "10.0.0.1/api?"});
+        let node = json!({"metadata": {"name": "n"}, "status": {"addresses": [address]}});
+        assert_eq!(resource_url(&serde_json::from_value(node).expect("a node")), None);
     }
 }
