@@ -25,6 +25,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -40,6 +41,7 @@ const MAX_CONNECTIONS: usize = 1024;
 /// Of those on which nothing has been allowed yet; the oldest makes room.
 const MAX_STRANGERS: usize = 512;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_SECONDS: u32 = 15;
 
 pub struct Server {
     pub ctx: Arc<Context>,
@@ -85,6 +87,7 @@ impl Server {
         is_known: Arc<AtomicBool>,
     ) {
         let _ = stream.set_nodelay(true);
+        let _ = keep_alive(&stream);
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
         let shown = clients.map(|trust| Arc::new(Shown::new(trust, stream.get_ref().1.peer_certificates())));
         let service = service_fn(move |request| {
@@ -151,5 +154,24 @@ impl Server {
             }
             _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
+    }
+}
+
+/// A follower of a quiet log, or a shell, would stay for ever when its peer's machine has gone.
+fn keep_alive(socket: &impl std::os::fd::AsFd) -> nix::Result<()> {
+    setsockopt(socket, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepInterval, &KEEP_ALIVE_SECONDS)?;
+    setsockopt(socket, sockopt::KeepAlive, &true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_peer_is_probed() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        keep_alive(&socket).expect("set");
+        assert!(socket.keepalive().expect("readable"));
     }
 }
