@@ -14,6 +14,8 @@ use crate::context::Context;
 const NAMESPACE: &str = "kube-node-lease";
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MOST: Duration = Duration::from_secs(7);
+/// The API server gives a request up after a minute, when the node counts as lost.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 pub async fn run(ctx: Arc<Context>, client: kube::Client, token: CancellationToken) {
     let api: Api<Lease> = Api::namespaced(client, NAMESPACE);
@@ -23,7 +25,8 @@ pub async fn run(ctx: Arc<Context>, client: kube::Client, token: CancellationTok
         let mut held: Option<Lease> = None;
         let mut retry = RETRY_FIRST;
         loop {
-            match renew(&ctx, &api, held.take(), seconds).await {
+            let renewed = tokio::time::timeout(PATIENCE, renew(&ctx, &api, held.take(), seconds)).await;
+            match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
                 Ok(lease) => {
                     held = Some(lease);
                     retry = RETRY_FIRST;
