@@ -6,9 +6,9 @@ use std::net::IpAddr;
 
 use futures::{StreamExt, TryStreamExt};
 use ipnet::IpNet;
-use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkMessage;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_connection};
 use tokio::sync::Notify;
@@ -75,15 +75,15 @@ pub struct Netlink {
 }
 
 impl Netlink {
-    /// `lost` is notified when a route of ours is deleted, by whomever.
+    /// `lost` is notified when a route of ours may be missing.
     pub fn connect(lost: std::sync::Arc<Notify>) -> Result<Self, Error> {
         let groups = [MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route];
         let (connection, handle, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
         tokio::spawn(connection);
         tokio::spawn(async move {
             while let Some((message, _)) = messages.next().await {
-                if let NetlinkPayload::InnerMessage(RouteNetlinkMessage::DelRoute(route)) = message.payload
-                    && route.header.protocol == PROTOCOL
+                if let NetlinkPayload::InnerMessage(message) = message.payload
+                    && tells_of_loss(&message)
                 {
                     lost.notify_one();
                 }
@@ -152,6 +152,18 @@ impl Netlink {
         let Some(link) = self.link(name).await? else { return Ok(()) };
         let deleted = self.handle.link().del(link.header.index).execute().await;
         deleted.map_err(|source| Error::DeleteLink { name: name.to_owned(), source })
+    }
+}
+
+/// IPv4 routes go without a word when their link goes down or loses its address. What the kernel does tell is that the
+/// link's own route is back.
+fn tells_of_loss(message: &RouteNetlinkMessage) -> bool {
+    match message {
+        RouteNetlinkMessage::DelRoute(route) => route.header.protocol == PROTOCOL,
+        RouteNetlinkMessage::NewRoute(route) => {
+            route.header.protocol == RouteProtocol::Kernel && route.header.address_family == AddressFamily::Inet
+        }
+        _ => false,
     }
 }
 

@@ -110,6 +110,11 @@ fn lost_routes_and_flushed_rules_are_noticed() {
         network.sync(&plan).await.expect("synced");
         assert_eq!(routes(), ["10.244.1.0/24 via 192.168.7.2"]);
 
+        command("ip link set link0 down");
+        command("ip link set link0 up");
+        assert_eq!(routes(), [""; 0]);
+        tokio::time::timeout(DEADLINE, lost.notified()).await.expect("the link is back");
+
         assert!(network.rules_live().await);
         command("iptables -t nat -F");
         command("iptables -t nat -X");
