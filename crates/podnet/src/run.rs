@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::runtime::watcher;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::balancers::Balancers;
@@ -20,8 +20,8 @@ use crate::policy::run::Enforcer;
 use crate::status;
 use crate::sync::Network;
 
-/// How often to look whether somebody flushed the rules; the kernel does not tell.
-const RULES_CHECK_PERIOD: Duration = Duration::from_secs(30);
+/// How often to look whether somebody flushed the rules or changed a setting; the kernel does not tell.
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MOST: Duration = Duration::from_secs(30);
 /// Many nodes that come at once make one sync.
@@ -136,6 +136,8 @@ impl Loop {
         // Before that, a missing node could mean a missing list, and its route would be lost.
         self.nodes.synced().await;
         let mut failures: u32 = 0;
+        let mut checks = tokio::time::interval_at(Instant::now() + CHECK_PERIOD, CHECK_PERIOD);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             match self.sync().await {
                 Ok(()) => failures = 0,
@@ -145,7 +147,7 @@ impl Loop {
                     tracing::error!(error = format!("{error:#}"), "cannot set up the pod network; will retry");
                 }
             }
-            self.woken(failures).await;
+            self.woken(failures, &mut checks).await;
             tokio::time::sleep(COALESCE).await;
         }
     }
@@ -170,24 +172,15 @@ impl Loop {
     }
 
     /// Returns when there is something to do.
-    async fn woken(&mut self, failures: u32) {
-        if failures > 0 {
-            let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MOST);
-            tokio::select! {
-                () = self.wake.notified() => {}
-                () = tokio::time::sleep(delay) => {}
-            }
-            return;
+    async fn woken(&mut self, failures: u32, checks: &mut tokio::time::Interval) {
+        let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MOST);
+        tokio::select! {
+            () = self.wake.notified() => return,
+            () = tokio::time::sleep(delay), if failures > 0 => return,
+            _ = checks.tick() => {}
         }
-        loop {
-            tokio::select! {
-                () = self.wake.notified() => return,
-                () = tokio::time::sleep(RULES_CHECK_PERIOD) => {}
-            }
-            if !self.network.rules_live().await {
-                tracing::warn!("the rules have been flushed by somebody else: writing them again");
-                return;
-            }
+        if !self.network.rules_live().await {
+            tracing::warn!("the rules have been flushed by somebody else: writing them again");
         }
     }
 }
