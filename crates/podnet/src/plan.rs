@@ -36,7 +36,8 @@ pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> O
     }
     let pod_cidrs = own.filter(|cidrs| !cidrs.is_empty())?;
     // A node object that claims our address or our pods' network, say after a rename, must not take them away.
-    routes.retain(|cidr, gateway| !own_ips.contains(gateway) && !pod_cidrs.contains(cidr));
+    let overlaps = |cidr: &IpNet| pod_cidrs.iter().any(|own| own.contains(cidr) || cidr.contains(own));
+    routes.retain(|cidr, gateway| !own_ips.contains(gateway) && !overlaps(cidr));
     Some(Plan { pod_cidrs, routes })
 }
 
@@ -100,7 +101,9 @@ mod tests {
         check(&[node("a", "192.168.0.1", &[]), unready], None);
         let impostor = node("old-a", "192.168.0.1", &["10.244.7.0/24"]);
         let thief = node("d", "192.168.0.4", &["10.244.0.0/24"]);
-        check(&[own, impostor, thief], Some((&["10.244.0.0/24"], &[])));
+        let part = node("e", "192.168.0.5", &["10.244.0.0/25"]);
+        let all = node("f", "192.168.0.6", &["0.0.0.0/0"]);
+        check(&[own, impostor, thief, part, all], Some((&["10.244.0.0/24"], &[])));
     }
 
     #[test]
