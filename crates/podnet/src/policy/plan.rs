@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicySpec};
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::pods::{self, Member, Pods};
@@ -108,12 +108,14 @@ fn filter(direction: Direction, specs: &[Spec<'_>], local: &[&Member<'_>], pods:
 }
 
 fn weight(spec: &NetworkPolicySpec, direction: Direction) -> usize {
-    let of_rule = |peers: &Option<Vec<NetworkPolicyPeer>>| {
-        1 + peers.iter().flatten().filter(|peer| peer.ip_block.is_none()).count()
+    let of_rule = |peers: &Option<Vec<NetworkPolicyPeer>>, ports: &Option<Vec<NetworkPolicyPort>>| {
+        // Each port is a rule to the kernel.
+        ports.as_ref().map_or(0, Vec::len).max(1)
+            + peers.iter().flatten().filter(|peer| peer.ip_block.is_none()).count()
     };
     match direction {
-        Direction::Ingress => spec.ingress.iter().flatten().map(|rule| of_rule(&rule.from)).sum(),
-        Direction::Egress => spec.egress.iter().flatten().map(|rule| of_rule(&rule.to)).sum(),
+        Direction::Ingress => spec.ingress.iter().flatten().map(|rule| of_rule(&rule.from, &rule.ports)).sum(),
+        Direction::Egress => spec.egress.iter().flatten().map(|rule| of_rule(&rule.to, &rule.ports)).sum(),
     }
 }
 

@@ -183,3 +183,13 @@ fn an_exception_costs_one_element() {
     let text = render(&planned(&[json!({"ingress": [{"from": [block]}]})], cluster()), "cni0").expect("a table");
     assert!(text.contains("{ ::-fd00::6, fd00::8-ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff }"), "{text}");
 }
+
+#[test]
+fn ports_count_towards_a_namespaces_bound() {
+    let up_to = |last: u16| {
+        let ports: Vec<_> = (1..=last).map(|port| json!({"port": port})).collect();
+        [json!({"ingress": [{"ports": ports}]})]
+    };
+    check(Direction::Ingress, &up_to(2_000), &[(HOST, DB, 1)], &[]);
+    check(Direction::Ingress, &up_to(2_001), &[], &[(HOST, DB, 1)]);
+}
