@@ -170,10 +170,9 @@ impl Handler {
             builder.edns(edns);
         }
         let mut sections = self.sections(reply, record_type);
-        if let Ok(info) = request.request_info()
-            && info.protocol == Protocol::Udp
-        {
-            let room = usize::from(edns.as_ref().map_or(UDP_PAYLOAD_MIN, Edns::max_payload));
+        if let Ok(info) = request.request_info() {
+            let datagram = edns.as_ref().map_or(UDP_PAYLOAD_MIN, Edns::max_payload);
+            let room = usize::from(if info.protocol == Protocol::Udp { datagram } else { u16::MAX });
             metadata.truncation = sections.cut(info.query.name(), room - if edns.is_some() { EDNS_BYTES } else { 0 });
         }
         let none: [&Record; 0] = [];
@@ -221,16 +220,14 @@ impl Sections<'_> {
     /// the beginning of the first record that does not fit along.
     fn cut(&mut self, asked: &Name, room: usize) -> bool {
         let needed = self.answers.len() + self.authorities.len();
-        if needed + self.additionals.len() > 1 {
-            let (mut bytes, room) = (Vec::new(), room.saturating_sub(HEADER_BYTES + asked.len()));
-            let (mut encoder, mut fits) = (BinEncoder::new(&mut bytes), true);
-            encoder.set_max_size(u16::try_from(room).unwrap_or(u16::MAX));
-            for section in [&mut self.answers, &mut self.authorities, &mut self.additionals] {
-                section.retain(|record| {
-                    fits = fits && record.emit(&mut encoder).is_ok();
-                    fits
-                });
-            }
+        let (mut bytes, room) = (Vec::new(), room.saturating_sub(HEADER_BYTES + asked.len()));
+        let (mut encoder, mut fits) = (BinEncoder::new(&mut bytes), true);
+        encoder.set_max_size(u16::try_from(room).unwrap_or(u16::MAX));
+        for section in [&mut self.answers, &mut self.authorities, &mut self.additionals] {
+            section.retain(|record| {
+                fits = fits && record.emit(&mut encoder).is_ok();
+                fits
+            });
         }
         self.answers.len() + self.authorities.len() < needed
     }

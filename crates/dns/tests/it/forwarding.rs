@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::rdata::A;
+use hickory_proto::rr::rdata::{A, TXT};
 use hickory_proto::rr::{RData, Record, RecordType};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::server::{start, summary};
+use crate::server::{exchange, question, start, summary};
 
 /// A server that knows every name to be 192.0.2.1, and says so over UDP or, when told to, only over TCP.
 struct Upstream {
@@ -118,4 +118,29 @@ async fn a_silent_server_is_not_asked_first_again() {
         server.ask(name, RecordType::A).await;
     }
     assert_eq!(std::iter::from_fn(|| silent.try_recv(&mut [0; 512]).ok()).count(), 1);
+}
+
+/// What the upstream server is asked, and what the client gets when that answers with `data`.
+async fn relayed(sent: &Message, data: Vec<RData>) -> (Message, Message) {
+    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
+    let server = start(vec![socket.local_addr().expect("bound")]).await;
+    let serve = async {
+        let mut buffer = [0; 512];
+        let (length, client) = socket.recv_from(&mut buffer).await.expect("received");
+        let asked = Message::from_vec(&buffer[..length]).expect("a question");
+        let mut message = asked.clone().into_response();
+        message.metadata.authentic_data = true;
+        let name = asked.queries[0].name();
+        message.answers.extend(data.into_iter().map(|data| Record::from_rdata(name.clone(), 300, data)));
+        socket.send_to(&message.to_vec().expect("encodes"), client).await.expect("sent");
+        asked
+    };
+    tokio::join!(serve, exchange(server.address, sent))
+}
+
+#[tokio::test]
+async fn nothing_is_sent_of_a_single_record_that_does_not_fit() {
+    let text = RData::TXT(TXT::new(vec!["a".repeat(200); 3]));
+    let (_, got) = relayed(&question("example.com.", RecordType::TXT), vec![text]).await;
+    assert!(got.metadata.truncation && got.answers.is_empty());
 }
