@@ -27,6 +27,8 @@ const DISTRUST: Duration = Duration::from_secs(60);
 const MAX_CONCURRENT: usize = 1000;
 /// Fits into any path without fragments.
 const UDP_PAYLOAD: u16 = 1232;
+/// Some servers send more than they were offered.
+const MAX_DATAGRAM_BYTES: usize = 8192;
 /// Datagrams that do not match the question, until a server is given up: somebody may be guessing.
 const MAX_STRAY: usize = 16;
 
@@ -151,7 +153,7 @@ async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Mes
     let socket = UdpSocket::bind(any).await.map_err(failed)?;
     socket.connect(server).await.map_err(failed)?;
     socket.send(bytes).await.map_err(failed)?;
-    let mut buffer = [0; UDP_PAYLOAD as usize];
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
     for _ in 0..MAX_STRAY {
         let length = socket.recv(&mut buffer).await.map_err(failed)?;
         if let Ok(answer) = Message::from_vec(&buffer[..length])

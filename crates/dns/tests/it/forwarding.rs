@@ -144,3 +144,10 @@ async fn nothing_is_sent_of_a_single_record_that_does_not_fit() {
     let (_, got) = relayed(&question("example.com.", RecordType::TXT), vec![text]).await;
     assert!(got.metadata.truncation && got.answers.is_empty());
 }
+
+#[tokio::test]
+async fn a_server_may_send_more_than_it_was_offered() {
+    let addresses = (0..100).map(|i| RData::A(A::new(192, 0, 2, i))).collect();
+    let (_, got) = relayed(&question("example.com.", RecordType::A), addresses).await;
+    assert!(got.metadata.truncation && !got.answers.is_empty());
+}
