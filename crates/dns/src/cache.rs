@@ -67,6 +67,13 @@ impl Cache {
     }
 }
 
+/// Clients are not to remember an answer for longer than we do.
+pub fn limit_ttls(message: &mut Message) {
+    for record in [&mut message.answers, &mut message.authorities, &mut message.additionals].into_iter().flatten() {
+        record.ttl = record.ttl.min(MAX_TTL);
+    }
+}
+
 /// The shortest of an answer; of an absence what its SOA allows, and without one nothing.
 fn time_to_live(message: &Message) -> Option<u32> {
     let soa = message.authorities.iter().find_map(|record| match &record.data {

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use crate::cache::Cache;
+use crate::cache::{Cache, limit_ttls};
 
 /// One server's time to answer, before the next is asked.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -112,12 +112,13 @@ impl Forwarder {
         for server in &servers {
             result = ask_server(*server, name, record_type).await;
             self.failures.lock().extend(result.is_err().then(|| (*server, Instant::now())));
-            match &result {
+            match &mut result {
                 Ok(message) => {
+                    limit_ttls(message);
                     self.cache.put(key, message, Instant::now());
                     break;
                 }
-                Err(error) => tracing::debug!(error = error as &dyn std::error::Error, %name, "no answer"),
+                Err(error) => tracing::debug!(error = &*error as &dyn std::error::Error, %name, "no answer"),
             }
         }
         result

@@ -75,6 +75,7 @@ async fn other_names_are_asked_upstream_once() {
         let answer = server.ask("example.com.", RecordType::A).await;
         assert_eq!(summary(&answer), "NOERROR: A 192.0.2.1 | ");
         assert!(!answer.metadata.authoritative);
+        assert!(answer.answers[0].ttl <= 30);
     }
     assert_eq!(upstream.asked.load(Ordering::Relaxed), 1);
     let own = server.ask("web.shop.svc.cluster.local.", RecordType::A).await;
