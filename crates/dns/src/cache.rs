@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 
 /// Answers kept at once.
 const MAX_ENTRIES: usize = 10_000;
+/// Of one that is kept: any pod can ask for answers of thousands of records.
+const MAX_ANSWER_BYTES: usize = 2048;
 /// Nothing is remembered for longer, whatever its own time to live.
 const MAX_TTL: u32 = 30;
 
@@ -45,6 +47,9 @@ impl Cache {
 
     pub fn put(&self, question: Question, message: &Message, now: Instant) {
         let Some(ttl) = time_to_live(message).filter(|ttl| *ttl > 0) else { return };
+        if message.to_vec().map_or(usize::MAX, |bytes| bytes.len()) > MAX_ANSWER_BYTES {
+            return;
+        }
         let until = now + Duration::from_secs(u64::from(ttl));
         let mut entries = self.entries.lock();
         if entries.len() >= MAX_ENTRIES {
@@ -132,6 +137,9 @@ mod tests {
         let mut failure = Message::response(1, OpCode::Query);
         failure.metadata.response_code = ResponseCode::ServFail;
         check(&failure, 0, None);
+        let mut huge = answer(20);
+        huge.answers = vec![huge.answers[0].clone(); 200];
+        check(&huge, 0, None);
     }
 
     #[test]
