@@ -14,7 +14,16 @@ const MAX_ANSWER_BYTES: usize = 2048;
 /// Nothing is remembered for longer, whatever its own time to live.
 const MAX_TTL: u32 = 30;
 
-type Question = (LowerName, RecordType);
+type Question = (LowerName, RecordType, Dnssec);
+
+/// The bits of a question that change its answer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Dnssec {
+    /// DO: signatures are wanted.
+    pub ok: bool,
+    /// CD: the client checks them itself.
+    pub checking_disabled: bool,
+}
 
 #[derive(Default)]
 pub struct Cache {
@@ -119,7 +128,7 @@ mod tests {
     fn answers_are_remembered_as_long_as_they_hold_and_not_too_long() {
         let check = |message: &Message, after: u64, left: Option<u32>| {
             let cache = Cache::default();
-            let question = (LowerName::new(&Name::root()), RecordType::A);
+            let question = (LowerName::new(&Name::root()), RecordType::A, Dnssec::default());
             let now = Instant::now();
             cache.put(question.clone(), message, now);
             let found = cache.get(&question, now + Duration::from_secs(after));
@@ -148,7 +157,7 @@ mod tests {
         let now = Instant::now();
         for i in 0..MAX_ENTRIES + 10 {
             let name = Name::from_ascii(format!("n{i}.example.")).expect("a name");
-            cache.put((LowerName::new(&name), RecordType::A), &answer(20), now);
+            cache.put((LowerName::new(&name), RecordType::A, Dnssec::default()), &answer(20), now);
         }
         assert_eq!(cache.len(), MAX_ENTRIES);
     }

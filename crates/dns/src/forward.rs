@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use crate::cache::{Cache, limit_ttls};
+use crate::cache::{Cache, Dnssec, limit_ttls};
 
 /// One server's time to answer, before the next is asked.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,8 +96,8 @@ impl Forwarder {
     }
 
     /// The answer of the first server that gives one, or of the cache.
-    pub async fn ask(&self, name: &Name, record_type: RecordType) -> Result<Message, Error> {
-        let key = (LowerName::new(name), record_type);
+    pub async fn ask(&self, name: &Name, record_type: RecordType, dnssec: Dnssec) -> Result<Message, Error> {
+        let key = (LowerName::new(name), record_type, dnssec);
         if let Some(message) = self.cache.get(&key, Instant::now()) {
             self.hits.inc();
             return Ok(message);
@@ -110,7 +110,7 @@ impl Forwarder {
             self.failures.lock().get(server).copied().filter(|at| at.elapsed() < DISTRUST)
         });
         for server in &servers {
-            result = ask_server(*server, name, record_type).await;
+            result = ask_server(*server, question(name, record_type, dnssec)).await;
             self.failures.lock().extend(result.is_err().then(|| (*server, Instant::now())));
             match &mut result {
                 Ok(message) => {
@@ -125,8 +125,7 @@ impl Forwarder {
     }
 }
 
-async fn ask_server(server: SocketAddr, name: &Name, record_type: RecordType) -> Result<Message, Error> {
-    let question = question(name, record_type);
+async fn ask_server(server: SocketAddr, question: Message) -> Result<Message, Error> {
     let bytes = question.to_vec().map_err(Error::Encode)?;
     let over_udp = tokio::time::timeout(SERVER_TIMEOUT, udp(server, &question, &bytes)).await;
     let answer = over_udp.map_err(|_| Error::Timeout { server })??;
@@ -137,12 +136,13 @@ async fn ask_server(server: SocketAddr, name: &Name, record_type: RecordType) ->
     over_tcp.map_err(|_| Error::Timeout { server })?
 }
 
-fn question(name: &Name, record_type: RecordType) -> Message {
+fn question(name: &Name, record_type: RecordType, dnssec: Dnssec) -> Message {
     let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
+    message.metadata.checking_disabled = dnssec.checking_disabled;
     message.add_query(Query::query(name.clone(), record_type));
     let mut edns = Edns::new();
-    edns.set_max_payload(UDP_PAYLOAD);
+    edns.set_max_payload(UDP_PAYLOAD).set_dnssec_ok(dnssec.ok);
     message.set_edns(edns);
     message
 }

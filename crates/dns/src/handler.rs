@@ -13,6 +13,7 @@ use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseI
 use hickory_server::zone_handler::MessageResponseBuilder;
 use parking_lot::RwLock;
 
+use crate::cache::Dnssec;
 use crate::forward::{Error, Forwarder};
 use crate::index::Index;
 use crate::metrics::{Metrics, Source};
@@ -91,15 +92,15 @@ impl Handler {
         if info.query.query_class() != DNSClass::IN || record_type == RecordType::AXFR {
             return refused(ResponseCode::Refused);
         }
-        (self.resolve(info.query.name(), record_type).await, record_type)
+        (self.resolve(info.query.name(), record_type, dnssec(request)).await, record_type)
     }
 
-    async fn resolve(&self, name: &LowerName, record_type: RecordType) -> Reply {
+    async fn resolve(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {
         let (found, soa) = self.look_up(name, record_type);
         match found {
             Answer::Entry(entry) => Reply::ours(ResponseCode::NoError, Body::Entry(entry)),
             Answer::Records(records) => Reply::ours(ResponseCode::NoError, Body::Records(records)),
-            Answer::NotOurs => self.forward(name, record_type).await,
+            Answer::NotOurs => self.forward(name, record_type, dnssec).await,
             Answer::Alias(alias) => self.follow(*alias, record_type).await,
             _ if !self.synced.load(Ordering::Relaxed) => Reply::error(ResponseCode::ServFail, Source::Kubernetes),
             Answer::NoData => Reply::ours(ResponseCode::NoError, Body::Absent(soa)),
@@ -128,8 +129,8 @@ impl Handler {
                     next = Some(target);
                 }
                 Answer::NotOurs => {
-                    records
-                        .extend(self.forwarder.ask(&target, record_type).await.map_or_else(|_| vec![], |m| m.answers));
+                    let found = self.forwarder.ask(&target, record_type, Dnssec::default()).await;
+                    records.extend(found.map_or_else(|_| vec![], |m| m.answers));
                 }
                 Answer::NoData | Answer::NxDomain => {}
             }
@@ -137,8 +138,8 @@ impl Handler {
         Reply::ours(ResponseCode::NoError, Body::Records(records))
     }
 
-    async fn forward(&self, name: &LowerName, record_type: RecordType) -> Reply {
-        match self.forwarder.ask(name, record_type).await {
+    async fn forward(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {
+        match self.forwarder.ask(name, record_type, dnssec).await {
             Ok(message) => Reply {
                 code: message.metadata.response_code,
                 source: Source::Forward,
@@ -160,11 +161,9 @@ impl Handler {
         metadata.response_code = reply.code;
         metadata.authoritative = reply.source == Source::Kubernetes && reply.code != ResponseCode::ServFail;
         metadata.recursion_available = true;
-        let edns = request.edns.as_ref().map(|offered| {
-            let mut edns = Edns::new();
-            edns.set_max_payload(offered.max_payload().clamp(UDP_PAYLOAD_MIN, UDP_PAYLOAD));
-            edns
-        });
+        metadata.authentic_data =
+            dnssec(request).ok && matches!(&reply.body, Body::Forwarded(message) if message.metadata.authentic_data);
+        let edns = request.edns.as_ref().map(accepted);
         let mut builder = MessageResponseBuilder::from_message_request(request);
         if let Some(edns) = &edns {
             builder.edns(edns);
@@ -231,6 +230,18 @@ impl Sections<'_> {
         }
         self.answers.len() + self.authorities.len() < needed
     }
+}
+
+fn accepted(offered: &Edns) -> Edns {
+    let mut edns = Edns::new();
+    edns.set_max_payload(offered.max_payload().clamp(UDP_PAYLOAD_MIN, UDP_PAYLOAD));
+    edns.set_dnssec_ok(offered.flags().dnssec_ok);
+    edns
+}
+
+fn dnssec(request: &Request) -> Dnssec {
+    let ok = request.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok);
+    Dnssec { ok, checking_disabled: request.metadata.checking_disabled }
 }
 
 fn wanted(record: &Record, record_type: RecordType) -> bool {

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::server::{exchange, question, start, summary};
+use crate::server::{exchange, question, start, summary, with_edns};
 
 /// A server that knows every name to be 192.0.2.1, and says so over UDP or, when told to, only over TCP.
 struct Upstream {
@@ -151,4 +151,16 @@ async fn a_server_may_send_more_than_it_was_offered() {
     let addresses = (0..100).map(|i| RData::A(A::new(192, 0, 2, i))).collect();
     let (_, got) = relayed(&question("example.com.", RecordType::A), addresses).await;
     assert!(got.metadata.truncation && !got.answers.is_empty());
+}
+
+#[tokio::test]
+async fn the_bits_of_dnssec_pass_both_ways() {
+    for set in [true, false] {
+        let mut sent = with_edns(question("example.com.", RecordType::A), 1232);
+        sent.edns.as_mut().expect("EDNS").set_dnssec_ok(set);
+        sent.metadata.checking_disabled = set;
+        let (asked, got) = relayed(&sent, Vec::new()).await;
+        let ok = |message: &Message| message.edns.as_ref().expect("EDNS").flags().dnssec_ok;
+        assert_eq!([ok(&asked), asked.metadata.checking_disabled, ok(&got), got.metadata.authentic_data], [set; 4]);
+    }
 }
