@@ -187,9 +187,6 @@ impl Handler {
         match &reply.body {
             Body::Entry(entry) => {
                 sections.answers.extend(entry.records.iter().filter(|record| wanted(record, record_type)));
-                // So that clients that take the first spread.
-                let turn = rand::random_range(..sections.answers.len().max(1));
-                sections.answers.rotate_left(turn);
                 if record_type == RecordType::SRV {
                     sections.additionals.extend(&entry.glue);
                 }
@@ -202,6 +199,11 @@ impl Handler {
                 sections.additionals.extend(&message.additionals);
             }
             Body::None => {}
+        }
+        // So that clients that take the first spread. An alias stays before its target.
+        for set in sections.answers.chunk_by_mut(|a, b| a.record_type() == b.record_type() && a.name == b.name) {
+            let turn = rand::random_range(..set.len());
+            set.rotate_left(turn);
         }
         sections
     }

@@ -190,3 +190,14 @@ async fn metrics_have_the_names_people_graph() {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
 }
+
+#[tokio::test]
+async fn addresses_take_turns_behind_an_alias_too() {
+    let server = shop().await;
+    server.service("shop", "to", json!({"type": "ExternalName", "externalName": "db.shop.svc.cluster.local"}));
+    let mut first = std::collections::BTreeSet::new();
+    for _ in 0..64 {
+        first.insert(server.ask("to.shop.svc.cluster.local.", A).await.answers[1].data.to_string());
+    }
+    assert_eq!(Vec::from_iter(first), ["10.244.0.6", "10.244.0.7"]);
+}
