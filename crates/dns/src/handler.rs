@@ -85,11 +85,14 @@ impl Handler {
         if request.metadata.op_code != OpCode::Query {
             return refused(ResponseCode::NotImp);
         }
+        if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
+            return refused(ResponseCode::BADVERS);
+        }
         let Ok(info) = request.request_info() else { return refused(ResponseCode::FormErr) };
         let record_type = info.query.query_type();
         let tcp = info.protocol == Protocol::Tcp;
         self.metrics.request(record_type, tcp, info.src.is_ipv4());
-        if info.query.query_class() != DNSClass::IN || record_type == RecordType::AXFR {
+        if info.query.query_class() != DNSClass::IN || matches!(record_type, RecordType::AXFR | RecordType::IXFR) {
             return refused(ResponseCode::Refused);
         }
         (self.resolve(info.query.name(), record_type, dnssec(request)).await, record_type)

@@ -167,6 +167,11 @@ async fn what_is_no_question_is_refused() {
     update.metadata.op_code = OpCode::Notify;
     assert_eq!(exchange(server.address, &update).await.metadata.response_code, ResponseCode::NotImp);
     assert_eq!(summary(&server.ask("cluster.local.", RecordType::AXFR).await), REFUSED);
+    assert_eq!(summary(&server.ask("cluster.local.", RecordType::IXFR).await), REFUSED);
+    let mut newer = with_edns(question("web.shop.svc.cluster.local.", A), 1232);
+    newer.edns.as_mut().expect("EDNS").set_version(1);
+    let code = exchange(server.address, &newer).await.metadata.response_code;
+    assert_eq!(u16::from(code), u16::from(ResponseCode::BADVERS));
 }
 
 #[tokio::test]
