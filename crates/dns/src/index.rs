@@ -97,9 +97,12 @@ impl Index {
         }
     }
 
-    /// PTR records of an address.
+    /// PTR records of an address. Anybody may list a cluster IP as an endpoint; it keeps its Service's name, the shorter one.
     pub fn reverse(&self, ip: IpAddr) -> Vec<Record> {
-        self.reverse.get(&ip).into_iter().flatten().map(|(_, record)| record.clone()).collect()
+        let all = || self.reverse.get(&ip).into_iter().flatten().map(|(_, record)| record);
+        let labels = |record: &Record| if let RData::PTR(name) = &record.data { name.0.num_labels() } else { 0 };
+        let least = all().map(labels).min();
+        all().filter(|record| Some(labels(record)) == least).cloned().collect()
     }
 
     /// A namespace's own names exist as long as it does, whether or not there is a Service in it.

@@ -206,3 +206,11 @@ async fn addresses_take_turns_behind_an_alias_too() {
     }
     assert_eq!(Vec::from_iter(first), ["10.244.0.6", "10.244.0.7"]);
 }
+
+#[tokio::test]
+async fn an_endpoint_does_not_name_a_cluster_ip() {
+    let server = shop().await;
+    server.slice("shop", "db", json!([{"addresses": ["10.96.0.20"]}]));
+    let answer = server.ask("20.0.96.10.in-addr.arpa.", PTR).await;
+    assert_eq!(summary(&answer), "NOERROR: PTR web.shop.svc.cluster.local. | ");
+}
