@@ -16,7 +16,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 /// Seconds that a client may remember an answer.
 pub const TTL: u32 = 5;
-/// Weights of the SRV records of one name add up to this.
+/// Weights of the SRV records of one name add up to this, but none is 0.
 const SRV_WEIGHT: usize = 100;
 
 /// Everything that is known of one name.
@@ -33,8 +33,21 @@ impl Entry {
     }
 }
 
-/// Where an SRV record leads: name, port, and the addresses of the name.
-type Target = (Name, u16, Vec<IpAddr>);
+/// Where SRV records lead: by their own name, then by the host's.
+type Targets = HashMap<Name, BTreeMap<Name, Target>>;
+
+#[derive(Default)]
+struct Target {
+    ports: BTreeSet<u16>,
+    ips: BTreeSet<IpAddr>,
+}
+
+impl Target {
+    fn add(&mut self, port: u16, ips: &[IpAddr]) {
+        self.ports.insert(port);
+        self.ips.extend(ips);
+    }
+}
 
 /// All names of a Service.
 #[derive(Debug, Default, PartialEq)]
@@ -157,50 +170,45 @@ impl Names {
             self.address(base, *ip);
             self.0.reverse.push((*ip, base.clone()));
         }
-        let ports = spec.ports.iter().flatten().filter(|_| !ips.is_empty());
-        for port in ports {
+        let mut targets = Targets::new();
+        for port in spec.ports.iter().flatten().filter(|_| !ips.is_empty()) {
             let Ok(number) = u16::try_from(port.port) else { continue };
             let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
-            let targets = [(base.clone(), number, ips.clone())];
+            let named = port.name.as_deref().and_then(|port| port_name(base, port, &protocol));
             // Asked of the Service itself, SRV tells all of its ports.
-            self.service_port(base, &targets);
-            if let Some(name) = port.name.as_deref().and_then(|port| port_name(base, port, &protocol)) {
-                self.service_port(&name, &targets);
+            for name in named.into_iter().chain([base.clone()]) {
+                targets.entry(name).or_default().entry(base.clone()).or_default().add(number, &ips);
             }
         }
+        self.service_ports(targets);
     }
 
     fn headless(&mut self, base: &Name, endpoints: &Endpoints) {
         for ip in endpoints.keys().map(|(ip, _)| *ip).collect::<BTreeSet<_>>() {
             self.address(base, ip);
         }
-        let mut ports: BTreeMap<_, BTreeMap<(Name, u16), Vec<IpAddr>>> = BTreeMap::new();
+        let mut targets = Targets::new();
         for ((ip, host), offered) in endpoints {
-            let Some(target) = child(base, host) else { continue };
+            let Some(host) = child(base, host) else { continue };
             for (port, protocol, number) in offered {
-                ports.entry((port, protocol)).or_default().entry((target.clone(), *number)).or_default().push(*ip);
+                for name in port_name(base, port, protocol).into_iter().chain([base.clone(), host.clone()]) {
+                    targets.entry(name).or_default().entry(host.clone()).or_default().add(*number, &[*ip]);
+                }
             }
         }
-        for ((port, protocol), targets) in ports {
-            let targets: Vec<Target> = targets.into_iter().map(|((name, number), ips)| (name, number, ips)).collect();
-            self.service_port(base, &targets);
-            if let Some(name) = port_name(base, port, protocol) {
-                self.service_port(&name, &targets);
-            }
-        }
+        self.service_ports(targets);
     }
 
-    fn service_port(&mut self, name: &Name, targets: &[Target]) {
-        let weight = u16::try_from(SRV_WEIGHT / targets.len().max(1)).unwrap_or_default();
-        for (target, port, ips) in targets {
-            self.add(name, RData::SRV(SRV::new(0, weight, *port, target.clone())));
-            let entry = self.0.forward.entry(LowerName::new(name)).or_default();
-            for ip in ips {
-                let glue = Record::from_rdata(target.clone(), TTL, address_data(*ip));
-                // Several ports of one target share its address; targets come one after the other.
-                if !entry.glue.iter().rev().take(ips.len().min(16)).any(|known| *known == glue) {
-                    entry.glue.push(glue);
+    fn service_ports(&mut self, targets: Targets) {
+        for (name, hosts) in targets {
+            let count: usize = hosts.values().map(|target| target.ports.len()).sum();
+            let weight = u16::try_from(SRV_WEIGHT / count.clamp(1, SRV_WEIGHT)).unwrap_or_default();
+            for (host, Target { ports, ips }) in hosts {
+                for port in ports {
+                    self.add(&name, RData::SRV(SRV::new(0, weight, port, host.clone())));
                 }
+                let glue = ips.into_iter().map(|ip| Record::from_rdata(host.clone(), TTL, address_data(ip)));
+                self.0.forward.entry(LowerName::new(&name)).or_default().glue.extend(glue);
             }
         }
     }

@@ -214,3 +214,13 @@ async fn an_endpoint_does_not_name_a_cluster_ip() {
     let answer = server.ask("20.0.96.10.in-addr.arpa.", PTR).await;
     assert_eq!(summary(&answer), "NOERROR: PTR web.shop.svc.cluster.local. | ");
 }
+
+#[tokio::test]
+async fn a_service_and_an_endpoint_tell_each_of_their_ports_once() {
+    let server = shop().await;
+    let ports = json!([{"name": "a", "port": 53}, {"name": "b", "port": 53, "protocol": "UDP"}, {"port": 80}]);
+    server.service("shop", "web", json!({"clusterIP": "10.96.0.20", "ports": ports}));
+    let (web, db) = ("web.shop.svc.cluster.local.", "db-0.db.shop.svc.cluster.local.");
+    assert_eq!(summary(&server.ask(web, SRV).await), format!("NOERROR: SRV 0 50 53 {web}, SRV 0 50 80 {web} | "));
+    assert_eq!(summary(&server.ask(db, SRV).await), format!("NOERROR: SRV 0 100 8080 {db} | "));
+}
