@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::volumes::{claim_of, is_bound, volume_name};
+use api::volumes::{claim_of, is_bound, is_promised, volume_name};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
@@ -126,7 +126,13 @@ async fn bound(ctx: &Context, pod: &Pod, volume: &Volume) -> Result<(PersistentV
     }
     let volumes: Api<PersistentVolume> = Api::all(client);
     let found = volumes.get(volume_name(&claim)).await.map_err(|error| error.to_string())?;
+    check_owner(&found, &claim)?;
     Ok((claim, found))
+}
+
+/// Whoever makes a claim can name any volume in it and mark it as bound: only the volume's word counts.
+fn check_owner(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<()> {
+    if is_promised(volume, claim) { Ok(()) } else { Err(format!("PV {} is not bound to this PVC", volume_name(claim))) }
 }
 
 fn directory(ctx: &Context, volume: &PersistentVolume, fs_group: Option<i64>) -> Result<PathBuf> {
@@ -212,6 +218,7 @@ fn remove(root: &Path, name: &str) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{from_value, json};
 
     #[test]
     fn only_the_volumes_own_directory_goes() {
@@ -235,11 +242,21 @@ mod tests {
             std::fs::create_dir(&data).expect("writable");
             note(root.path(), "pvc-1", &data.display().to_string()).expect("noted");
             for policy in policies {
-                let volume = serde_json::json!({"metadata": {"name": "pvc-1"}, "spec": {"persistentVolumeReclaimPolicy": policy}});
-                note_policy(root.path(), &serde_json::from_value(volume).expect("a volume")).expect("noted");
+                let volume = json!({"metadata": {"name": "pvc-1"}, "spec": {"persistentVolumeReclaimPolicy": policy}});
+                note_policy(root.path(), &from_value(volume).expect("a volume")).expect("noted");
             }
             remove(root.path(), "pvc-1").expect("reclaimed");
             assert_eq!(data.exists(), stays);
+        }
+    }
+
+    #[test]
+    fn a_claim_does_not_get_anothers_volume() {
+        let of = |namespace: &str, uid: &str| json!({"namespace": namespace, "name": "data", "uid": uid});
+        let volume: PersistentVolume = from_value(json!({"spec": {"claimRef": of("a", "1")}})).expect("a volume");
+        for (meta, expected) in [(of("a", "1"), true), (of("a", "2"), false), (of("b", "3"), false)] {
+            let claim: PersistentVolumeClaim = from_value(json!({"metadata": meta})).expect("a claim");
+            assert_eq!(check_owner(&volume, &claim).is_ok(), expected, "{meta}");
         }
     }
 }
