@@ -259,7 +259,23 @@ fn remove_tree(top: &Path) -> std::io::Result<()> {
 
 fn unmount_below(dir: &Path) -> std::io::Result<()> {
     let flags = nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW;
-    mounts_below(dir)?.iter().try_for_each(|mount| Ok(nix::mount::umount2(mount, flags)?))
+    for (top, has_more) in outermost(&mounts_below(dir)?) {
+        if has_more {
+            // Those within a subPath are copies of the host's own mounts, which would be unmounted with them.
+            let apart = nix::mount::MsFlags::MS_PRIVATE | nix::mount::MsFlags::MS_REC;
+            nix::mount::mount(None::<&str>, top, None::<&str>, apart, None::<&str>)?;
+        }
+        nix::mount::umount2(top, flags)?;
+    }
+    Ok(())
+}
+
+/// The mounts that are within no other, and whether there are others within them.
+fn outermost(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
+    let is_within = |inner: &Path, outer: &Path| inner != outer && inner.starts_with(outer);
+    let all = || mounts.iter().map(PathBuf::as_path);
+    let tops = all().filter(|&mount| !all().any(|other| is_within(mount, other)));
+    tops.map(|top| (top, all().any(|other| is_within(other, top)))).collect()
 }
 
 /// A path as the kernel's table of mounts has it. What is mounted there is not touched: it may hang.
@@ -335,5 +351,11 @@ mod tests {
         let removal = std::thread::Builder::new().stack_size(128 << 10).spawn(move || remove_pod_dir(&top));
         removal.expect("a thread").join().expect("no panic").expect("removed");
         assert_eq!(dir.path().read_dir().expect("there").count(), 0);
+    }
+
+    #[test]
+    fn mounts_within_a_mount_are_not_unmounted_by_themselves() {
+        let mounts = ["/p/1/disk/more", "/p/1/disk", "/p/10", "/p/1"].map(PathBuf::from);
+        assert_eq!(outermost(&mounts), [(Path::new("/p/10"), false), (Path::new("/p/1"), true)]);
     }
 }

@@ -47,9 +47,7 @@ fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
 
 /// A mount left by an earlier instance of the container is replaced: the file may be another now.
 fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
-    while super::plain::is_mount(target).map_err(io::Error::other)? {
-        nix::mount::umount2(target, nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW)?;
-    }
+    super::unmount_below(target)?;
     if let Some(parent) = target.parent() {
         std::fs::create_dir_all(parent)?;
     }
