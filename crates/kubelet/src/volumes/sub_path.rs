@@ -51,7 +51,14 @@ fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
     if let Some(parent) = target.parent() {
         std::fs::create_dir_all(parent)?;
     }
-    if is_dir { std::fs::create_dir_all(target) } else { File::create(target).map(drop) }
+    if target.metadata().is_ok_and(|was| was.is_dir() != is_dir) {
+        std::fs::remove_dir(target).or_else(|_| std::fs::remove_file(target))?;
+    }
+    if is_dir {
+        std::fs::create_dir_all(target)
+    } else {
+        File::options().create(true).append(true).open(target).map(drop)
+    }
 }
 
 fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
@@ -187,5 +194,15 @@ mod tests {
         }
         tries.join().expect("nothing outside was opened");
         assert_eq!(std::fs::read_dir(&outside).expect("there").count(), 1, "nothing was made outside");
+    }
+
+    #[test]
+    fn a_directory_may_have_become_a_file() {
+        let temp = tempfile::tempdir().expect("a temporary directory");
+        let target = temp.path().join("0");
+        for is_dir in [true, false, false, true] {
+            prepare(&target, is_dir).expect("prepared");
+            assert_eq!(target.is_dir(), is_dir);
+        }
     }
 }
