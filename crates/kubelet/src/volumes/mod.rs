@@ -73,7 +73,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     let dir = ctx.settings.pod_dir(spec::uid(pod));
     std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
-    let (used, mut lacking) = (used(pod), None);
+    let (used, mut lacking, mut has_waited) = (used(pod), None, false);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
         if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)) {
             volumes.paths.insert(volume.name.clone(), place);
@@ -82,6 +82,11 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
         let published = csi::standing(volume, &dir);
         if let Some((place, false)) = published {
             volumes.paths.insert(volume.name.clone(), place);
+            continue;
+        }
+        // Drivers and servers may each take minutes to fail. Tokens are renewed all the same: the pod may be running.
+        let is_slow = projection::of(volume).is_none();
+        if is_slow && has_waited {
             continue;
         }
         let made = one(ctx, pod, volume, &dir, facts).await;
@@ -94,12 +99,9 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
                     (place, None)
                 }
                 (Err(message), None) => {
-                    // The caller tells of the last. Drivers and servers may each take minutes to fail.
-                    let is_slow = projection::of(volume).is_none();
+                    // The caller tells of the last.
                     lacking.replace(message).inspect(|other| ctx.events.pod(pod, Type::Warning, "FailedMount", other));
-                    if is_slow {
-                        break;
-                    }
+                    has_waited |= is_slow;
                     continue;
                 }
             };
