@@ -48,9 +48,8 @@ pub async fn setup(
     Ok(path)
 }
 
-/// To be read and not to be run, as upstream says it.
 fn attach(source: &str, kind: &str, flags: MsFlags, data: &str, path: &Path) -> nix::Result<()> {
-    let bounds = MsFlags::MS_RDONLY | MsFlags::MS_NOEXEC;
+    let bounds = MsFlags::MS_RDONLY;
     let data = Some(data).filter(|data| !data.is_empty());
     nix::mount::mount(Some(source), path, Some(kind), flags | bounds, data)?;
     if !flags.contains(MsFlags::MS_BIND) {

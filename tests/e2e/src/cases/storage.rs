@@ -91,6 +91,8 @@ spec:
     let volume =
         c.dir().join("nodes").join(node).join("kubelet/pods").join(uid).join("volumes/kubernetes.io~image/files");
     ensure!(volume.join("bin/busybox").exists(), "{}", volume.display());
+    let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
+    ensure!(!mounts.lines().any(|line| line.contains("~image/files ") && line.contains("noexec")), "nothing runs");
     c.k("delete pod reader --now")?;
     eventually(PATIENCE, || {
         ensure!(!volume.exists(), "{} is still there", volume.display());
