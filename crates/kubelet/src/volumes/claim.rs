@@ -64,6 +64,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
         records::write(pod_dir, &volume.name, &Membership(id))?;
     }
     let said = found.spec.clone().unwrap_or_default();
+    check_mode(pod, &volume.name, said.volume_mode.as_deref().unwrap_or("Filesystem"))?;
     if let Some(required) = said.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref())
         && csi::standing(volume, pod_dir).is_none()
         && !ctx.node.get().is_some_and(|node| podsync::admit::reaches(&node, required))
@@ -98,6 +99,15 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
     });
     remembered.map_err(describe(&link))?;
     Ok((standing(volume, pod_dir).ok_or_else(|| format!("{} is not there", path.display()))?, None))
+}
+
+fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
+    let all = spec::init_containers(pod).iter().chain(spec::containers(pod));
+    let (field, is_there) = match mode {
+        "Block" => ("volumeMounts", all.flat_map(|c| c.volume_mounts.iter().flatten()).any(|it| it.name == name)),
+        _ => ("volumeDevices", all.flat_map(|c| c.volume_devices.iter().flatten()).any(|it| it.name == name)),
+    };
+    if is_there { Err(format!("volume {name} has volumeMode {mode}, but is specified in {field}")) } else { Ok(()) }
 }
 
 /// By some pod, from under which its files are not to be given to another group.
@@ -258,5 +268,14 @@ mod tests {
             let claim: PersistentVolumeClaim = from_value(json!({"metadata": meta})).expect("a claim");
             assert_eq!(check_owner(&volume, &claim).is_ok(), expected, "{meta}");
         }
+    }
+
+    #[test]
+    fn a_volume_is_used_in_its_own_mode() {
+        let container = json!({"name": "c", "volumeMounts": [{"name": "files", "mountPath": "/f"}],
+            "volumeDevices": [{"name": "raw", "devicePath": "/r"}]});
+        let pod: Pod = from_value(json!({"spec": {"containers": [container]}})).expect("a pod");
+        let fits = |mode: &str| ["files", "raw"].map(|name| check_mode(&pod, name, mode).is_ok());
+        assert_eq!(["Filesystem", "Block"].map(fits), [[true, false], [false, true]]);
     }
 }
