@@ -77,7 +77,7 @@ pub async fn payload(
         } else if let Some(source) = &source.service_account_token {
             let refresh_at = token(ctx, pod, volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
-        } else {
+        } else if *source != VolumeProjection::default() {
             return Err("a projected source is not supported on this node".into());
         }
     }
