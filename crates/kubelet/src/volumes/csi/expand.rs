@@ -2,11 +2,13 @@
 //! https://kubernetes-csi.github.io/docs/volume-expansion.html
 
 use client::recorder::Type;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};
 use podsync::{pod as spec, quantity};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{ASK, Held, Result, Source, source, text};
 use crate::context::Context;
@@ -15,6 +17,7 @@ use crate::plugins::{Ability, CsiDriver, call};
 
 /// What the controller says of a claim that waits for its node.
 const PENDING: &str = "FileSystemResizePending";
+const FAILED: &str = "NodeResizeError";
 
 /// The size that the volume has, and its file system is to get.
 fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
@@ -41,8 +44,10 @@ pub(super) async fn if_due(ctx: &Context, pod: &Pod, source: &Source, driver: &C
             volume_capability: Some(source.capability(pod, driver)),
             secrets: source::secret(ctx, source.expand_secret.as_ref()).await?,
         };
-        call(ASK, driver.client.clone().node_expand_volume(asked)).await?;
-        note(ctx, spec::namespace(pod), claim, size).await
+        let answer = call(ASK, driver.client.clone().node_expand_volume(asked)).await;
+        let status = answer.as_ref().map_or_else(|why| failure(claim, why, Timestamp::now()), |_| success(claim, size));
+        let noted = note(ctx, spec::namespace(pod), claim, status).await;
+        answer.and(noted)
     };
     let (kind, reason, how) = match grown.await {
         Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {:?}", source.name)),
@@ -51,14 +56,32 @@ pub(super) async fn if_due(ctx: &Context, pod: &Pod, source: &Source, driver: &C
     ctx.events.pod(pod, kind, reason, &format!("MountVolume.NodeExpandVolume {how}"));
 }
 
-async fn note(ctx: &Context, namespace: &str, claim: &PersistentVolumeClaim, size: &Quantity) -> Result<()> {
-    let Some(client) = ctx.api.clone() else { return Ok(()) };
+fn success(claim: &PersistentVolumeClaim, size: &Quantity) -> Value {
     let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let left: Vec<_> = conditions.filter(|condition| !condition.type_.contains("Resiz")).collect();
-    let patch = json!({
-        "metadata": {"resourceVersion": claim.metadata.resource_version},
-        "status": {"capacity": {"storage": size}, "conditions": left, "allocatedResourceStatuses": {"storage": null}},
-    });
+    json!({"capacity": {"storage": size}, "conditions": left, "allocatedResourceStatuses": {"storage": null}})
+}
+
+/// A size that the driver will never take goes back to its controller, which only then heeds a smaller request.
+fn failure(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> Value {
+    let all = || claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let since = all().find(|it| it.type_ == FAILED).and_then(|it| it.last_transition_time.clone()).unwrap_or(Time(now));
+    let mut conditions = Vec::from_iter(all().filter(|it| it.type_ != FAILED).map(|it| json!(it)));
+    let message = format!("failed to expand pvc with {why}");
+    conditions.push(json!({"type": FAILED, "status": "True", "lastTransitionTime": since, "message": message}));
+    let mut status = json!({"conditions": conditions});
+    let code = why.strip_prefix("rpc error: code = ").and_then(|rest| rest.split(' ').next());
+    // An older controller knows no such states, and would never take this one away.
+    let has_states = claim.status.as_ref().is_some_and(|status| status.allocated_resource_statuses.is_some());
+    if has_states && matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound")) {
+        status["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
+    }
+    status
+}
+
+async fn note(ctx: &Context, namespace: &str, claim: &PersistentVolumeClaim, status: Value) -> Result<()> {
+    let Some(client) = ctx.api.clone() else { return Ok(()) };
+    let patch = json!({"metadata": {"resourceVersion": claim.metadata.resource_version}, "status": status});
     let claims = Api::<PersistentVolumeClaim>::namespaced(client, namespace);
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     claims
@@ -70,8 +93,6 @@ async fn note(ctx: &Context, namespace: &str, claim: &PersistentVolumeClaim, siz
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
 
     #[test]
@@ -86,5 +107,16 @@ mod tests {
         assert!(is_due("1Gi", json!({"conditions": [{"type": PENDING, "status": "True"}]})));
         assert!(!is_due("1Gi", state("ControllerResizeInProgress")) && !is_due("1Gi", json!({})));
         assert!(!is_due("2048Mi", state("NodeResizePending")));
+    }
+
+    #[test]
+    fn a_claim_tells_why_it_does_not_grow() {
+        let claim = json!({"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}});
+        let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("a claim");
+        for (code, state) in [("Internal", None), ("OutOfRange", Some("NodeResizeInfeasible"))] {
+            let status = failure(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
+            assert_eq!(status["conditions"][0]["type"], FAILED);
+            assert_eq!(status["allocatedResourceStatuses"]["storage"].as_str(), state);
+        }
     }
 }
