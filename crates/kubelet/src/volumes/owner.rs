@@ -35,8 +35,8 @@ impl Group {
 
 pub async fn hand_over(dir: &Path, group: Option<Group>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
-    let top = dir.canonicalize().map_err(describe(dir))?;
-    let done = tokio::task::spawn_blocking(move || give(&top, group, 0)).await;
+    let top = dir.to_owned();
+    let done = tokio::task::spawn_blocking(move || give(&top.canonicalize()?, group, 0)).await;
     done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
 }
 
