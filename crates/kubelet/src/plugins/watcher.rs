@@ -22,6 +22,8 @@ use crate::context::Context;
 use crate::devices::claims;
 
 const ASK: Duration = Duration::from_secs(10);
+/// A driver may have to ask its cloud about the node.
+const ASK_NODE: Duration = Duration::from_secs(120);
 /// A socket is there before anybody listens.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MOST: Duration = Duration::from_secs(120);
@@ -172,7 +174,7 @@ async fn take(ctx: &Context, socket: &Path, info: &PluginInfo) -> Result<(), Str
 }
 
 async fn meet(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDriver, String> {
-    let info = call(ASK, client.node_get_info(NodeGetInfoRequest {})).await?;
+    let info = call(ASK_NODE, client.node_get_info(NodeGetInfoRequest {})).await?;
     if info.node_id.is_empty() {
         return Err("the driver has no name for this node".to_owned());
     }
