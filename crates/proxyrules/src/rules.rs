@@ -1,6 +1,6 @@
 //! A rule set as text per chain, and the restore input that turns one rule set into another.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write;
 
 use crate::names::is_service_chain;
@@ -105,8 +105,10 @@ impl<'a> Change<'a> {
         let mut text = String::new();
         for (table, change) in &self.tables {
             let _ = writeln!(text, "*{}", table.as_str());
-            change.declare(self.whole, &mut text);
-            change.written.values().for_each(|body| text.push_str(body));
+            let many = self.whole && change.written.len() + change.deleted.len() >= MANY_CHAINS;
+            let written = if many { change.in_order_of_jumps() } else { change.by_name().collect() };
+            change.declare(&written, many, &mut text);
+            written.iter().for_each(|(_, body)| text.push_str(body));
             for chain in &change.deleted {
                 let _ = writeln!(text, "-X {chain}");
             }
@@ -116,13 +118,32 @@ impl<'a> Change<'a> {
     }
 }
 
-impl TableChange<'_> {
+impl<'a> TableChange<'a> {
+    fn by_name(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.written.iter().map(|(chain, body)| (*chain, *body))
+    }
+
+    /// At every later change the kernel follows all jumps, depth first, to check the rules. That takes a third less time when
+    /// they lie in its memory in the same order.
+    fn in_order_of_jumps(&self) -> Vec<(&'a str, &'a str)> {
+        let mut left: HashMap<&str, &str> = self.by_name().collect();
+        let mut stack: Vec<&str> = self.written.keys().copied().collect();
+        stack.sort_by_key(|chain| !is_service_chain(chain));
+        let mut ordered = Vec::new();
+        while let Some(chain) = stack.pop() {
+            let Some(body) = left.remove(chain) else { continue };
+            ordered.push((chain, body));
+            // A jump's target is the last word of its rule.
+            stack.extend(body.lines().rev().filter_map(|rule| rule.rsplit(' ').next()));
+        }
+        ordered
+    }
+
     /// iptables-nft notes each chain that the input names in a sorted list, to fetch just those, which takes quadratic
     /// time. A command for the whole table ends that, and `-S` is the one that changes nothing. It must follow the lines
     /// for the kernel's own chains, which it would keep from being created.
-    fn declare(&self, whole: bool, text: &mut String) {
-        let many = whole && self.written.len() + self.deleted.len() >= MANY_CHAINS;
-        let chains = self.written.keys().chain(&self.deleted);
+    fn declare(&self, written: &[(&'a str, &'a str)], many: bool, text: &mut String) {
+        let chains = written.iter().map(|(chain, _)| chain).chain(&self.deleted);
         let (late, early): (Vec<&str>, Vec<&str>) = chains.partition(|chain| many && is_service_chain(chain));
         early.iter().for_each(|chain| text.extend([":", chain, " - [0:0]\n"]));
         self.extra.iter().for_each(|line| text.extend([line, "\n"]));

@@ -1,9 +1,10 @@
 //! A sync writes the chains that changed and deletes the ones that went, and leaves the rest alone.
 
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use proxyrules::{Config, Observed, ServiceKey, cleanup};
 use serde_json::json;
 
-use crate::fixture::{config, model, service, slice};
+use crate::fixture::{NODE, config, model, rules, service, slice};
 
 fn chains_named(restore: &str) -> Vec<String> {
     restore.lines().filter_map(|line| line.strip_prefix(':')?.split(' ').next().map(str::to_owned)).collect()
@@ -90,4 +91,21 @@ fn a_large_cluster_rewrites_one_bucket_and_a_small_one_has_none() {
     }
     assert!(model.sync().restore.expect("a change").contains("-X KUBE-SVC-IPS-127\n"));
     assert_eq!(model.rules().cloned(), small);
+}
+
+/// A slice of ns/svc with so many endpoints on this node, each of which has a chain.
+fn crowd(count: u16) -> EndpointSlice {
+    let ips = Vec::from_iter((0..count).map(|n| format!("10.180.{}.{}", n / 256, n % 256)));
+    slice("ns", "svc", &Vec::from_iter(ips.iter().map(|ip| (ip.as_str(), NODE, json!({})))))
+}
+
+#[test]
+fn many_chains_are_written_in_the_order_of_the_jumps_to_them() {
+    let restore = rules(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[crowd(1000)]);
+    let after = |prefix: &str| Vec::from_iter(restore.split(prefix).skip(1).map(|rest| &rest[..16]));
+    let mut filled = after("-A KUBE-SEP-");
+    filled.dedup();
+    assert_eq!(filled.len(), 1000);
+    assert_eq!(filled, after("-j KUBE-SEP-"));
+    assert_eq!(filled, after(":KUBE-SEP-"));
 }
