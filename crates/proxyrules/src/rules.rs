@@ -7,6 +7,8 @@ use crate::names::is_service_chain;
 
 /// From this many chains in one table on, it pays in a full sync to have `iptables-restore` read all that the kernel has.
 const MANY_CHAINS: usize = 1000;
+/// The same for a partial sync, beside which the kernel may have many more.
+const MANY_CHANGED_CHAINS: usize = 5000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
@@ -105,7 +107,8 @@ impl<'a> Change<'a> {
         let mut text = String::new();
         for (table, change) in &self.tables {
             let _ = writeln!(text, "*{}", table.as_str());
-            let many = self.whole && change.written.len() + change.deleted.len() >= MANY_CHAINS;
+            let least = if self.whole { MANY_CHAINS } else { MANY_CHANGED_CHAINS };
+            let many = change.written.len() + change.deleted.len() >= least;
             let written = if many { change.in_order_of_jumps() } else { change.by_name().collect() };
             change.declare(&written, many, &mut text);
             written.iter().for_each(|(_, body)| text.push_str(body));

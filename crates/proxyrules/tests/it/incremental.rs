@@ -109,3 +109,13 @@ fn many_chains_are_written_in_the_order_of_the_jumps_to_them() {
     assert_eq!(filled, after("-j KUBE-SEP-"));
     assert_eq!(filled, after(":KUBE-SEP-"));
 }
+
+#[test]
+fn a_huge_change_has_all_chains_fetched_at_once() {
+    let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[]);
+    model.full_sync(&Observed::default());
+    for (endpoints, expected) in [(1000, false), (6000, true)] {
+        model.apply_slice(&crowd(endpoints));
+        assert_eq!(model.sync().restore.expect("a change").contains("\n-S\n"), expected);
+    }
+}
