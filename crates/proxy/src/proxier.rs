@@ -127,13 +127,13 @@ impl Proxier {
     }
 
     /// Runs until the token is cancelled; the rules stay.
-    pub async fn run(&self, mut service_health: Option<ServiceHealth>, token: CancellationToken) {
+    pub async fn run(&self, service_health: &ServiceHealth, token: CancellationToken) {
         let mut failures = 0;
         let mut last_full = Instant::now();
         loop {
             let started = Instant::now();
             let full = self.full_wanted.swap(false, Ordering::AcqRel) || last_full.elapsed() >= FULL_SYNC_PERIOD;
-            match self.sync(full, failures, &mut service_health).await {
+            match self.sync(full, failures, service_health).await {
                 Ok(()) => {
                     failures = 0;
                     last_full = if full { started } else { last_full };
@@ -188,7 +188,7 @@ impl Proxier {
         self.kernel.observe().await
     }
 
-    async fn sync(&self, full: bool, failures: u32, service_health: &mut Option<ServiceHealth>) -> Result<(), Error> {
+    async fn sync(&self, full: bool, failures: u32, service_health: &ServiceHealth) -> Result<(), Error> {
         let started = Instant::now();
         let observed = if full { Some(self.observe(failures).await?) } else { None };
         let triggers = std::mem::take(&mut *self.triggers.lock());
@@ -207,9 +207,7 @@ impl Proxier {
             let model = self.model.lock();
             model.health_check_ports().map(|(key, check)| (key.clone(), check.clone())).collect()
         };
-        if let Some(service_health) = service_health {
-            service_health.sync(ports).await;
-        }
+        service_health.sync(self.family(), ports).await;
         Ok(())
     }
 

@@ -53,13 +53,12 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         () = async { services.synced().await; slices.synced().await } => {}
     }
     tracing::info!(services = services.len(), slices = slices.len(), "starting to proxy");
-    // A Service has one health check, whatever its families: the first loop serves it.
-    let mut service_health = Some(ServiceHealth::new(proxy_health));
-    let mut spawn = |proxier: &Arc<Proxier>| {
-        let (proxier, health, token) = (proxier.clone(), service_health.take(), token.clone());
-        tokio::spawn(async move { proxier.run(health, token).await })
+    let service_health = Arc::new(ServiceHealth::new(proxy_health));
+    let spawn = |proxier: &Arc<Proxier>| {
+        let (proxier, health, token) = (proxier.clone(), service_health.clone(), token.clone());
+        tokio::spawn(async move { proxier.run(&health, token).await })
     };
-    let loops: Vec<_> = proxiers.iter().map(&mut spawn).collect();
+    let loops: Vec<_> = proxiers.iter().map(spawn).collect();
     follow_node(&config, facts, abilities, &proxiers, &token).await;
     for running in loops {
         running.await.context("a sync loop failed")?;

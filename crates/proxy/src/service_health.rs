@@ -8,16 +8,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::StatusCode;
 use jiff::Timestamp;
-use proxyrules::{HealthCheckPort, ServiceKey};
+use proxyrules::{Family, HealthCheckPort, ServiceKey};
 use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::health::ProxyHealth;
 use crate::http::{Handler, Page, serve};
 
-/// One server per Service; owned by the sync loop.
+/// One server per Service, whatever its families; shared by the sync loops.
 pub struct ServiceHealth {
     proxy: Arc<ProxyHealth>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By family.
+    wanted: [Vec<(ServiceKey, HealthCheckPort)>; 2],
     servers: HashMap<ServiceKey, Server>,
 }
 
@@ -25,6 +34,7 @@ struct Server {
     port: u16,
     local_endpoints: Arc<AtomicUsize>,
     stop: CancellationToken,
+    task: JoinHandle<()>,
 }
 
 impl Drop for Server {
@@ -35,20 +45,37 @@ impl Drop for Server {
 
 impl ServiceHealth {
     pub fn new(proxy: Arc<ProxyHealth>) -> Self {
-        Self { proxy, servers: HashMap::new() }
+        Self { proxy, state: Mutex::default() }
     }
 
-    /// Starts, stops and updates servers until they are as wanted.
-    pub async fn sync(&mut self, wanted: Vec<(ServiceKey, HealthCheckPort)>) {
-        let ports: HashMap<_, _> = wanted.iter().map(|(key, check)| (key, check.port)).collect();
-        self.servers.retain(|key, server| ports.get(key) == Some(&server.port));
+    /// Takes the health checks that one family's rules have now.
+    pub async fn sync(&self, family: Family, wanted: Vec<(ServiceKey, HealthCheckPort)>) {
+        self.state.lock().await.wanted[family as usize] = wanted;
+        self.apply().await;
+    }
+
+    /// Starts, stops and updates servers until they are as wanted. Of two families, that with more endpoints counts.
+    pub async fn apply(&self) {
+        let mut state = self.state.lock().await;
+        let mut both = state.wanted.concat();
+        both.sort_by_key(|(_, check)| check.local_endpoints);
+        let wanted: HashMap<_, _> = both.into_iter().collect();
+        for (key, mut server) in std::mem::take(&mut state.servers) {
+            if wanted.get(&key).is_some_and(|check| check.port == server.port) {
+                state.servers.insert(key, server);
+            } else {
+                // Another Service may have its port now.
+                server.stop.cancel();
+                let _ = (&mut server.task).await;
+            }
+        }
         for (key, check) in wanted {
-            if let Some(server) = self.servers.get(&key) {
+            if let Some(server) = state.servers.get(&key) {
                 server.local_endpoints.store(check.local_endpoints, Ordering::Relaxed);
                 continue;
             }
             match self.start(&key, &check).await {
-                Ok(server) => drop(self.servers.insert(key, server)),
+                Ok(server) => drop(state.servers.insert(key, server)),
                 Err(error) => tracing::error!(%error, service = %key, port = check.port, "cannot serve health checks"),
             }
         }
@@ -66,8 +93,8 @@ impl ServiceHealth {
         let local_endpoints = Arc::new(AtomicUsize::new(check.local_endpoints));
         let stop = CancellationToken::new();
         let handler = handler(self.proxy.clone(), key.clone(), local_endpoints.clone());
-        tokio::spawn(serve(listener, handler, stop.clone()));
-        Ok(Server { port: check.port, local_endpoints, stop })
+        let task = tokio::spawn(serve(listener, handler, stop.clone()));
+        Ok(Server { port: check.port, local_endpoints, stop, task })
     }
 }
 

@@ -10,7 +10,7 @@ use proxy::kernel::Kernel;
 use proxy::metrics::Metrics;
 use proxy::proxier::{Periods, Proxier};
 use proxy::service_health::ServiceHealth;
-use proxyrules::{Family, Mode, Model, ServiceKey};
+use proxyrules::{Family, HealthCheckPort, Mode, Model, ServiceKey};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -72,7 +72,8 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
         test(&proxier).await;
         token.cancel();
     };
-    tokio::join!(proxier.run(Some(ServiceHealth::new(health)), token.clone()), testing);
+    let service_health = ServiceHealth::new(health);
+    tokio::join!(proxier.run(&service_health, token.clone()), testing);
 }
 
 /// Each mode and layout on a node of its own, side by side.
@@ -253,5 +254,19 @@ fn rules_outlive_the_proxy_until_another_mode_or_a_cleanup_removes_them() {
         proxy::cleanup::run().await.expect("cleaned up");
         let rules = all_rules();
         assert!(!has(other.mode) && FOREIGN.iter().all(|rule| rules.contains(rule)), "{rules}");
+    });
+}
+
+#[test]
+fn a_health_check_is_served_for_either_family_and_hands_its_port_on() {
+    in_namespace(async || {
+        let health = ServiceHealth::new(Arc::new(ProxyHealth::new(DEADLINE)));
+        let of = |name: &str| vec![(ServiceKey::new("ns", name), HealthCheckPort { port: 30000, local_endpoints: 1 })];
+        let steps = [(Family::V6, of("a")), (Family::V4, vec![]), (Family::V6, of("b"))];
+        for (family, wanted) in steps {
+            health.sync(family, wanted).await;
+            tokio::task::yield_now().await;
+            assert!(std::net::TcpListener::bind("0.0.0.0:30000").is_err(), "nobody listens");
+        }
     });
 }
