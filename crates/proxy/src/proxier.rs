@@ -130,6 +130,7 @@ impl Proxier {
     pub async fn run(&self, service_health: &ServiceHealth, token: CancellationToken) {
         let mut failures = 0;
         let mut last_full = Instant::now();
+        let mut next_check = last_full + self.periods.canary;
         loop {
             let started = Instant::now();
             let full = self.full_wanted.swap(false, Ordering::AcqRel) || last_full.elapsed() >= FULL_SYNC_PERIOD;
@@ -141,23 +142,23 @@ impl Proxier {
                 Err(error) => {
                     failures += 1;
                     self.full_wanted.store(true, Ordering::Release);
-                    tracing::error!(
-                        error = &error as &dyn std::error::Error,
-                        full,
-                        "cannot sync the rules; will retry"
-                    );
+                    let error = &error as &dyn std::error::Error;
+                    tracing::error!(error, full, "cannot sync the rules; will retry");
                 }
             }
             let next = async {
-                self.woken(failures).await;
+                let woken = self.woken(failures, &mut next_check, service_health);
+                // While syncs fail the hour may be long over, and only the delay counts.
+                let since = if failures == 0 { last_full } else { started };
+                let _ = tokio::time::timeout_at(since + FULL_SYNC_PERIOD, woken).await;
                 tokio::time::sleep_until(started + self.periods.min_sync).await;
             };
             tokio::select! { () = token.cancelled() => return, () = next => {} }
         }
     }
 
-    /// Returns when there is something to do.
-    async fn woken(&self, failures: u32) {
+    /// Returns when there is something to do. Changes do not put off the `next_check`: they can succeed over flushed rules.
+    async fn woken(&self, failures: u32, next_check: &mut Instant, service_health: &ServiceHealth) {
         if failures > 0 {
             let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MOST);
             return tokio::time::sleep(delay).await;
@@ -165,8 +166,11 @@ impl Proxier {
         loop {
             tokio::select! {
                 () = self.wake.notified() => return,
-                () = tokio::time::sleep(self.periods.canary) => {}
+                () = tokio::time::sleep_until(*next_check) => {}
             }
+            *next_check = Instant::now() + self.periods.canary;
+            // A port that was taken may be free now.
+            service_health.apply().await;
             match self.kernel.is_intact().await {
                 Ok(true) => {}
                 Ok(false) => {

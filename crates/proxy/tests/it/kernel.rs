@@ -270,3 +270,21 @@ fn a_health_check_is_served_for_either_family_and_hands_its_port_on() {
         }
     });
 }
+
+#[test]
+fn changes_do_not_hide_a_flush() {
+    in_namespace(async || {
+        let case = Case::v4(Mode::Nftables);
+        let _pod = case.pod();
+        with_proxier(case, json!({}), async |proxier| {
+            command("nft flush chain kube-proxy services");
+            let is_back = || {
+                proxier.slice_changed(&case.slice(&[]), false);
+                proxier.slice_changed(&case.slice(&[POD]), false);
+                command("nft list chain kube-proxy services").contains("vmap")
+            };
+            eventually("the rules", true, is_back).await;
+        })
+        .await;
+    });
+}
