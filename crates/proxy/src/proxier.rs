@@ -194,6 +194,8 @@ impl Proxier {
 
     async fn sync(&self, full: bool, failures: u32, service_health: &ServiceHealth) -> Result<(), Error> {
         let started = Instant::now();
+        // Whatever has woken the loop: a sync that fails or hangs is to show in the health.
+        self.health.queued(self.family(), Timestamp::now());
         let observed = if full { Some(self.observe(failures).await?) } else { None };
         let triggers = std::mem::take(&mut *self.triggers.lock());
         self.metrics.taken_up();
@@ -259,4 +261,24 @@ impl Proxier {
 
 fn arguments(flows: &[StaleFlow]) -> Vec<Vec<String>> {
     flows.iter().map(StaleFlow::conntrack_args).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_that_does_not_end_is_unhealthy_though_nothing_was_queued() {
+        netfilter::testing::in_namespace(async || {
+            let config = proxyrules::Config::new(proxyrules::Family::V4, "n");
+            let metrics = daemon::metrics::Metrics::default().register(crate::metrics::Metrics::register);
+            let (metrics, health) = (metrics.of(config.family), Arc::new(ProxyHealth::new(Duration::ZERO)));
+            let periods = Periods { min_sync: RETRY_FIRST, canary: RETRY_FIRST };
+            let proxier = Proxier::new(config, periods, health.clone(), metrics);
+            let service_health = ServiceHealth::new(health.clone());
+            let sync = std::pin::pin!(proxier.sync(true, 0, &service_health));
+            let _ = sync.poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+            assert!(!health.is_healthy(Timestamp::now()));
+        });
+    }
 }
