@@ -29,14 +29,15 @@ impl Iptables {
         finished(self.restore, run(self.restore, &args, Some(text)).await?).map(drop)
     }
 
-    /// Only a clear "no such chain" is a no.
-    pub async fn chain_exists(self, table: &str, chain: &str) -> Result<bool, Error> {
+    /// How many rules a chain has. Only a clear "no such chain" is None.
+    pub async fn count_rules(self, table: &str, chain: &str) -> Result<Option<usize>, Error> {
         let args = ["-w", LOCK_SECONDS, "-t", table, "-S", chain];
         let output = run(self.command, &args, None).await?;
         if output.status.code() == Some(1) {
-            return Ok(false);
+            return Ok(None);
         }
-        finished(self.command, output).map(|_| true)
+        let listing = finished(self.command, output)?.stdout;
+        Ok(Some(String::from_utf8_lossy(&listing).lines().filter(|line| line.starts_with("-A ")).count()))
     }
 
     pub async fn abilities(self) -> Result<Abilities, Error> {

@@ -1,7 +1,7 @@
 //! The rules of one mode and IP family in the kernel: which command reads, writes and removes them.
 
 use netfilter::{Error, Iptables, nft};
-use proxyrules::{CANARY_CHAIN, CANARY_TABLES, Family, Mode, Observed, Sync};
+use proxyrules::{CANARIES, Family, Mode, Observed, Sync};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Kernel {
@@ -30,8 +30,8 @@ impl Kernel {
         if self.mode == Mode::Nftables {
             return nft::finds(&proxyrules::nftables_probe(self.family)).await;
         }
-        for table in CANARY_TABLES {
-            if !self.iptables().chain_exists(table.as_str(), CANARY_CHAIN).await? {
+        for (table, chain, least) in CANARIES {
+            if self.iptables().count_rules(table.as_str(), chain).await? < Some(least) {
                 return Ok(false);
             }
         }

@@ -4,10 +4,11 @@ use crate::config::{Config, NodePortAddresses};
 use crate::rules::{RuleSet, Table};
 
 /// An empty chain whose disappearance tells that somebody flushed the tables.
-pub const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
+const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
 
-/// Every table that a flush may hit.
-pub const CANARY_TABLES: [Table; 3] = Table::ALL;
+/// For each table a short chain, and the rules that it has at least: `iptables -F` leaves the chains, but empty.
+pub const CANARIES: [(Table, &str, usize); 3] =
+    [(Table::Filter, FORWARD, 1), (Table::Mangle, CANARY_CHAIN, 0), (Table::Nat, POSTROUTING, 1)];
 
 pub(crate) const SERVICES: &str = "KUBE-SERVICES";
 pub(crate) const EXTERNAL_SERVICES: &str = "KUBE-EXTERNAL-SERVICES";
@@ -86,7 +87,7 @@ pub(crate) fn is_base_chain(name: &str) -> bool {
 
 /// Writes the chains whose contents do not depend on any Service.
 pub(crate) fn render(config: &Config, rules: &mut RuleSet) {
-    for table in CANARY_TABLES {
+    for table in Table::ALL {
         rules.set(table, CANARY_CHAIN, String::new());
     }
     rules.set(Table::Nat, POSTROUTING, postrouting(config));

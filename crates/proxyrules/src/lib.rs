@@ -21,7 +21,7 @@ mod rules;
 mod service;
 mod topology;
 
-pub use base::{CANARY_CHAIN, CANARY_TABLES};
+pub use base::CANARIES;
 pub use config::{Config, Family, LocalDetector, Mode, NodePortAddresses};
 pub use conntrack::StaleFlow;
 pub use endpoint::{Endpoint, SliceKey};
