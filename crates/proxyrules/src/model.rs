@@ -225,6 +225,7 @@ impl Model {
         let ports = self.services.get(key).map_or(&[][..], Vec::as_slice);
         let endpoints: Vec<_> = ports.iter().map(|port| self.endpoints(port)).collect();
         let mut rendered = Rendered::default();
+        let ready_here = endpoints.iter().flatten().filter(|it| it.local && it.ready).map(|it| it.address.ip());
         let mut decided = Vec::new();
         for (service, endpoints) in ports.iter().zip(&endpoints) {
             let used = categorize(endpoints, service, &self.config.node_name, self.config.zone.as_deref());
@@ -232,7 +233,7 @@ impl Model {
             rendered.udp.extend(UdpPort::of(service, endpoints));
             rendered.stats.count(service, &used, endpoints);
             if health_check_node_port != 0 {
-                let local: BTreeSet<_> = used.local.iter().filter(|ep| ep.ready).map(|ep| ep.address.ip()).collect();
+                let local: BTreeSet<_> = ready_here.clone().collect();
                 rendered.health_check =
                     Some(HealthCheckPort { port: health_check_node_port, local_endpoints: local.len() });
             }

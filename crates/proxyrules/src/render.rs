@@ -109,7 +109,7 @@ impl<'a> Port<'a> {
     }
 
     fn health_check(&self, node_port: u16, out: &mut Fragments) {
-        if node_port == 0 || !self.has_any {
+        if node_port == 0 {
             return;
         }
         line(

@@ -119,3 +119,14 @@ fn a_huge_change_has_all_chains_fetched_at_once() {
         assert_eq!(model.sync().restore.expect("a change").contains("\n-S\n"), expected);
     }
 }
+
+#[test]
+fn a_health_check_is_open_and_counts_whatever_the_first_port_has() {
+    let ports = json!([{"name": "unserved", "port": 79}, {"name": "p80", "port": 80}]);
+    let spec =
+        json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30000, "ports": ports});
+    let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", spec)], &[crowd(2)]);
+    let restore = model.full_sync(&Observed::default()).restore.expect("a full sync writes");
+    assert!(restore.contains("--dport 30000 -j ACCEPT"), "{restore}");
+    assert_eq!(Vec::from_iter(model.health_check_ports().map(|(_, check)| check.local_endpoints)), [2]);
+}
