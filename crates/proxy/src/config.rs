@@ -407,4 +407,11 @@ mod tests {
         let error = load(None, &[]).expect_err("a kubeconfig is required");
         assert!(error.to_string().contains("kubeconfig"), "{error}");
     }
+
+    #[test]
+    fn the_rules_know_of_a_liberal_conntrack() {
+        let config = load(Some("conntrack: {tcpBeLiberal: true}"), &["--kubeconfig=/liberal"]).expect("valid");
+        let (facts, family) = (crate::node::Facts::default(), proxyrules::Family::V4);
+        assert!(crate::node::rules_config(&config, &facts, family, netfilter::Abilities::ALL).conntrack_tcp_be_liberal);
+    }
 }

@@ -59,6 +59,7 @@ pub fn rules_config(
     rules.local_detector = local_detector(config, facts, family);
     rules.masquerade_bit = config.masquerade_bit;
     rules.masquerade_all = config.masquerade_all;
+    rules.conntrack_tcp_be_liberal = config.conntrack.tcp_be_liberal;
     rules.random_fully = abilities.random_fully;
     if !abilities.any_mask {
         rules.compact_above = usize::MAX;
