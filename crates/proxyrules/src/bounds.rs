@@ -8,7 +8,8 @@ const MAX_PAIRS: usize = 100_000;
 
 pub fn ports_of_service(service: &Service) -> usize {
     let listed = service.spec.iter().flat_map(|spec| spec.external_ips.iter().chain(&spec.load_balancer_source_ranges));
-    MAX_PAIRS / (1 + listed.map(Vec::len).sum::<usize>())
+    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    MAX_PAIRS / (1 + ingress.map_or(0, Vec::len) + listed.map(Vec::len).sum::<usize>())
 }
 
 pub fn ports_of_slice(slice: &EndpointSlice) -> usize {

@@ -4,7 +4,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use proxyrules::{Config, Observed, ServiceKey, cleanup};
 use serde_json::json;
 
-use crate::fixture::{NODE, config, model, rules, service, slice};
+use crate::fixture::{NODE, config, model, rules, service, slice, with_ingress};
 
 fn chains_named(restore: &str) -> Vec<String> {
     restore.lines().filter_map(|line| line.strip_prefix(':')?.split(' ').next().map(str::to_owned)).collect()
@@ -129,4 +129,10 @@ fn a_health_check_is_open_and_counts_whatever_the_first_port_has() {
     let restore = model.full_sync(&Observed::default()).restore.expect("a full sync writes");
     assert!(restore.contains("--dport 30000 -j ACCEPT"), "{restore}");
     assert_eq!(Vec::from_iter(model.health_check_ports().map(|(_, check)| check.local_endpoints)), [2]);
+}
+
+#[test]
+fn a_balancers_addresses_count_against_the_bound() {
+    let service = with_ingress(service("ns", "svc", "172.30.0.41", json!({})), "1.2.3.4");
+    assert_eq!(proxyrules::bounds::ports_of_service(&service), 50_000);
 }
