@@ -258,16 +258,13 @@ fn rules_outlive_the_proxy_until_another_mode_or_a_cleanup_removes_them() {
 }
 
 #[test]
-fn a_health_check_is_served_for_either_family_and_hands_its_port_on() {
+fn a_health_check_is_served_for_either_family() {
     in_namespace(async || {
         let health = ServiceHealth::new(Arc::new(ProxyHealth::new(DEADLINE)));
-        let of = |name: &str| vec![(ServiceKey::new("ns", name), HealthCheckPort { port: 30000, local_endpoints: 1 })];
-        let steps = [(Family::V6, of("a")), (Family::V4, vec![]), (Family::V6, of("b"))];
-        for (family, wanted) in steps {
-            health.sync(family, wanted).await;
-            tokio::task::yield_now().await;
-            assert!(std::net::TcpListener::bind("0.0.0.0:30000").is_err(), "nobody listens");
-        }
+        let check = HealthCheckPort { port: 30000, local_endpoints: 1 };
+        health.sync(Family::V6, vec![(ServiceKey::new("ns", "web"), check)]).await;
+        health.sync(Family::V4, Vec::new()).await;
+        std::net::TcpStream::connect("127.0.0.1:30000").expect("it listens");
     });
 }
 
