@@ -17,14 +17,13 @@ const API_VERSION: &str = "kubeproxy.config.k8s.io/v1alpha1";
 const KIND: &str = "KubeProxyConfiguration";
 
 /// Fields of upstream's configuration that change nothing here; named so that a file written for upstream loads.
-const IGNORED: [&str; 12] = [
+const IGNORED: [&str; 11] = [
     "bindAddressHardFail",
     "configSyncPeriod",
     "enableProfiling",
     "featureGates",
     "ipvs",
     "logging",
-    "oomScoreAdj",
     "portRange",
     "showHiddenMetricsForVersion",
     "udpIdleTimeout",
@@ -42,6 +41,15 @@ pub struct Flags {
     /// Path to the kubeconfig file with authorization information
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
+    /// The API server's URL, instead of that in the kubeconfig file
+    #[arg(long)]
+    pub master: Option<http::Uri>,
+    /// Has no effect: kube-proxy has no gates
+    #[arg(long)]
+    pub feature_gates: Option<String>,
+    /// How readily the kernel ends this process when memory runs out, from -1000 to 1000 [default: as inherited]
+    #[arg(long, allow_negative_numbers = true)]
+    pub oom_score_adj: Option<i32>,
     /// Name of this node, when it differs from the host's name
     #[arg(long)]
     pub hostname_override: Option<String>,
@@ -108,6 +116,7 @@ struct File {
     mode: String,
     nftables: Section,
     node_port_addresses: Option<Vec<String>>,
+    oom_score_adj: Option<i32>,
     #[serde(flatten)]
     rest: BTreeMap<String, Value>,
 }
@@ -149,6 +158,8 @@ pub enum DetectLocalMode {
 pub struct Config {
     pub mode: Mode,
     pub kubeconfig: PathBuf,
+    pub master: Option<http::Uri>,
+    pub oom_score_adj: Option<i32>,
     pub node_name: String,
     /// Overrides the node's primary address; unspecified means: ask the Node object.
     pub bind_address: Option<IpAddr>,
@@ -182,11 +193,14 @@ impl Config {
         let address = |flag: &Option<String>, field: &Option<String>, port| {
             bind_address(flag.as_ref().or(field.as_ref().filter(|said| !said.is_empty())).map(String::as_str), port)
         };
+        ensure!(flags.master.iter().all(|url| url.scheme().is_some()), "--master must be a URL, with https://");
         let bit = section.masquerade_bit.unwrap_or(14);
         ensure!(bit < 32, "{}.masqueradeBit must be within [0, 31]", mode.as_str());
         Ok(Self {
             mode,
             kubeconfig,
+            master: flags.master.clone(),
+            oom_score_adj: flags.oom_score_adj.or(file.oom_score_adj),
             node_name: node_name(flags.hostname_override.as_deref().unwrap_or(&file.hostname_override))?,
             bind_address: bind_ip(flags.bind_address.as_ref().unwrap_or(&file.bind_address))?,
             conntrack: Conntrack {
@@ -413,5 +427,13 @@ mod tests {
         let config = load(Some("conntrack: {tcpBeLiberal: true}"), &["--kubeconfig=/liberal"]).expect("valid");
         let (facts, family) = (crate::node::Facts::default(), proxyrules::Family::V4);
         assert!(crate::node::rules_config(&config, &facts, family, netfilter::Abilities::ALL).conntrack_tcp_be_liberal);
+    }
+
+    #[test]
+    fn flags_of_upstreams_units_are_taken() {
+        let args =
+            ["--kubeconfig=/k", "--master=https://api:6443", "--feature-gates=A=true", "--oom-score-adj", "-998"];
+        let config = load(None, &args).expect("valid");
+        assert_eq!((config.master, config.oom_score_adj), ("https://api:6443".parse().ok(), Some(-998)));
     }
 }

@@ -30,7 +30,7 @@ type Proxiers = Arc<[Arc<Proxier>]>;
 /// Runs until the token is cancelled.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
     let abilities = abilities(config.mode).await?;
-    let client = client::connect(&config.kubeconfig, "kube-proxy")?;
+    let client = connect(&config)?;
     config.conntrack.apply().await;
     let side = daemon::health::Health::new();
     client::metrics::register(side.metrics());
@@ -65,6 +65,12 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     }
     daemon::notify::stopping();
     Ok(())
+}
+
+fn connect(config: &Config) -> anyhow::Result<kube::Client> {
+    let Some(server) = config.master.clone() else { return client::connect(&config.kubeconfig, "kube-proxy") };
+    let file = client::kubeconfig::read(&config.kubeconfig)?;
+    client::connect::connect_to(client::kubeconfig::Kubeconfig { server, others: Vec::new(), ..file }, "kube-proxy")
 }
 
 /// Also finds out early that the mode's command is missing.
