@@ -70,7 +70,8 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 fn connect(config: &Config) -> anyhow::Result<kube::Client> {
     let Some(server) = config.master.clone() else { return client::connect(&config.kubeconfig, "kube-proxy") };
     let file = client::kubeconfig::read(&config.kubeconfig)?;
-    client::connect::connect_to(client::kubeconfig::Kubeconfig { server, others: Vec::new(), ..file }, "kube-proxy")
+    anyhow::ensure!(file.others.is_empty(), "--master does not go with a kubeconfig that names several servers");
+    client::connect::connect_to(client::kubeconfig::Kubeconfig { server, ..file }, "kube-proxy")
 }
 
 /// Also finds out early that the mode's command is missing.
