@@ -74,8 +74,24 @@ fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> 
         file.api_version == "apiserver.config.k8s.io/v1" && file.kind == "EncryptionConfiguration",
         "expected apiVersion apiserver.config.k8s.io/v1 and kind EncryptionConfiguration"
     );
-    let rules = file.resources.into_iter().enumerate();
-    rules.map(|(nth, given)| rule(given, builtin).with_context(|| format!("resources[{nth}]"))).collect()
+    ensure!(!file.resources.is_empty(), "resources: at least one is required");
+    let mut rules = Vec::new();
+    for (nth, given) in file.resources.into_iter().enumerate() {
+        let next = rule(given, builtin).and_then(|next| unmasked(next, &rules));
+        rules.push(next.with_context(|| format!("resources[{nth}]"))?);
+    }
+    Ok(rules)
+}
+
+/// Behind a wildcard a rule would never count, and what it is to encrypt might stay in the clear.
+fn unmasked(next: Rule, earlier: &[Rule]) -> anyhow::Result<Rule> {
+    for (wide, _) in earlier.iter().flat_map(|rule| &rule.resources).filter(|(_, plural)| plural == "*") {
+        if let Some((group, plural)) = next.resources.iter().find(|(group, _)| wide == "*" || wide == group) {
+            let dot = if group.is_empty() && plural != "*" { "" } else { "." };
+            bail!(r#"resource "{plural}{dot}{group}" is masked by earlier rule "*.{wide}""#);
+        }
+    }
+    Ok(next)
 }
 
 fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> {
@@ -99,8 +115,9 @@ fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> 
 fn resource(name: &str, builtin: &[(String, String)]) -> anyhow::Result<(String, String)> {
     let (plural, group) = name.split_once('.').unwrap_or((name, ""));
     let named = (group.to_owned(), plural.to_owned());
-    let may_be_custom = group.contains('.') && name == name.to_lowercase() && name != "events.events.k8s.io";
-    if name == "*" || !(plural == "*" || may_be_custom || builtin.contains(&named)) {
+    let may_be_custom = group.contains('.') && name == name.to_lowercase() && group != "events.k8s.io";
+    let is_group = group == "*" || builtin.iter().any(|(known, _)| known == group);
+    if name == "*" || !(plural == "*" && is_group || may_be_custom || builtin.contains(&named)) {
         bail!(
             "{name:?} is nothing that is stored: write secrets, deployments.apps, *.apps, *. for the core group, or *.*"
         );
@@ -159,5 +176,20 @@ mod tests {
         );
         check("secrets", "{aesgcm: {keys: [{name: a, sekret: c2Vj}]}}", "sekret");
         check("secrets", "{kms: {name: a, endpoint: 'unix:///x'}}", "must be v2");
+    }
+
+    #[test]
+    fn a_rule_that_would_never_count_is_refused() {
+        let fault = |names: &[&str]| {
+            let rules = names.iter().map(|name| format!("{{resources: ['{name}'], providers: [{{identity: {{}}}}]}}"));
+            let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration";
+            let text = format!("{head}\nresources: [{}]", Vec::from_iter(rules).join(", "));
+            parse(&text, &[(String::new(), "secrets".into())]).err().map(|e| format!("{e:#}")).unwrap_or_default()
+        };
+        assert_eq!(fault(&["*.example.com", "secrets", "secrets", "*.", "*.*"]), "");
+        assert_eq!(fault(&["*.", "secrets"]), r#"resources[1]: resource "secrets" is masked by earlier rule "*.""#);
+        assert!(fault(&["*.*", "*."]).contains("is masked"));
+        assert!(fault(&["*.core"]).contains("nothing that is stored"));
+        assert!(fault(&[]).contains("at least one"));
     }
 }
