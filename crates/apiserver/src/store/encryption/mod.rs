@@ -75,10 +75,12 @@ impl Encryption {
         }
     }
 
-    fn providers<'r>(&self, rules: &'r [Rule], key: &str) -> &'r [(String, Provider)] {
-        let Some((group, plural)) = self.resource(key) else { return &[] };
-        let fits = |(g, p): &(String, String)| (g == "*" || g == group) && (p == "*" || p == plural);
-        rules.iter().find(|rule| rule.resources.iter().any(fits)).map_or(&[], |rule| &rule.providers)
+    /// Of all rules that have the first name which fits.
+    fn providers<'r>(&self, rules: &'r [Rule], key: &str) -> Vec<&'r (String, Provider)> {
+        let Some((group, plural)) = self.resource(key) else { return Vec::new() };
+        let fits = |(g, p): &&(String, String)| (g == "*" || g == group) && (p == "*" || p == plural);
+        let Some(name) = rules.iter().flat_map(|rule| &rule.resources).find(fits) else { return Vec::new() };
+        rules.iter().filter(|rule| rule.resources.contains(name)).flat_map(|rule| &rule.providers).collect()
     }
 
     /// Whether [`Encryption::open`] may have something to do.
@@ -90,7 +92,8 @@ impl Encryption {
     /// `None`: it is stored as it is.
     pub async fn seal(&self, key: &str, plain: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let Some(rules) = self.rules.as_ref().map(Followed::get) else { return Ok(None) };
-        let (prefix, sealed) = match self.providers(&rules, key).first() {
+        let first = self.providers(&rules, key).first().copied();
+        let (prefix, sealed) = match first {
             None | Some((_, Provider::Identity)) => return Ok(None),
             Some((prefix, Provider::Local(cipher))) => (prefix, cipher.seal(key, plain)),
             Some((prefix, Provider::Kms(kms))) => (prefix, Box::pin(kms.seal(key, plain)).await),
@@ -102,7 +105,7 @@ impl Encryption {
     pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
         let rules = self.rules.as_ref().map(Followed::get).unwrap_or_default();
         let mut why = "no provider is for what is stored".to_owned();
-        for (nth, (prefix, provider)) in self.providers(&rules, &stored.key).iter().enumerate() {
+        for (nth, (prefix, provider)) in self.providers(&rules, &stored.key).into_iter().enumerate() {
             let opened = match (provider, stored.value.strip_prefix(prefix.as_bytes())) {
                 (Provider::Identity, _) if !stored.value.starts_with(ENCRYPTED) => {
                     Ok((std::mem::take(&mut stored.value), false))
@@ -120,5 +123,21 @@ impl Encryption {
             }
         }
         Err(Error::Open { key: stored.key.clone(), why })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_that_is_named_twice_has_the_providers_of_both_rules() {
+        let rules = [("things", "first"), ("things", "second"), ("*", "other")].map(|(plural, prefix)| Rule {
+            resources: vec![("a.io".to_owned(), plural.to_owned())],
+            providers: vec![(prefix.to_owned(), Provider::Identity)],
+        });
+        let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None };
+        let found = encryption.providers(&rules, "/a.io/things/x");
+        assert_eq!(Vec::from_iter(found.iter().map(|(prefix, _)| prefix.as_str())), ["first", "second"]);
     }
 }
