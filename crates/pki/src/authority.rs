@@ -144,8 +144,8 @@ impl Authority {
         };
         params.subject_alt_names = leaf.names.iter().map(|name| subject(name)).collect::<Result<_, _>>()?;
         let key = KeyPair::generate()?;
-        let cert = params.signed_by(&key, &self.issuer)?;
-        Ok(Pair { cert_pem: cert.pem(), key_pem: key.serialize_pem() })
+        let draft = params.signed_by(&key, &self.issuer)?;
+        Ok(Pair { cert_pem: self.sign_again(draft.der(), None)?, key_pem: key.serialize_pem() })
     }
 }
 

@@ -257,16 +257,24 @@ impl Authority {
         params.extended_key_usages =
             EXTENDED.into_iter().filter(|(name, _)| wanted(name)).map(|(_, usage)| usage).collect();
         self.valid(&mut params, lifetime, now)?;
-        self.sign_again(params.signed_by(&request, &self.issuer)?.der(), request).map(|der| in_pem(&der))
+        let draft = params.signed_by(&request, &self.issuer)?;
+        self.sign_again(draft.der(), Some((request.raw_subject, request.raw_key)))
     }
 
-    /// With names and key that rcgen cannot write: docs/decisions/0209.
-    fn sign_again(&self, draft: &[u8], request: Request) -> Result<Vec<u8>, Error> {
+    /// In PEM, with names and key that rcgen cannot write: docs/decisions/0209.
+    pub(crate) fn sign_again(
+        &self,
+        draft: &[u8],
+        subject_and_key: Option<(Vec<u8>, Vec<u8>)>,
+    ) -> Result<String, Error> {
         let unparsed = |why: String| Error::Parse(why);
         let (_, own) = parse_x509_pem(self.cert_pem().as_bytes()).map_err(|error| unparsed(error.to_string()))?;
         let issuer = own.parse_x509().map_err(|error| unparsed(error.to_string()))?.subject().as_raw().to_vec();
         let mut fields = members(&members(draft)?[0])?;
-        (fields[ISSUER], fields[SUBJECT], fields[KEY]) = (issuer, request.raw_subject, request.raw_key);
+        fields[ISSUER] = issuer;
+        if let Some(given) = subject_and_key {
+            (fields[SUBJECT], fields[KEY]) = given;
+        }
         let signed = sequence(&fields);
         // A field whose length lied would have the requester's next bytes read as extensions.
         if members(&signed)? != fields {
@@ -274,7 +282,7 @@ impl Authority {
         }
         let signature = self.issuer.key().sign(&signed)?;
         let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
-        Ok(sequence(&[signed, fields.swap_remove(ALGORITHM), signature]))
+        Ok(in_pem(&sequence(&[signed, fields.swap_remove(ALGORITHM), signature])))
     }
 }
 
@@ -392,5 +400,16 @@ oSbWcjbV
         assert_eq!(with(&[plain]), Some(vec!["a".to_owned()]));
         assert_eq!((with(&[b"\x30\x03\x82\x01\xff"]), with(&[b"\x30\x03\x86\x01\n"])), (None, None));
         assert_eq!((with(&[b"\x30\x03\xa2\x01a"]), with(&[plain, plain])), (None, None));
+    }
+
+    #[test]
+    fn a_leaf_names_an_authority_that_has_an_attribute_twice() {
+        let (now, life) = (Timestamp::UNIX_EPOCH, SignedDuration::from_hours(1));
+        let root = Authority::load(&Authority::create("root", now).expect("made")).expect("loaded");
+        let ca = root.issue_user("ca", &["a".to_owned(), "b".to_owned()], life, now).expect("issued");
+        let leaf = Authority::load(&ca).expect("loaded").issue(&Leaf::client("ann", None), now).expect("issued");
+        let [ca, leaf] = [ca, leaf].map(|pair| parse_x509_pem(pair.cert_pem.as_bytes()).expect("PEM").1);
+        let [ca, leaf] = [&ca, &leaf].map(|block| block.parse_x509().expect("a certificate"));
+        assert_eq!(leaf.issuer().as_raw(), ca.subject().as_raw());
     }
 }
