@@ -120,8 +120,12 @@ impl Authority {
         now: Timestamp,
     ) -> Result<(), Error> {
         let end = now.checked_add(lifetime).map_err(|_| Error::Time)?;
+        let own = inspect::facts(&self.cert_pem)?;
+        if own.expired(now) {
+            return Err(Error::Expired(own.not_after));
+        }
         params.not_before = beginning(now, lifetime)?;
-        params.not_after = time(end.min(inspect::facts(&self.cert_pem)?.not_after))?;
+        params.not_after = time(end.min(own.not_after))?;
         Ok(())
     }
 
@@ -209,5 +213,13 @@ mod tests {
         let ca = Authority::load(&Authority::create("kubernetes", now).expect("made")).expect("loaded");
         let error = ca.issue(&Leaf::server("x", vec!["ä b".into()]), now).expect_err("refused");
         assert!(error.to_string().contains("ä b"), "{error}");
+    }
+
+    #[test]
+    fn an_authority_that_has_expired_signs_no_request() {
+        let then = Timestamp::UNIX_EPOCH;
+        let ca = Authority::load(&Authority::create("kubernetes", then).expect("made")).expect("loaded");
+        let (request, _) = crate::request::make(&Leaf::client("ann", None)).expect("a request");
+        assert!(matches!(ca.sign(&request, &[], LEAF_LIFETIME, then + AUTHORITY_LIFETIME), Err(Error::Expired(_))));
     }
 }

@@ -29,6 +29,8 @@ pub enum Error {
     Key,
     #[error("the key belongs to none of the certificates")]
     Unpaired,
+    #[error("the signer has expired: NotAfter={0}")]
+    Expired(jiff::Timestamp),
     #[error("the time is out of the range of X.509")]
     Time,
 }
