@@ -84,7 +84,8 @@ pub fn facts_of(der: &[u8]) -> Result<Facts, Error> {
         organizations: texts(organizations),
         names,
         not_before: time(cert.validity().not_before)?,
-        not_after: time(cert.validity().not_after)?,
+        // "Never" is the last second of 9999 (RFC 5280, 4.1.2.5), a day after our times end.
+        not_after: time(cert.validity().not_after).unwrap_or(Timestamp::MAX),
         public_key: cert.public_key().subject_public_key.data.to_vec(),
         pin: digest(&SHA256, cert.public_key().raw).as_ref().iter().map(|byte| format!("{byte:02x}")).collect(),
         der: der.to_vec(),
@@ -99,5 +100,18 @@ fn name(name: &GeneralName<'_>) -> Option<String> {
             Err(_) => <[u8; 16]>::try_from(*bytes).ok().map(|v6| IpAddr::from(v6).to_string()),
         },
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_may_never_end() {
+        let (key, mut params) = (rcgen::KeyPair::generate().expect("a key"), rcgen::CertificateParams::default());
+        params.not_after = rcgen::date_time_ymd(9999, 12, 31);
+        let read = facts(&params.self_signed(&key).expect("signed").pem()).expect("read");
+        assert!(read.not_after == Timestamp::MAX && !read.renewal_due(Timestamp::UNIX_EPOCH));
     }
 }
