@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use arc_swap::ArcSwap;
 use base64::Engine as _;
+use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -116,14 +117,20 @@ impl Issuer {
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("it is signed with {:?}", header.alg));
         }
-        let fits = |(id, _): &&(Option<String>, DecodingKey)| header.kid.is_none() || *id == header.kid;
-        let known = self.source.keys.load_full();
-        if !known.all.iter().any(|key| fits(&key)) {
-            self.source.refresh();
-            drop(self.source.asked.lock().await);
-        } else if known.fetched.is_none_or(|at| at.elapsed() > KEYS_HOLD) {
+        if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_HOLD) {
             self.source.refresh();
         }
+        if let Some(verdict) = self.by_known_keys(token, &header) {
+            return verdict;
+        }
+        // A new key may have the id of an old one, or none.
+        self.source.refresh();
+        drop(self.source.asked.lock().await);
+        self.by_known_keys(token, &header).ok_or("no key of the issuer's has signed it")?
+    }
+
+    /// `None` if none of them has signed it.
+    fn by_known_keys(&self, token: &str, header: &Header) -> Option<Result<Value, String>> {
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.url]);
         validation.set_audience(&self.audiences);
@@ -131,15 +138,28 @@ impl Issuer {
         (validation.validate_nbf, validation.leeway) = (true, LEEWAY_SECONDS);
         // There is no leeway for its end.
         validation.reject_tokens_expiring_in_less_than = LEEWAY_SECONDS;
-        let mut why = "no key of the issuer's has signed it".to_owned();
-        for (_, key) in self.source.keys.load_full().all.iter().filter(fits) {
+        let keys = self.source.keys.load_full();
+        for (_, key) in keys.all.iter().filter(|(id, _)| header.kid.is_none() || *id == header.kid) {
             match jsonwebtoken::decode::<Value>(token, key, &validation) {
-                Ok(data) => return Ok(data.claims),
-                Err(error) => why = error.to_string(),
+                Ok(data) => return Some(Ok(data.claims)),
+                Err(error) if is_of_claims(error.kind()) => return Some(Err(error.to_string())),
+                Err(_) => {}
             }
         }
-        Err(why)
+        None
     }
+}
+
+/// These are looked at only when the signature holds.
+fn is_of_claims(fault: &ErrorKind) -> bool {
+    matches!(
+        fault,
+        ErrorKind::ExpiredSignature
+            | ErrorKind::ImmatureSignature
+            | ErrorKind::InvalidAudience
+            | ErrorKind::InvalidClaimFormat(_)
+            | ErrorKind::MissingRequiredClaim(_)
+    )
 }
 
 impl Source {
@@ -169,5 +189,26 @@ impl Source {
         let all =
             usable.filter_map(|key| Some((key.common.key_id.clone(), DecodingKey::from_jwk(&key).ok()?))).collect();
         Ok(Keys { all, fetched: Some(Instant::now()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keys_are_fetched_also_for_a_client_that_hangs_up() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("bound"));
+        let ca = pki::Authority::create("ca", jiff::Timestamp::now()).expect("made").cert_pem;
+        let given = serde_json::json!({
+            "issuer": {"url": url, "audiences": ["k8s"], "certificateAuthority": ca},
+            "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
+        });
+        let issuer = Issuer::new(serde_json::from_value(given).expect("read"), &[], &[]).expect("an issuer");
+        let token = base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"ES256"}"#) + ".e30.AA";
+        assert!(futures::FutureExt::now_or_never(issuer.user(&token)).is_none());
+        assert!(issuer.source.asked.try_lock().is_err(), "others can wait for it");
+        listener.accept().await.expect("the issuer is asked");
     }
 }

@@ -62,7 +62,7 @@ impl Key {
 
 #[tokio::test]
 async fn an_issuer_names_users_and_changes_its_keys() {
-    let (first, second, now) = (Key::new("1"), Key::new("2"), Timestamp::now().as_second());
+    let (first, second, now) = (Key::new("1"), Key::new("1"), Timestamp::now().as_second());
     let keys = Arc::new(Mutex::new(vec![json!({"kty": "unheard of"}), first.public()]));
     let served = keys.clone();
     let issuer = Outsider::start(move |url, path, _| match path {
@@ -109,7 +109,7 @@ async fn an_issuer_names_users_and_changes_its_keys() {
     for token in changed.into_iter().chain([
         unsigned,
         by_public_key.expect("signed"),
-        Key::new("1").sign(&claims),
+        Key::new("2").sign(&claims),
         second.sign(&claims),
     ]) {
         assert_eq!(who(&h.bearer(&token)).await, "401", "{token}");
