@@ -68,6 +68,24 @@ fn compile(text: &str, name: &'static str) -> anyhow::Result<Expression> {
     Ok(Expression::compile(text, Scope { only: Some(name), ..Scope::default() })?)
 }
 
+/// At many issuers anybody can enter any address.
+fn check_email(given: &Claims, rules: &[Rule]) -> anyhow::Result<()> {
+    let Some(name) = given.username.expression.as_ref().filter(|text| selects(text, "email")) else { return Ok(()) };
+    let extra = given.extra.iter().map(|extra| &extra.value_expression);
+    let mut all = rules.iter().filter_map(|rule| rule.expression.as_ref()).chain(extra).chain([name]);
+    ensure!(
+        all.any(|text| selects(text, "email_verified")),
+        "claimMappings.username: with claims.email, claims.email_verified must be used there, in extra or in claimValidationRules"
+    );
+    Ok(())
+}
+
+fn selects(expression: &str, claim: &str) -> bool {
+    expression.split("claims.").skip(1).any(|rest| {
+        rest.trim_start_matches('?').split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next() == Some(claim)
+    })
+}
+
 impl Source {
     /// Without a prefix, an issuer could name anybody; that must be said.
     fn new(given: Given, needs_prefix: bool) -> anyhow::Result<Self> {
@@ -84,11 +102,16 @@ impl Source {
         }
     }
 
-    fn texts(&self, claims: &Value, with: &Variables) -> Result<Vec<String>, String> {
-        let (value, prefix) = match self {
+    /// With the prefix that it is to get.
+    fn value(&self, claims: &Value, with: &Variables) -> Result<(Value, &str), String> {
+        Ok(match self {
             Self::Claim { name, prefix } => (claims[name].clone(), prefix.as_str()),
             Self::Computed(expression) => (expression.json(with).map_err(|error| error.to_string())?, ""),
-        };
+        })
+    }
+
+    fn texts(&self, claims: &Value, with: &Variables) -> Result<Vec<String>, String> {
+        let (value, prefix) = self.value(claims, with)?;
         let all: Vec<String> = match value {
             Value::Null => Vec::new(),
             Value::String(one) => vec![one],
@@ -98,9 +121,10 @@ impl Source {
     }
 
     fn text(&self, what: &str, claims: &Value, with: &Variables) -> Result<String, String> {
-        let [one] = <[String; 1]>::try_from(self.texts(claims, with)?)
-            .map_err(|_| format!("the token has no single {what}"))?;
-        Ok(one)
+        match self.value(claims, with)? {
+            (Value::String(one), prefix) if !one.is_empty() || what == "uid" => Ok(format!("{prefix}{one}")),
+            _ => Err(format!("the token has no single {what}")),
+        }
     }
 }
 
@@ -128,24 +152,17 @@ impl Mapping {
         let checks = |rules: Vec<Rule>, name| {
             rules.into_iter().map(|rule| Check::new(rule, name)).collect::<anyhow::Result<Vec<_>>>()
         };
-        let mut extra = Vec::new();
+        check_email(&given, &of_claims)?;
+        let mut extra: Vec<(String, Source)> = Vec::new();
         for Extra { key, value_expression } in given.extra {
             // What is there binds an account to a node, among other things.
             let is_reserved =
                 |domain: &str| [".kubernetes.io", ".k8s.io"].iter().any(|own| format!(".{domain}").ends_with(own));
             let fits = key.split_once('/').is_some_and(|(domain, _)| !is_reserved(domain)) && key == key.to_lowercase();
             ensure!(fits, "claimMappings.extra: {key:?} must be in lower case, and below a domain of one's own");
+            ensure!(extra.iter().all(|(other, _)| *other != key), "claimMappings.extra: {key:?} is there twice");
             extra.push((key, Source::Computed(compile(&value_expression, CLAIMS).context("claimMappings.extra")?)));
         }
-        let said = |text: &Option<String>, claim: &str| text.as_ref().is_some_and(|text| text.contains(claim));
-        let verified = "claims.email_verified";
-        let is_verified = |text: &Option<String>| said(text, verified) || said(text, "claims.?email_verified");
-        ensure!(
-            !said(&given.username.expression, "claims.email")
-                || is_verified(&given.username.expression)
-                || of_claims.iter().any(|rule| is_verified(&rule.expression)),
-            "claimMappings.username: with claims.email, {verified} must be used there or in claimValidationRules"
-        );
         Ok(Self {
             of_claims: checks(of_claims, CLAIMS).context("claimValidationRules")?,
             name: Source::new(given.username, true).context("claimMappings.username")?,
@@ -184,34 +201,48 @@ impl Mapping {
 mod tests {
     use super::*;
 
+    fn check(mappings: Value, claims: &Value, expected: &str) {
+        let rule = json!({"expression": "!user.username.startsWith('system:')", "message": "reserved"});
+        let rules = vec![serde_json::from_value(rule).expect("a rule")];
+        let mapping = Mapping::new(Vec::new(), serde_json::from_value(mappings).expect("mappings"), rules);
+        let user = mapping.map_err(|error| format!("{error:#}")).and_then(|mapping| mapping.user(claims));
+        let said = user.map_or_else(|why| why, |user| format!("{} {:?}", user.name, user.groups));
+        assert!(said.contains(expected), "{said}");
+    }
+
     #[test]
     fn claims_become_a_user_or_a_refusal() {
-        let check = |mappings: Value, claims: Value, expected: &str| {
-            let rule = serde_json::from_value(
-                json!({"expression": "!user.username.startsWith('system:')", "message": "reserved"}),
-            );
-            let mapping = Mapping::new(
-                Vec::new(),
-                serde_json::from_value(mappings).expect("mappings"),
-                vec![rule.expect("a rule")],
-            );
-            let user = mapping.map_err(|error| format!("{error:#}")).and_then(|mapping| mapping.user(&claims));
-            let said = user.map_or_else(|why| why, |user| format!("{} {:?}", user.name, user.groups));
-            assert!(said.contains(expected), "{said}");
-        };
         let email = json!({"username": {"claim": "email", "prefix": ""}, "groups": {"claim": "g", "prefix": "o:"}});
-        check(email.clone(), json!({"email": "a@b", "g": "x"}), r#"a@b ["o:x"]"#);
-        check(email.clone(), json!({"email": "a@b", "email_verified": "true"}), "email not verified");
-        check(email.clone(), json!({"email": "system:admin"}), "failed: reserved");
-        check(email.clone(), json!({"email": "a@b", "g": 1}), "neither a text");
-        check(email, json!({"sub": "a"}), "no single username");
+        check(email.clone(), &json!({"email": "a@b", "g": "x"}), r#"a@b ["o:x"]"#);
+        check(email.clone(), &json!({"email": "a@b", "email_verified": "true"}), "email not verified");
+        check(email.clone(), &json!({"email": "system:admin"}), "failed: reserved");
+        check(email.clone(), &json!({"email": "a@b", "g": 1}), "neither a text");
+        check(email, &json!({"sub": "a"}), "no single username");
         let computed =
             json!({"username": {"expression": "claims.sub + '!'"}, "groups": {"expression": "claims.r.split(',')"}});
-        check(computed, json!({"sub": "a", "r": "x,y"}), r#"a! ["x", "y"]"#);
-        check(json!({"username": {"claim": "sub"}}), json!({}), "need a prefix");
-        check(json!({"username": {"expression": "claims.email"}}), json!({}), "email_verified must be used");
-        check(json!({"username": {"expression": "object.x"}}), json!({}), "undeclared reference");
+        check(computed, &json!({"sub": "a", "r": "x,y"}), r#"a! ["x", "y"]"#);
+        check(json!({"username": {"claim": "sub"}}), &json!({}), "need a prefix");
+        check(json!({"username": {"expression": "claims.email"}}), &json!({}), "email_verified must be used");
+        check(json!({"username": {"expression": "object.x"}}), &json!({}), "undeclared reference");
         let extra = [json!({"key": "authentication.kubernetes.io/node-name", "valueExpression": "'n'"})];
-        check(json!({"username": {"expression": "'a'"}, "extra": extra}), json!({}), "a domain of one's own");
+        check(json!({"username": {"expression": "'a'"}, "extra": extra}), &json!({}), "a domain of one's own");
+    }
+
+    #[test]
+    fn an_address_must_be_verified_however_it_is_selected() {
+        let claims = json!({"email": "a@b", "email_id": "7", "email_verified": "yes"});
+        let by = |name: &str, extra: &[&Value]| json!({"username": {"expression": name}, "extra": extra});
+        let verified = json!({"key": "a.io/verified", "valueExpression": "claims.email_verified"});
+        check(by("claims.?email.orValue('')", &[]), &claims, "email_verified must be used");
+        check(by("claims.email_id", &[]), &claims, "7 []");
+        check(by("claims.email", &[&verified]), &claims, "a@b []");
+        check(by("claims.email", &[&verified, &verified]), &claims, "there twice");
+    }
+
+    #[test]
+    fn a_name_is_no_list_and_a_uid_may_be_empty() {
+        let both = json!({"username": {"claim": "n", "prefix": ""}, "uid": {"claim": "u"}});
+        check(both.clone(), &json!({"n": ["ann"], "u": "1"}), "no single username");
+        check(both, &json!({"n": "ann", "u": ""}), "ann []");
     }
 }
