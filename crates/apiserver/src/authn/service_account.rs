@@ -25,7 +25,7 @@ use keys::{SigningKey, VerifyingKey};
 
 pub(super) const PREFIX: &str = "system:serviceaccount:";
 /// Clocks of token issuers and users may differ by this.
-const LEEWAY_SECONDS: u64 = 10;
+const LEEWAY_SECONDS: u64 = 60;
 /// Tokens remembered as verified; all are forgotten when there are more.
 const MAX_KNOWN: usize = 4096;
 /// Longer than any token that we or upstream make.

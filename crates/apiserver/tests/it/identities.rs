@@ -152,7 +152,7 @@ async fn a_webhook_knows_tokens_and_is_never_shown_ours() {
     let key = EncodingKey::from_ec_pem(&h.signing_key()).expect("a key");
     let (now, (_, account)) =
         (Timestamp::now().as_second(), h.admin().get("/api/v1/namespaces/default/serviceaccounts/default").await);
-    for (from, expected) in [(now, "system:serviceaccount:default:default"), (now + 3600, "401")] {
+    for (from, expected) in [(now + 55, "system:serviceaccount:default:default"), (now + 3600, "401")] {
         let claims = json!({
             "iss": "https://kubernetes.default.svc", "aud": ["https://kubernetes.default.svc"], "sub": "system:serviceaccount:default:default",
             "iat": from, "nbf": from, "exp": from + 600,
