@@ -39,7 +39,13 @@ pub enum Error {
     Token(#[source] jsonwebtoken::errors::Error),
     #[error("the token is not one of ours")]
     Foreign,
-    #[error("token audiences {given:?} is invalid for the target audiences {wanted:?}")]
+    #[error("service account token has expired")]
+    Expired,
+    #[error("service account token is not valid yet")]
+    Early,
+    #[error("service account token has been invalidated")]
+    Invalidated,
+    #[error("token audiences [{}] is invalid for the target audiences [{}]", quoted(.given), quoted(.wanted))]
     Audience { given: Vec<String>, wanted: Vec<String> },
     #[error("{0} has been deleted")]
     Gone(String),
@@ -202,7 +208,7 @@ impl Tokens {
         let verify = || self.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
         let claims = self.known.get_or(token, verify)?;
         if claims.exp + LEEWAY_SECONDS.cast_signed() < Timestamp::now().as_second() {
-            return Err(Error::Token(ErrorKind::ExpiredSignature.into()));
+            return Err(Error::Expired);
         }
         if !claims.sub.starts_with(PREFIX) {
             return Err(Error::Foreign);
@@ -268,7 +274,12 @@ impl Tokens {
             validation.leeway = LEEWAY_SECONDS;
             match jsonwebtoken::decode::<C>(token, &key.key, &validation) {
                 Ok(data) => return Ok(data.claims),
-                Err(error) => last = Error::Token(error),
+                Err(error) => match error.kind() {
+                    ErrorKind::ExpiredSignature => return Err(Error::Expired),
+                    ErrorKind::ImmatureSignature => return Err(Error::Early),
+                    ErrorKind::InvalidIssuer => return Err(Error::Foreign),
+                    _ => last = Error::Token(error),
+                },
             }
         }
         Err(last)
@@ -296,9 +307,14 @@ impl Tokens {
         let cache: Option<&Arc<Cache>> = self.caches.get(path);
         match cache.and_then(|c| c.get(key)) {
             Some(found) if *found.uid == *wanted.uid && !is_overdue(&found, Timestamp::now()) => Ok(()),
+            _ if path != "serviceaccounts" => Err(Error::Invalidated),
             _ => Err(Error::Gone(format!("{path} {key} ({})", wanted.uid))),
         }
     }
+}
+
+fn quoted(all: &[String]) -> String {
+    Vec::from_iter(all.iter().map(|one| format!("{one:?}"))).join(" ")
 }
 
 /// It was deleted a while ago, and only finalizers hold it.

@@ -232,3 +232,29 @@ async fn a_node_whose_certificate_has_expired_is_known_for_one_thing() {
         assert_eq!(h.certified(&pair).get(REQUESTS).await.0, 401);
     }
 }
+
+#[tokio::test]
+async fn a_review_says_why_a_token_does_not_hold() {
+    const ISSUER: &str = "https://kubernetes.default.svc";
+    let (h, now) = (Harness::with_flags(&[]).await, Timestamp::now().as_second());
+    let key = EncodingKey::from_ec_pem(&h.signing_key()).expect("a key");
+    let (_, account) =
+        h.admin().post("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "a"}})).await;
+    let account = json!({"name": "a", "uid": account["metadata"]["uid"]});
+    for (from, audience, expected) in [
+        (now - 3600, ISSUER, "token has expired"),
+        (now + 3600, ISSUER, "token is not valid yet"),
+        (now, "b", r#"token audiences ["a" "b"] is"#),
+        (now, ISSUER, "token has been invalidated"),
+    ] {
+        let claims = json!({
+            "iss": ISSUER, "aud": ["a", audience], "sub": "system:serviceaccount:default:a",
+            "iat": from, "nbf": from, "exp": from + 600,
+            "kubernetes.io": {"namespace": "default", "serviceaccount": account, "node": {"name": "gone", "uid": "1"}},
+        });
+        let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key).expect("signed");
+        let (_, review) =
+            h.admin().post("/apis/authentication.k8s.io/v1/tokenreviews", &json!({"spec": {"token": token}})).await;
+        assert!(review["status"]["error"].as_str().is_some_and(|why| why.contains(expected)), "{review}");
+    }
+}
