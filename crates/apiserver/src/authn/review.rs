@@ -30,6 +30,7 @@ pub async fn token(call: &Call<'_>) -> Result<Reply, ApiError> {
 
 pub async fn myself(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut review = review(call).await?;
+    review["metadata"] = json!({"creationTimestamp": api::meta::format_time(call.request.now)});
     review["status"] = json!({"userInfo": user_info(&call.request.user)});
     created(call, review)
 }

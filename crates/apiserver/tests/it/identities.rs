@@ -19,6 +19,7 @@ const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 async fn who(c: &Client) -> String {
     match c.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await {
         (201, review) => {
+            assert!(review["metadata"]["creationTimestamp"].is_string(), "{review}");
             format!("{} {}", review["status"]["userInfo"]["username"], review["status"]["userInfo"]["groups"])
                 .replace('"', "")
         }
