@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use api::ApiError;
+use api::{ApiError, names};
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
@@ -75,7 +75,9 @@ fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
 /// The namespace and the name, if it is one.
 fn account(user: &str) -> Option<(&str, &str)> {
     let parts = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':');
-    parts.filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains(':'))
+    parts.filter(|(namespace, name)| {
+        names::dns_1123_label(namespace).is_empty() && names::dns_1123_subdomain(name).is_empty()
+    })
 }
 
 /// Groups that the identity has by itself.
@@ -135,5 +137,6 @@ mod tests {
             User { name: format!("{SERVICE_ACCOUNT}a:b:c"), groups: vec![UNAUTHENTICATED.into()], ..User::default() };
         assert_eq!(asked(&user)[0].resource, "users");
         assert_eq!(complete(user).groups, [UNAUTHENTICATED]);
+        assert_eq!([account("system:serviceaccount:A_:b"), account("system:serviceaccount:a:B_")], [None, None]);
     }
 }
