@@ -75,7 +75,7 @@ impl Rules {
             .iter()
             .flat_map(|name| headers.get_all(name))
             .filter_map(|value| str::from_utf8(value.as_bytes()).ok());
-        user.groups = groups.map(str::to_owned).collect();
+        user.groups = groups.filter(|group| !group.is_empty()).map(str::to_owned).collect();
         for (name, value) in headers {
             let key = self.extra.iter().find_map(|prefix| name.as_str().strip_prefix(&prefix.to_lowercase()));
             if let (Some(key), Ok(value)) = (key, str::from_utf8(value.as_bytes())) {
@@ -145,6 +145,7 @@ mod tests {
             ("x-remote-user", "ann"),
             ("x-remote-uid", "7"),
             ("x-remote-group", "a"),
+            ("x-remote-group", ""),
             ("x-remote-group", "b"),
             ("x-remote-extra-x%2fy", "z"),
         ];
