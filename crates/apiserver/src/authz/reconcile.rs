@@ -13,9 +13,11 @@ use serde_json::{Value, json};
 use super::bootstrap::{self, AUTOUPDATE};
 use super::rules;
 use crate::authn::User;
-use crate::rest::create;
+use crate::catalog::Kind;
+use crate::rest::options::Deletion;
 use crate::rest::update::{self, Owns, Rules, Target};
 use crate::rest::write::{self, Writer};
+use crate::rest::{create, delete};
 use crate::state::Api;
 
 const RETRY: std::time::Duration = std::time::Duration::from_secs(5);
@@ -53,22 +55,30 @@ async fn ensure(api: &Api, plural: &str, wanted: &impl Serialize) -> Result<(), 
     let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
     let user = User::loopback();
     let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-    if write::current(api, kind, &namespace, &name).await?.is_none() {
+    let mut current = write::current(api, kind, &namespace, &name).await?;
+    if let Some(old) = current.take_if(|old| binds_another_role(&old.value, &wanted)) {
+        let only = Deletion { uid: Some(meta::uid(&old.value).to_owned()), ..Deletion::default() };
+        if let Err(error) = delete::one(api, kind, &writer, &namespace, &name, &only).await {
+            tracing::warn!(name, %error, "replacing a built-in binding that names another role");
+        }
+    }
+    if current.is_none() {
         return match create::new_object(api, kind, &writer, wanted).await {
             Err(error) if error.reason() != "AlreadyExists" => Err(error),
             _ => Ok(()),
         };
     }
-    let target = Target {
-        kind,
-        namespace: &namespace,
-        name: &name,
-        subresource: "",
-        rules: Rules::Main,
-        conditional: false,
-        owns: Owns::Changes,
-    };
+    let target = whole(kind, &namespace, &name);
     update::update(api, &writer, &target, &|old| Ok(reconciled(old, &wanted))).await.map(drop)
+}
+
+fn whole<'a>(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Target<'a> {
+    Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Owns::Changes }
+}
+
+/// The built-in subjects, which may be everybody, must not get that role; and the role of a binding cannot be changed.
+fn binds_another_role(old: &Value, wanted: &Value) -> bool {
+    old["roleRef"] != wanted["roleRef"] && meta::annotation(old, AUTOUPDATE) != Some("false")
 }
 
 /// The existing object with everything that the built-in one has.
@@ -149,15 +159,7 @@ async fn aggregate_all(api: &Api) -> Round {
         }
         let name = role.metadata.name.clone().unwrap_or_default();
         let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
-        let target = Target {
-            kind,
-            namespace: "",
-            name: &name,
-            subresource: "",
-            rules: Rules::Main,
-            conditional: false,
-            owns: Owns::Changes,
-        };
+        let target = whole(kind, "", &name);
         let fill = |old: &Value| {
             let mut new = old.clone();
             // Else its change is on the way here.

@@ -338,3 +338,16 @@ async fn a_node_is_restricted_before_anything_is_dropped_or_validated() {
     let is_refused = async || n1.post(claims, &claim).await.1.to_string().contains("may only update PVC status");
     crate::harness::until("its role does not help it", is_refused).await;
 }
+
+#[tokio::test]
+async fn a_start_gives_built_in_subjects_no_other_role() {
+    const NAME: &str = "system:public-info-viewer";
+    let h = Harness::start().await;
+    let (c, all) = (h.admin(), format!("{RBAC}/clusterrolebindings"));
+    let path = format!("{all}/{NAME}");
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
+    assert_eq!(c.post(&all, &binding("ClusterRoleBinding", NAME, "view", "ann")).await.0, 201);
+    let next = h.beside(&[]).await;
+    next.wait_ready().await;
+    assert_eq!(next.admin().get(&path).await.1["roleRef"]["name"], NAME);
+}
