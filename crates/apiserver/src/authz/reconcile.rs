@@ -1,6 +1,7 @@
 //! Brings the built-in roles and bindings up to date at start (adding what is missing, never taking away what an
 //! administrator added; a role with autoupdate "false" is left alone), and keeps aggregated roles filled.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::{ApiError, meta};
@@ -22,8 +23,6 @@ use crate::state::Api;
 
 const RETRY: std::time::Duration = std::time::Duration::from_secs(5);
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// At start; what is nested deeper is filled as the changes come in.
-const MAX_AGGREGATION_DEPTH: usize = 5;
 
 pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
     let policy = bootstrap::policy();
@@ -39,13 +38,9 @@ pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
     for binding in &policy.role_bindings {
         ensure(api, "rolebindings", binding).await?;
     }
-    // Aggregated roles gather from aggregated roles: view goes into edit, edit into admin.
-    for _ in 0..MAX_AGGREGATION_DEPTH {
-        api.caches.fresh().await?;
-        if !aggregate_all(api).await.has_changed {
-            break;
-        }
-    }
+    api.caches.fresh().await?;
+    aggregate_all(api).await;
+    api.caches.fresh().await?;
     Ok(())
 }
 
@@ -130,28 +125,22 @@ pub async fn keep_aggregated(api: Arc<Api>, stop: CancellationToken) {
     let mut changed = api.cached("clusterroles").subscribe();
     loop {
         changed.borrow_and_update();
-        let round = aggregate_all(&api).await;
+        let is_done = aggregate_all(&api).await;
         tokio::select! {
-            () = tokio::time::sleep(RETRY), if round.has_failed => {}
+            () = tokio::time::sleep(RETRY), if !is_done => {}
             () = stop.cancelled() => return,
             seen = changed.changed() => if seen.is_err() { return },
         }
     }
 }
 
-#[derive(Default)]
-struct Round {
-    has_changed: bool,
-    has_failed: bool,
-}
-
-/// A role that cannot be written holds up neither the others nor the server's start.
-async fn aggregate_all(api: &Api) -> Round {
+/// Whether all were written. A role that cannot be written holds up neither the others nor the server's start.
+async fn aggregate_all(api: &Api) -> bool {
     let kind = api.kind(GROUP, "v1", "clusterroles");
     let entries = api.cached("clusterroles").all();
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
     let user = User::loopback();
-    let mut round = Round::default();
+    let mut is_done = true;
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = gathered(role, &roles);
         if role.rules.clone().unwrap_or_default() == rules {
@@ -170,22 +159,28 @@ async fn aggregate_all(api: &Api) -> Round {
         };
         let filled = update::update(api, &writer, &target, &fill).await;
         let filled = filled.inspect_err(|error| tracing::warn!(name, %error, "filling an aggregated cluster role"));
-        *(if filled.is_ok() { &mut round.has_changed } else { &mut round.has_failed }) = true;
+        is_done &= filled.is_ok();
     }
-    round
+    is_done
 }
 
-/// The rules of every role that the aggregation selects, by name, each once.
+/// The rules of every role that the aggregation selects, each once. An aggregated role stands for those that it selects
+/// (admin for edit for view), not for what it holds now: in a ring, rules would be passed round for ever.
 fn gathered(role: &ClusterRole, all: &[ClusterRole]) -> Vec<PolicyRule> {
-    let selectors =
-        role.aggregation_rule.as_ref().and_then(|a| a.cluster_role_selectors.as_deref()).unwrap_or_default();
+    let (mut left, mut seen) = (vec![role], HashSet::new());
     let mut rules: Vec<PolicyRule> = Vec::new();
-    for selector in selectors {
-        let Ok(selector) = api::selector::Selector::from_label_selector(Some(selector)) else { continue };
-        let selected = |other: &&ClusterRole| {
-            other.metadata.name != role.metadata.name && selector.matches_opt(other.metadata.labels.as_ref())
-        };
-        for rule in all.iter().filter(selected).filter_map(|r| r.rules.as_ref()).flatten() {
+    while let Some(role) = left.pop() {
+        if !seen.insert(&role.metadata.name) {
+            continue;
+        }
+        if let Some(aggregation) = &role.aggregation_rule {
+            for selector in aggregation.cluster_role_selectors.iter().flatten().rev() {
+                let Ok(selector) = api::selector::Selector::from_label_selector(Some(selector)) else { continue };
+                left.extend(all.iter().rev().filter(|other| selector.matches_opt(other.metadata.labels.as_ref())));
+            }
+            continue;
+        }
+        for rule in role.rules.iter().flatten() {
             if !rules.contains(rule) {
                 rules.push(rule.clone());
             }
@@ -209,5 +204,15 @@ mod tests {
         assert_eq!(reconciled(&new, &wanted), new);
         let frozen = json!({"metadata": {"annotations": {AUTOUPDATE: "false"}}});
         assert_eq!(reconciled(&frozen, &wanted), frozen);
+    }
+
+    #[test]
+    fn a_ring_of_roles_holds_only_what_comes_from_outside() {
+        let of_all = json!({"clusterRoleSelectors": [{}]});
+        let roles = [("a", Some(&of_all)), ("b", Some(&of_all)), ("c", None), ("d", None)].map(|(name, of)| {
+            let role = json!({"metadata": {"name": name}, "aggregationRule": of, "rules": [{"verbs": [name]}]});
+            serde_json::from_value::<ClusterRole>(role).expect("a role")
+        });
+        assert_eq!(json!(gathered(&roles[0], &roles)), json!([{"verbs": ["c"]}, {"verbs": ["d"]}]));
     }
 }
