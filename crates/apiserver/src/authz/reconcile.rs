@@ -90,6 +90,7 @@ fn reconciled(old: &Value, wanted: &Value) -> Value {
             }
         }
     }
+    restore_aggregation(&mut new, wanted);
     // The rules of an aggregated role are the aggregator's.
     if wanted["aggregationRule"].is_null() && !wanted["rules"].is_null() {
         let missing = missing_rules(&new["rules"], &wanted["rules"]);
@@ -101,6 +102,18 @@ fn reconciled(old: &Value, wanted: &Value) -> Value {
     let missing = subjects.into_iter().filter(|s| !have.iter().any(|h| same(h, s))).collect();
     append(&mut new["subjects"], missing);
     new
+}
+
+/// A role with rules of its own may have none: they would be overwritten.
+fn restore_aggregation(role: &mut Value, wanted: &Value) {
+    if let Some(selectors) = wanted["aggregationRule"]["clusterRoleSelectors"].as_array() {
+        let have = &mut role["aggregationRule"]["clusterRoleSelectors"];
+        let missing =
+            selectors.iter().filter(|s| have.as_array().is_none_or(|have| !have.contains(s))).cloned().collect();
+        append(have, missing);
+    } else if let Some(role) = role.as_object_mut() {
+        role.remove("aggregationRule");
+    }
 }
 
 fn append(list: &mut Value, more: Vec<Value>) {
@@ -214,5 +227,14 @@ mod tests {
             serde_json::from_value::<ClusterRole>(role).expect("a role")
         });
         assert_eq!(json!(gathered(&roles[0], &roles)), json!([{"verbs": ["c"]}, {"verbs": ["d"]}]));
+    }
+
+    #[test]
+    fn a_built_in_role_is_aggregated_or_not_as_it_was_made() {
+        let aggregated = json!({"aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {"a": "b"}}]}});
+        let plain = json!({});
+        for (old, wanted) in [(&plain, &aggregated), (&aggregated, &aggregated), (&aggregated, &plain)] {
+            assert_eq!(reconciled(old, wanted)["aggregationRule"], wanted["aggregationRule"]);
+        }
     }
 }
