@@ -56,7 +56,24 @@ impl Grant {
             namespace => ("RoleBinding", format!("{}/{namespace}", self.name)),
         };
         let role = &self.binding.role_ref;
-        format!("{kind} {name:?} of {} {:?} to User {:?}", role.kind, role.name, user.name)
+        let to = self.binding.subjects.iter().flatten().find_map(|subject| self.naming(subject, user));
+        format!("{kind} {name:?} of {} {:?} to {}", role.kind, role.name, to.unwrap_or_default())
+    }
+
+    /// The subject in words, if it stands for the user.
+    fn naming(&self, subject: &Subject, user: &User) -> Option<String> {
+        let Subject { kind, name, .. } = subject;
+        if kind == "ServiceAccount" {
+            let namespace = self.namespace_of(subject);
+            let account = user.name.strip_prefix("system:serviceaccount:")?.split_once(':')?;
+            return (account == (namespace, name.as_str())).then(|| format!("{kind} \"{name}/{namespace}\""));
+        }
+        let is_meant = if kind == "Group" { user.in_group(name) } else { *name == user.name };
+        is_meant.then(|| format!("{kind} {name:?}"))
+    }
+
+    fn namespace_of<'a>(&'a self, account: &'a Subject) -> &'a str {
+        account.namespace.as_deref().filter(|n| !n.is_empty()).unwrap_or(&self.namespace)
     }
 
     pub fn missing(&self) -> String {
@@ -141,7 +158,7 @@ impl Scope {
                 "User" => (&mut self.users, subject.name.clone()),
                 "Group" => (&mut self.groups, subject.name.clone()),
                 "ServiceAccount" => {
-                    let namespace = subject.namespace.as_deref().filter(|n| !n.is_empty()).unwrap_or(&grant.namespace);
+                    let namespace = grant.namespace_of(subject);
                     (&mut self.users, format!("system:serviceaccount:{namespace}:{}", subject.name))
                 }
                 _ => continue,
@@ -174,4 +191,26 @@ fn decode<T: DeserializeOwned, U>(
         }
     };
     entries.iter().filter_map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_names_the_subject_that_is_bound() {
+        let subjects = ["User", "ServiceAccount", "Group"].map(|kind| Subject {
+            kind: kind.into(),
+            name: "x".into(),
+            ..Subject::default()
+        });
+        let binding = Binding { subjects: Some(subjects.into()), role_ref: RoleRef::default() };
+        let grant = Grant { binding, name: "b".into(), namespace: "n".into() };
+        for (name, end) in
+            [("x", r#"User "x""#), ("system:serviceaccount:n:x", r#"ServiceAccount "x/n""#), ("y", r#"Group "x""#)]
+        {
+            let reason = grant.reason(&User { name: name.into(), groups: vec!["x".into()], ..User::default() });
+            assert!(reason.ends_with(end), "{reason}");
+        }
+    }
 }
