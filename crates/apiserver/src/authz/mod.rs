@@ -197,6 +197,12 @@ impl Authorizer {
         index.grants(user, namespace).filter_map(|g| index.rules(g)).flat_map(|r| r.to_vec()).collect()
     }
 
+    /// The roles that a user is bound to and that do not exist, in words.
+    fn missing_roles(&self, user: &User, namespace: &str) -> Option<String> {
+        let index = self.current();
+        listed(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
+    }
+
     /// The rules of a role, as a binding would grant them.
     pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Vec<PolicyRule>>> {
         self.current().role(kind, namespace, name).cloned()
@@ -249,11 +255,11 @@ fn by_roles(index: &Index, user: &User, asked: &Attributes) -> Decision {
             None => missing.push(grant.missing()),
         }
     }
-    missing.dedup();
-    let reason = match missing.as_slice() {
-        [] => String::new(),
-        [one] => format!("RBAC: {one}"),
-        many => format!("RBAC: [{}]", many.join(", ")),
-    };
-    Decision::of(false, reason)
+    Decision::of(false, listed(missing).map(|all| format!("RBAC: {all}")).unwrap_or_default())
+}
+
+fn listed(mut errors: Vec<String>) -> Option<String> {
+    errors.sort();
+    errors.dedup();
+    if errors.len() > 1 { Some(format!("[{}]", errors.join(", "))) } else { errors.pop() }
 }

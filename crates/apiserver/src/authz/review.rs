@@ -146,6 +146,8 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
     } else if call.api.authorizer.has_webhook() {
         review["status"]["incomplete"] = true.into();
         review["status"]["evaluationError"] = "webhook authorizer does not support user rule resolution".into();
+    } else if let Some(missing) = call.api.authorizer.missing_roles(user, &namespace) {
+        review["status"]["evaluationError"] = missing.into();
     }
     created(call, review)
 }

@@ -351,3 +351,16 @@ async fn a_start_gives_built_in_subjects_no_other_role() {
     next.wait_ready().await;
     assert_eq!(next.admin().get(&path).await.1["roleRef"]["name"], NAME);
 }
+
+#[tokio::test]
+async fn a_review_of_rules_names_each_missing_role_once() {
+    let h = Harness::start().await;
+    for (name, role) in [("a", "x"), ("b", "y"), ("c", "x")] {
+        let bound = binding("ClusterRoleBinding", name, role, "ann");
+        assert_eq!(h.admin().post(&format!("{RBAC}/clusterrolebindings"), &bound).await.0, 201);
+    }
+    let asked = json!({"spec": {"namespace": "default"}});
+    let (_, review) = h.user("ann", None).post("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", &asked).await;
+    let [x, y] = ["x", "y"].map(|role| format!("clusterrole.rbac.authorization.k8s.io {role:?} not found"));
+    assert_eq!(review["status"]["evaluationError"], format!("[{x}, {y}]"));
+}
