@@ -109,16 +109,19 @@ fn attributes(spec: &Value) -> Attributes {
         namespace: text(resource, "namespace"),
         name: text(resource, "name"),
         path: String::new(),
-        fields: equal_fields(&resource["fieldSelector"]["requirements"]),
+        fields: equal_fields(&resource["fieldSelector"]),
     }
 }
 
-fn equal_fields(requirements: &Value) -> Vec<(String, String)> {
+fn equal_fields(selector: &Value) -> Vec<(String, String)> {
+    if let Some(raw) = selector["rawSelector"].as_str().filter(|raw| !raw.is_empty()) {
+        return crate::http::info::equal_fields(raw);
+    }
     let one = |requirement: &Value| match strings(&requirement["values"]).as_slice() {
         [value] if requirement["operator"] == "In" => Some((requirement["key"].as_str()?.to_owned(), value.clone())),
         _ => None,
     };
-    requirements.as_array().into_iter().flatten().filter_map(one).collect()
+    selector["requirements"].as_array().into_iter().flatten().filter_map(one).collect()
 }
 
 /// SelfSubjectRulesReview.
@@ -165,4 +168,15 @@ fn resource_rule(rule: &PolicyRule) -> Value {
         out["resourceNames"] = json!(names);
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raw_selector_counts() {
+        let asked = attributes(&json!({"resourceAttributes": {"fieldSelector": {"rawSelector": "a=b,c!=d"}}}));
+        assert_eq!(asked.fields, [("a".to_owned(), "b".to_owned())]);
+    }
 }

@@ -113,7 +113,7 @@ fn verb(method: &Method) -> &'static str {
 }
 
 /// By the grammar that the selection goes by: what is authorized must be what is served.
-fn equal_fields(selector: &str) -> Vec<(String, String)> {
+pub fn equal_fields(selector: &str) -> Vec<(String, String)> {
     let selector = FieldSelector::parse(selector).unwrap_or_default();
     let terms = selector.terms().iter().filter(|term| !term.negated);
     terms.map(|term| (term.field.clone(), term.value.clone())).collect()
