@@ -40,7 +40,9 @@ fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
 }
 
 fn url_matches(rule: &str, path: &str) -> bool {
-    rule == ALL || rule == path || rule.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix))
+    rule == ALL
+        || rule == path
+        || rule.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
 }
 
 /// Splits a rule into rules of one verb, group, resource and name each.
@@ -151,6 +153,7 @@ mod tests {
 
     #[test]
     fn urls() {
+        assert!(url_matches("/logs/**", "/logs/a"));
         let rule = PolicyRule {
             verbs: vec!["get".into()],
             non_resource_urls: Some(vec!["/healthz".into(), "/api/*".into()]),
