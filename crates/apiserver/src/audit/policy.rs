@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +85,7 @@ impl Policy {
         for (nth, rule) in policy.rules.iter().enumerate() {
             let is_mixed = rule.names_resources() && !rule.non_resource_urls.is_empty();
             ensure!(!is_mixed, "{}: rules[{nth}] is for resources and for nonResourceURLs", path.display());
+            rule.validate().with_context(|| format!("{}: rules[{nth}]", path.display()))?;
         }
         Ok(policy)
     }
@@ -105,6 +106,22 @@ fn among(list: &[String], fits: impl Fn(&str) -> bool) -> bool {
 }
 
 impl Rule {
+    /// A rule that can fit nothing would leave requests out unnoticed.
+    fn validate(&self) -> anyhow::Result<()> {
+        for url in self.non_resource_urls.iter().filter(|url| *url != "*") {
+            let begin = url.strip_suffix('*').unwrap_or(url);
+            ensure!(
+                begin.starts_with('/') && !begin.contains('*'),
+                "{url:?} must begin with /, and have * only at its end"
+            );
+        }
+        for Resources { group, .. } in &self.resources {
+            let is_name = group.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'));
+            ensure!(is_name || group == "*", "{group:?} is not the name of a group");
+        }
+        Ok(())
+    }
+
     fn names_resources(&self) -> bool {
         !self.resources.is_empty() || !self.namespaces.is_empty()
     }
@@ -167,5 +184,17 @@ mod tests {
         check("u", "/api/v1/nodes/n", Some(Level::Request));
         check("u", "/apis/apps/v1/namespaces/a/deployments/d", Some(Level::Request));
         check("u", "/apis/apps/v1/deployments", None);
+    }
+
+    #[test]
+    fn a_rule_that_can_fit_nothing_is_refused() {
+        let is_taken = |part: &str| {
+            let rule: Rule = daemon::config::yaml(&format!("level: Metadata\n{part}")).expect("a rule");
+            rule.validate().is_ok()
+        };
+        assert!(is_taken("nonResourceURLs: ['*', '/a*']") && is_taken("resources: [{group: ''}, {group: '*'}]"));
+        for part in ["nonResourceURLs: [metrics]", "nonResourceURLs: ['/*/a']", "resources: [{group: apps/v1}]"] {
+            assert!(!is_taken(part), "{part}");
+        }
     }
 }
