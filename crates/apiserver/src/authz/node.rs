@@ -150,6 +150,10 @@ impl Nodes {
 
     /// Whether a pod on the node refers to the object. Only those are decoded that have its name somewhere.
     fn is_used(&self, node: &str, namespace: &str, resource: &str, name: &str) -> bool {
+        // That would select the pods of all.
+        if namespace.is_empty() {
+            return false;
+        }
         let pods =
             self.pods.list(&Selection::within(namespace).having(self.node_field, node), None, 0).items.into_iter();
         // The claims of ephemeral volumes are named after the pod and the volume.
@@ -334,6 +338,7 @@ mod tests {
         ] {
             for name in names {
                 check(true, "get", resource, "a", &format!("own-{name}"));
+                check(false, "get", resource, "", &format!("own-{name}"));
                 check(false, "get", resource, "b", &format!("own-{name}"));
                 check(false, "get", resource, "a", &format!("other-{name}"));
                 check(false, "get", resource, "a", &format!("static-{name}"));
