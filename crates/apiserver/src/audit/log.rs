@@ -67,7 +67,9 @@ impl Log {
         let oldest = now.checked_sub(SignedDuration::from_hours(24 * i64::from(days))).unwrap_or(Timestamp::UNIX_EPOCH);
         for (nth, stamp) in stamps.iter().rev().enumerate() {
             if backups > 0 && nth >= backups || days > 0 && *stamp < oldest.strftime(STAMP).to_string() {
-                fs::remove_file(path.with_file_name(name(stamp)))?;
+                // One that stays costs no event, and keeps no older one.
+                fs::remove_file(path.with_file_name(name(stamp)))
+                    .unwrap_or_else(|error| tracing::warn!(%stamp, %error, "removing an old audit log"));
             }
         }
         Ok(())
@@ -94,5 +96,15 @@ mod tests {
         };
         check(2, 0, &["a-1970-01-03T00-00-00.000.log", "a-1970-01-10T00-00-00.000.log"]);
         check(0, 3, &["a-1970-01-10T00-00-00.000.log"]);
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_removed_costs_no_event() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::create_dir(dir.path().join("a-1969-01-01T00-00-00.000.log")).expect("writable");
+        let mut log = Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups: 1, days: 0 }).expect("opens");
+        for _ in 0..2 {
+            log.write(b"line\n", Timestamp::UNIX_EPOCH).expect("written");
+        }
     }
 }
