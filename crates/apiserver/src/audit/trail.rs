@@ -1,6 +1,7 @@
 //! The events of one request. The last is written when the trail is dropped, so a request leaves one also when its client
 //! has gone, or its handler panics.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use api::ApiError;
@@ -43,13 +44,23 @@ fn cut(text: &str) -> String {
     text.chars().take(MAX_TEXT).collect()
 }
 
+/// Only the last is sure: the others are what the client, or a proxy, says.
+fn sources(forwarded: &str, real: &str, peer: IpAddr) -> Vec<IpAddr> {
+    let mut all: Vec<IpAddr> = forwarded.split(',').filter_map(|hop| hop.trim().parse().ok()).take(16).collect();
+    let real = real.parse::<IpAddr>().ok().filter(|real| !all.contains(real));
+    all.extend(real);
+    if all.last() != Some(&peer) {
+        all.push(peer);
+    }
+    all
+}
+
 impl Trail {
     /// `user` is who has authenticated; nobody, if that has failed.
     pub fn begin(auditor: &Arc<Auditor>, request: &Request, user: Option<&User>) -> Option<Self> {
         let (info, nobody) = (&request.info, User::default());
         let extent = auditor.policy.extent(user.unwrap_or(&nobody), info)?;
-        let forwarded = request.header("x-forwarded-for").split(',').filter_map(|hop| hop.trim().parse().ok());
-        let sources: Vec<std::net::IpAddr> = forwarded.take(16).chain([request.caller.address]).collect();
+        let sources = sources(request.header("x-forwarded-for"), request.header("x-real-ip"), request.caller.address);
         // It has the command of an `exec`, which must be there whole.
         let (uri, is_known) = (
             request.uri.path_and_query().map_or("", |uri| uri.as_str()),
@@ -232,4 +243,16 @@ fn gathered(payload: &mut Payload) -> Option<Bytes> {
         *payload = Payload::Bytes(begin.into());
     }
     if let Payload::Bytes(bytes) = payload { Some(bytes.clone()) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sources_end_with_the_peer() {
+        let of = |forwarded, real| json!(sources(forwarded, real, [1, 1, 1, 1].into()));
+        assert_eq!(of("::2", "::3"), json!(["::2", "::3", "1.1.1.1"]));
+        assert_eq!(of("::2, 1.1.1.1", "::2"), json!(["::2", "1.1.1.1"]));
+    }
 }
