@@ -156,7 +156,7 @@ async fn aggregate_all(api: &Api) -> bool {
     let mut is_done = true;
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = gathered(role, &roles);
-        if role.rules.clone().unwrap_or_default() == rules {
+        if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
             continue;
         }
         let name = role.metadata.name.clone().unwrap_or_default();
@@ -175,6 +175,11 @@ async fn aggregate_all(api: &Api) -> bool {
         is_done &= filled.is_ok();
     }
     is_done
+}
+
+/// In any order: the controller manager fills roles too, and those of a ring in another.
+fn has_just(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
+    have.len() == distinct.len() && distinct.iter().all(|rule| have.contains(rule))
 }
 
 /// The rules of every role that the aggregation selects, each once. An aggregated role stands for those that it selects
@@ -236,5 +241,13 @@ mod tests {
         for (old, wanted) in [(&plain, &aggregated), (&aggregated, &aggregated), (&aggregated, &plain)] {
             assert_eq!(reconciled(old, wanted)["aggregationRule"], wanted["aggregationRule"]);
         }
+    }
+
+    #[test]
+    fn another_order_is_no_reason_to_write() {
+        let rules =
+            |verbs: [&str; 2]| verbs.map(|verb| PolicyRule { verbs: vec![verb.into()], ..PolicyRule::default() });
+        assert!(has_just(&rules(["b", "a"]), &rules(["a", "b"])));
+        assert!(!has_just(&rules(["a", "a"]), &rules(["a", "b"])));
     }
 }
