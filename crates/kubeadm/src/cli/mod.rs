@@ -40,7 +40,10 @@ enum Command {
     /// Take this host out of its cluster, and remove what it has of it
     Reset(reset::Reset),
     /// Take a host that is gone out of the cluster
-    RemoveNode { name: String },
+    RemoveNode {
+        #[arg(value_parser = node_name)]
+        name: String,
+    },
     /// Handle bootstrap tokens
     Token(token::Tokens),
     /// Handle certificates
@@ -190,6 +193,11 @@ impl Local {
     }
 }
 
+/// It becomes the end of a path, which without it is that of all nodes.
+fn node_name(text: &str) -> Result<String, &'static str> {
+    if api::names::dns_1123_subdomain(text).is_empty() { Ok(text.to_owned()) } else { Err("no node has such a name") }
+}
+
 /// Go's notation, in which zero needs no unit.
 fn duration(text: &str) -> Result<jiff::SignedDuration, jiff::Error> {
     if text == "0" { Ok(jiff::SignedDuration::ZERO) } else { text.parse() }
@@ -315,6 +323,13 @@ mod tests {
             "config images pull --kubernetes-version stable-1",
         ] {
             Cli::read(["kubeadm"].into_iter().chain(line.split(' '))).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
+    }
+
+    #[test]
+    fn no_name_removes_all_nodes() {
+        for (name, expected) in [("a.b", true), ("", false), ("/", false), ("?a", false)] {
+            assert_eq!(Cli::read(["kubeadm", "remove-node", name]).is_ok(), expected, "{name:?}");
         }
     }
 }
