@@ -2,7 +2,7 @@
 //! An authority is never replaced here.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -105,11 +105,17 @@ impl Wanted {
     }
 }
 
+/// The one spelling of an address or a DNS name.
+pub(crate) fn canonical(name: &str) -> String {
+    name.parse::<IpAddr>().map_or_else(|_| name.to_ascii_lowercase(), |address| address.to_string())
+}
+
 /// As upstream renews: a name that was added by `init phase certs` is in no configuration.
 fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
     let had = old.and_then(|old| inspect::facts(&old.cert_pem).ok()).into_iter().flat_map(|facts| facts.names);
+    let mut seen = BTreeSet::new();
     Leaf {
-        names: leaf.names.iter().cloned().chain(had.filter(|name| !leaf.names.contains(name))).collect(),
+        names: leaf.names.iter().cloned().chain(had).filter(|name| seen.insert(canonical(name))).collect(),
         ..leaf.clone()
     }
 }
@@ -229,7 +235,7 @@ pub fn expirations(dirs: &Dirs) -> anyhow::Result<Vec<Expiration>> {
 /// The first authority of a bundle is the one that signs.
 fn good(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool) -> bool {
     let Ok(facts) = inspect::facts(&pair.cert_pem) else { return false };
-    let set = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();
+    let set = |names: &[String]| names.iter().map(|name| canonical(name)).collect::<BTreeSet<_>>();
     facts.common_name == leaf.common_name
         && facts.organizations.first() == leaf.organization.as_ref()
         && set(&leaf.names).is_subset(&set(&facts.names))
@@ -337,5 +343,14 @@ mod tests {
         std::fs::remove_file(dirs.certs.join("apiserver.key")).expect("written above");
         let error = ensure_certificates(&dirs, &cluster(), Renew::Due, Timestamp::UNIX_EPOCH).expect_err("refused");
         assert!(error.to_string().contains("apiserver.key is missing"), "{error}");
+    }
+
+    #[test]
+    fn an_address_is_the_same_however_it_is_spelt() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
+        let cluster = Cluster { extra_names: vec!["FD00:0::01".into()], ..cluster() };
+        ensure(&dirs, &cluster, Timestamp::UNIX_EPOCH);
+        assert_eq!(ensure(&dirs, &cluster, Timestamp::UNIX_EPOCH), Vec::<String>::new());
     }
 }
