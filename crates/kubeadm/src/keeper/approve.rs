@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::config::{Host, Servers};
 use crate::rest::{Api, SIGNING_REQUESTS, each, has_condition};
+use crate::{certs, files, paths};
 
 pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 pub const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
@@ -20,6 +21,8 @@ const MAX_NAMES: usize = 32;
 struct Known<'a> {
     host: &'a Host,
     servers: &'a Servers,
+    /// The names in the API server's certificate, of which some may be in no configuration.
+    served: Vec<String>,
     nodes: Vec<Value>,
     /// Of nodes.
     leases: Vec<Value>,
@@ -32,7 +35,8 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
         return Ok(());
     }
     let leases = api.list("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases")?;
-    let known = Known { host, servers, nodes: api.list("/api/v1/nodes")?, leases };
+    let served = pki::inspect::facts(&files::text(paths::etc("pki/apiserver.crt"))?)?.names;
+    let known = Known { host, servers, served, nodes: api.list("/api/v1/nodes")?, leases };
     for mut request in pending {
         let Some(why) = known.approves(&request["spec"]) else { continue };
         request["status"]["conditions"] =
@@ -117,7 +121,9 @@ impl Known<'_> {
             && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
             && pki::layout::certificates(&self.host.layout())
                 .iter()
-                .all(|own| own.leaf.names.iter().all(|own| own != name))
+                .flat_map(|own| &own.leaf.names)
+                .chain(&self.served)
+                .all(|own| certs::canonical(own) != certs::canonical(name))
     }
 }
 
@@ -137,6 +143,7 @@ mod tests {
         let known = Known {
             host: &host,
             servers: &servers,
+            served: vec!["API.example".into(), "fd00:0::9".into()],
             nodes,
             leases: vec![lease("w", 90), lease("x", 110), lease("gone", 90)],
         };
@@ -171,7 +178,10 @@ mod tests {
         {
             serving("w", taken, false);
         }
-        for name in ["kubernetes", "Kubernetes", "kubernetes.default", "hook.default.svc", "*.default", "b"] {
+        serving("w", "fd00::9", false);
+        for name in
+            ["api.example", "kubernetes", "Kubernetes", "kubernetes.default", "hook.default.svc", "*.default", "b"]
+        {
             serving(name, name, false);
         }
         check("system:node:w", KUBELET_SERVING, &Leaf { names: vec!["w".into()], ..node("x") }, false);
