@@ -172,6 +172,11 @@ fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
     Kubeconfig::of(field("server")?.parse()?, Some(&bundle), None)
 }
 
+/// Once a host is set up under the name of a control plane elsewhere, its `reset` would take that one out of the cluster.
+fn displaces(host: &Host, servers: &config::Servers) -> bool {
+    servers.get(host.name()).is_some_and(|at| !host.is_control_plane || at.ip() != host.address().ip())
+}
+
 /// Not in the place of another node, and not over what belongs to another cluster.
 fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
     let (name, address) = (host.name(), host.address().ip().to_string());
@@ -181,12 +186,22 @@ fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
         is_here || !has_condition(&node, "Ready"),
         "a Node with name {name:?} and status \"Ready\" already exists in the cluster: give another --node-name"
     );
-    ensure!(
-        host.is_control_plane || !shared.servers.contains_key(name),
-        "{name} is a control plane: `kubeadm remove-node {name}` first"
-    );
+    ensure!(!displaces(host, &shared.servers), "{name} is a control plane: `kubeadm remove-node {name}` first");
     let pins = shared::pins(&files::read(paths::CA.as_ref())?.unwrap_or_default());
     let is_known = pins.is_empty() || shared::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
     ensure!(is_known, "{} is of another cluster: run `kubeadm reset` first", paths::CA);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_control_plane_comes_back_only_as_one_and_at_its_address() {
+        for (is_control_plane, last, expected) in [(true, 1_u8, false), (true, 2, true), (false, 1, true)] {
+            let servers = config::Servers::from([("a".to_owned(), ([192, 0, 2, last], 6443).into())]);
+            assert_eq!(displaces(&config::tests::host(is_control_plane), &servers), expected);
+        }
+    }
 }
