@@ -25,6 +25,9 @@ pub fn write_with(
     let path = std::path::absolute(path)?;
     let (parent, beside) = (path.parent().unwrap_or(&path), suffixed(&path, &format!("{}.new", std::process::id())));
     let inner = || -> anyhow::Result<()> {
+        // The rename would put a file in the place of `/dev/stdout`, whatever that leads to.
+        let is_special = parent == Path::new("/dev") || path.metadata().is_ok_and(|found| !found.is_file());
+        anyhow::ensure!(!is_special, "it is no regular file");
         fs::create_dir_all(parent)?;
         let _ = fs::remove_file(&beside);
         let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;
@@ -79,5 +82,18 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_leads_to_a_device_is_not_replaced() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = dir.path().join("out");
+        std::os::unix::fs::symlink("/dev/null", &path).expect("writable");
+        assert!(write(&path, "keys", PRIVATE).is_err() && path.is_symlink());
     }
 }
