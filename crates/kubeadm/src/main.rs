@@ -1,6 +1,11 @@
 //! `kubeadm`: sets up what a cluster's daemons need.
 
+use nix::sys::stat::{Mode, umask};
+
 fn main() -> std::process::ExitCode {
+    // Who may write to the directories of manifests or programs is root.
+    let of_others = Mode::S_IWGRP | Mode::S_IWOTH;
+    umask(umask(of_others) | of_others);
     // `kubeadm token list | head` ends as other programs do; SIGPIPE itself would also come of a connection that breaks.
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match panic.to_string() {

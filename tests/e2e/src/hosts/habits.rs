@@ -49,7 +49,8 @@ pub fn habits_found_a_cluster_on_an_external_etcd(h: &Hosts) -> anyhow::Result<(
     anyhow::ensure!(!said.contains(TOKEN) && !said.contains(&key), "{said}");
     let join = format!("kubeadm join --discovery-file /mnt/shared/discovery.conf --tls-bootstrap-token {TOKEN}");
     h.sh("cp-2", &format!("{join} --control-plane --certificate-key {key}"))?;
-    h.sh("node-1", &format!("{join} phase preflight; test ! -e /etc/kubernetes; {join}"))?;
+    h.sh("node-1", &format!("{join} phase preflight; test ! -e /etc/kubernetes; umask 0; {join}"))?;
+    contains(&h.sh("node-1", "stat -c %a /etc/kubernetes/manifests")?, &["755"])?;
     h.awaits("node-1", "nft list table ip kube-proxy")?;
     contains(&h.sh("cp-2", "kubeadm token list")?, &[TOKEN, "<forever>", "authentication,signing"])?;
     contains(&h.refused("cp-2", "kubectl -n kube-system get service kube-dns")?, &["NotFound"])?;
