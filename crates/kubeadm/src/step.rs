@@ -169,7 +169,7 @@ impl Step {
             Self::RemoveNode(name) if name == host.name() => remove_node(host, name).context(STAYS),
             Self::RemoveNode(name) => remove_node(host, name),
             Self::RemovePods => system::remove_pods(&host.local.node_registration.cri_socket),
-            Self::RemoveRules => ["kube-proxy", "kube-podnet"].into_iter().try_for_each(clean_up),
+            Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")),
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }

@@ -77,11 +77,14 @@ pub(crate) fn pull(socket: &str, image: &str) -> anyhow::Result<()> {
 pub(crate) fn remove_pods(socket: &str) -> anyhow::Result<()> {
     RUNTIME.block_on(async {
         let runtime = cri::Client::new(socket)?;
+        // One whose network cannot be taken down does not leave the others running.
+        let mut outcome = Ok(());
         for pod in runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items {
-            runtime.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: pod.id.clone() }).await?;
-            runtime.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: pod.id }).await?;
+            let stopped = runtime.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: pod.id.clone() }).await;
+            let removed = runtime.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: pod.id }).await;
+            outcome = outcome.and(stopped).and(removed).map(drop);
         }
-        Ok(())
+        Ok(outcome?)
     })
 }
 
