@@ -211,25 +211,33 @@ impl Expiration {
 
 /// Every certificate below the directory and in a kubeconfig, authorities first.
 pub fn expirations(dirs: &Dirs) -> anyhow::Result<Vec<Expiration>> {
-    let mut all = Vec::new();
-    let paths =
-        |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     std::fs::read_dir(&dirs.certs).with_context(|| format!("cannot read {}", dirs.certs.display()))?;
-    for path in paths(&dirs.certs).chain(paths(&dirs.certs.join("etcd"))).chain(paths(&dirs.kubeconfigs)) {
-        let (pem, name) = match path.extension().and_then(|extension| extension.to_str()) {
-            Some("crt") => (files::read(&path)?, path.strip_prefix(&dirs.certs).unwrap_or(&path).with_extension("")),
-            Some("conf") => {
-                (embedded(&files::text(&path)?).map(|pair| pair.cert_pem), path.file_name().unwrap_or_default().into())
-            }
-            _ => continue,
-        };
-        if let Some(pem) = pem {
-            let facts = inspect::facts(&pem).with_context(|| path.display().to_string())?;
-            all.push(Expiration { name: name.display().to_string(), facts });
+    each_expiration(dirs).into_iter().collect()
+}
+
+/// The same, where a file that cannot be read does not hide the others.
+pub(crate) fn each_expiration(dirs: &Dirs) -> Vec<anyhow::Result<Expiration>> {
+    let entries = [dirs.certs.clone(), dirs.certs.join("etcd"), dirs.kubeconfigs.clone()]
+        .into_iter()
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .flatten();
+    let mut all = Vec::from_iter(entries.filter_map(|entry| expiration(dirs, &entry.path()).transpose()));
+    all.sort_by_key(|one| one.as_ref().ok().map(|one| (!one.is_authority(), one.name.clone())));
+    all
+}
+
+fn expiration(dirs: &Dirs, path: &Path) -> anyhow::Result<Option<Expiration>> {
+    let (pem, name) = match path.extension().and_then(|extension| extension.to_str()) {
+        Some("crt") => (files::read(path)?, path.strip_prefix(&dirs.certs).unwrap_or(path).with_extension("")),
+        Some("conf") => {
+            (embedded(&files::text(path)?).map(|pair| pair.cert_pem), path.file_name().unwrap_or_default().into())
         }
-    }
-    all.sort_by_key(|e| (!e.is_authority(), e.name.clone()));
-    Ok(all)
+        _ => return Ok(None),
+    };
+    let Some(pem) = pem else { return Ok(None) };
+    let facts = inspect::facts(&pem).with_context(|| path.display().to_string())?;
+    Ok(Some(Expiration { name: name.display().to_string(), facts }))
 }
 
 /// The first authority of a bundle is the one that signs.
@@ -352,5 +360,16 @@ mod tests {
         let cluster = Cluster { extra_names: vec!["FD00:0::01".into()], ..cluster() };
         ensure(&dirs, &cluster, Timestamp::UNIX_EPOCH);
         assert_eq!(ensure(&dirs, &cluster, Timestamp::UNIX_EPOCH), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_file_that_is_no_certificate_hides_no_other() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
+        ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);
+        let count = expirations(&dirs).expect("readable").len();
+        std::fs::write(dirs.certs.join("other.crt"), "").expect("writable");
+        assert_eq!(each_expiration(&dirs).iter().flatten().count(), count);
+        assert!(expirations(&dirs).is_err());
     }
 }

@@ -158,7 +158,8 @@ impl Keeper {
 
     /// As logs, metrics and events. Returns how long it is until the next certificate is due.
     fn report(&mut self, written: &[PathBuf], failure: Option<&anyhow::Error>) -> Duration {
-        let (all, now) = (certs::expirations(&config::dirs()).unwrap_or_default(), Timestamp::now());
+        let all = Vec::from_iter(certs::each_expiration(&config::dirs()).into_iter().flatten());
+        let now = Timestamp::now();
         for one in &all {
             self.ends.get_or_create(&[("name", one.name.clone())]).set(one.facts.not_after.as_second());
         }
