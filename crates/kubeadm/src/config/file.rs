@@ -99,6 +99,7 @@ fn prune(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(prune),
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null() && value != "");
+            fields.retain(|name, value| name != "bindPort" || value.as_u64() != Some(0));
             fields.get_mut("ttl").filter(|ttl| *ttl == "0").into_iter().for_each(|ttl| *ttl = "0s".into());
             fields.values_mut().for_each(prune);
         }
@@ -202,5 +203,13 @@ mod tests {
             .expect("refused")
             .to_string();
         assert!(said.contains("line 4") && !said.contains("sesame"), "{said}");
+    }
+
+    #[test]
+    fn a_port_of_zero_is_not_set() {
+        let text = "{apiVersion: kubeadm.k8s.io/v1beta4, kind: InitConfiguration, localAPIEndpoint: {bindPort: 0}}";
+        let mut host = Host::default();
+        host.overlay_text(text, Purpose::Init).expect("valid");
+        assert_eq!(host.address().port(), 6443);
     }
 }

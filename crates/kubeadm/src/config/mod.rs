@@ -6,6 +6,7 @@ mod sections;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -83,10 +84,44 @@ impl Host {
             cluster.etcd.external.is_none() || cluster.etcd.local == Member::default(),
             "etcd is either local or external"
         );
+        self.validate_names().and_then(|()| self.validate_node_masks())
+    }
+
+    fn validate_names(&self) -> anyhow::Result<()> {
+        let (cluster, store) = (&self.cluster, &self.cluster.etcd.local);
+        ensure!(self.address().port() != 0, "the API server's port cannot be 0");
+        let server = self.server(&Servers::new());
+        let has_port = server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<NonZeroU16>().is_ok());
         ensure!(
-            self.server(&Servers::new()).parse::<http::Uri>().is_ok_and(|uri| uri.path() == "/"),
+            has_port && server.parse::<http::Uri>().is_ok_and(|uri| uri.path() == "/"),
             "controlPlaneEndpoint is no host or host:port"
         );
+        let is_domain = |name: &str| api::names::dns_1123_subdomain(name).is_empty();
+        ensure!(is_domain(&cluster.networking.dns_domain), "dnsDomain is no DNS name in lower case");
+        for name in cluster.api_server.cert_sans.iter().chain(&store.server_cert_sans).chain(&store.peer_cert_sans) {
+            let domain = name.strip_prefix("*.").unwrap_or(name).to_ascii_lowercase();
+            ensure!(name.parse::<IpAddr>().is_ok() || is_domain(&domain), "the SAN {name:?} is no address or DNS name");
+        }
+        Ok(())
+    }
+
+    /// The controller manager would not start, and the ranges cannot be changed afterwards.
+    fn validate_node_masks(&self) -> anyhow::Result<()> {
+        let added = &self.cluster.controller_manager.extra_args;
+        let flag = |name: &str| added.iter().rfind(|arg| arg.name == name).map(|arg| arg.value.clone());
+        if flag("allocate-node-cidrs").is_some() || flag("cluster-cidr").is_some() {
+            return Ok(());
+        }
+        for pods in self.cluster.networking.pod_subnet.all() {
+            let (family, usual, most_bits) = if pods.addr().is_ipv6() { ("ipv6", 64, 16) } else { ("ipv4", 24, 32) };
+            let name = format!("node-cidr-mask-size-{family}");
+            let given = flag(&name).or_else(|| flag("node-cidr-mask-size"));
+            let mask = given.map_or(Ok(usual), |mask| mask.parse::<u8>()).context(name.clone())?;
+            ensure!(
+                mask.checked_sub(pods.prefix_len()).is_some_and(|bits| bits <= most_bits),
+                "podSubnet {pods} is too small or too large for a /{mask} on each node: see the controller manager's {name}"
+            );
+        }
         Ok(())
     }
 
@@ -301,6 +336,11 @@ pub(crate) mod tests {
         check("networking: {podSubnet: 'fd01::/56', serviceSubnet: 'fd02::/112'}", "not of the family");
         check("certificateValidityPeriod: 1y", "must be a duration");
         check("controlPlaneEndpoint: https://a:1", "controlPlaneEndpoint");
+        check("controlPlaneEndpoint: a:99999", "controlPlaneEndpoint");
+        check("networking: {dnsDomain: a_b}", "dnsDomain");
+        check("apiServer: {certSANs: ['*.A.b', 'fd00::1', 'https://a']}", "https://a");
+        check("networking: {podSubnet: 10.1.0.0/25}", "too small");
+        check("controllerManager: {extraArgs: [{name: node-cidr-mask-size, value: '15'}]}", "a /15");
         check("---\nkind: Other", "expected InitConfiguration");
     }
 
