@@ -64,6 +64,7 @@ impl Token {
             "cluster-info is not signed with this token"
         );
         let bundle = certs::data(kubeconfig, "certificate-authority").context("cluster-info names no authority")?;
+        let pins = Vec::from_iter(pins.iter().map(|pin| pin.to_ascii_lowercase()));
         let is_pinned = |pem: &&str| pins.is_empty() || shared::pins(pem).iter().any(|pin| pins.contains(pin));
         let trusted: String = pki::inspect::each(&bundle).filter(is_pinned).collect();
         ensure!(
@@ -157,6 +158,7 @@ mod tests {
         let kubeconfig = format!("certificate-authority-data: {}", base64::prelude::BASE64_STANDARD.encode(&both));
         let signature = pki::token::detached(&kubeconfig, &token.id, &token.secret);
         let info = json!({"data": {"kubeconfig": kubeconfig, format!("jws-kubeconfig-{}", token.id): signature}});
+        assert!(token.trusted(&info, &[shared::pins(&own)[0].to_uppercase()]).is_ok());
         assert_eq!(token.trusted(&info, &shared::pins(&own)).ok(), Some(own));
         assert_eq!(token.trusted(&info, &[]).ok(), Some(both));
         assert!(token.trusted(&info, &["sha256:00".into()]).is_err());

@@ -157,6 +157,7 @@ impl Local {
         if node.name.is_empty() {
             node.name = system::hostname()?;
         }
+        node.name.make_ascii_lowercase();
         // Certificates are made for these, so kubeadm must know what the kubelet is told.
         let named = node.kubelet_extra_args.extract_if(.., |arg| arg.name == "node-ip").last();
         let mut own: Vec<IpAddr> = match named.filter(|_| self.node_ip.is_empty()) {

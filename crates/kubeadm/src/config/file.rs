@@ -51,6 +51,7 @@ impl Host {
                 run = typed(&document)?;
             }
         }
+        self.local.node_registration.name.make_ascii_lowercase();
         Ok(Run { joining, resetting, ..run })
     }
 
@@ -211,5 +212,13 @@ mod tests {
         let mut host = Host::default();
         host.overlay_text(text, Purpose::Init).expect("valid");
         assert_eq!(host.address().port(), 6443);
+    }
+
+    #[test]
+    fn a_nodes_name_is_taken_in_lower_case() {
+        let text = "{apiVersion: kubeadm.k8s.io/v1beta4, kind: InitConfiguration, nodeRegistration: {name: Abc}}";
+        let mut host = Host::default();
+        host.overlay_text(text, Purpose::Init).expect("valid");
+        assert_eq!(host.name(), "abc");
     }
 }
