@@ -108,8 +108,11 @@ impl Grant {
             data[format!("usage-bootstrap-{usage}")] = "true".into();
         }
         let groups = asked.groups.clone().unwrap_or_else(|| vec![GROUP.to_owned()]);
-        let is_plain =
-            |name: &str| !name.is_empty() && name.bytes().all(|c| LETTERS.contains(&c) || b":-".contains(&c));
+        let is_plain = |name: &str| {
+            (1..=256).contains(&name.len())
+                && !name.ends_with([':', '-'])
+                && name.bytes().all(|c| LETTERS.contains(&c) || b":-".contains(&c))
+        };
         for group in &groups {
             ensure!(
                 group.strip_prefix("system:bootstrappers:").is_some_and(is_plain),
@@ -163,5 +166,14 @@ mod tests {
         assert_eq!(token.trusted(&info, &[]).ok(), Some(both));
         assert!(token.trusted(&info, &["sha256:00".into()]).is_err());
         assert!(Token { secret: "x".repeat(16), ..token }.trusted(&info, &[]).is_err());
+    }
+
+    #[test]
+    fn a_group_ends_in_a_letter_or_digit() {
+        for (name, expected) in [("a:b-1", true), ("a-", false), ("a:", false)] {
+            let asked =
+                BootstrapToken { groups: Some(vec![format!("system:bootstrappers:{name}")]), ..Default::default() };
+            assert_eq!(Grant::new(&asked, Timestamp::UNIX_EPOCH).is_ok(), expected, "{name}");
+        }
     }
 }
