@@ -289,7 +289,7 @@ fn merge(ours: &mut Value, given: &Value) {
     match (ours, given) {
         (Value::Object(ours), Value::Object(given)) => {
             for (field, value) in given {
-                let is_open = value == "" && field == "containerRuntimeEndpoint";
+                let is_open = value.is_null() || (value == "" && field == "containerRuntimeEndpoint");
                 if !is_open {
                     merge(ours.entry(field).or_insert(Value::Null), value);
                 }
@@ -386,5 +386,12 @@ mod tests {
         let mut host = host(false);
         host.kubelet["authentication"] = json!({"webhook": {"cacheTTL": "1m"}});
         assert!(kubelet_configuration(&host)["authentication"]["x509"]["clientCAFile"].is_string());
+    }
+
+    #[test]
+    fn a_field_without_a_value_leaves_ours() {
+        let mut given = host(false);
+        given.kubelet["clusterDNS"] = Value::Null;
+        assert_eq!(kubelet_configuration(&given), kubelet_configuration(&host(false)));
     }
 }
