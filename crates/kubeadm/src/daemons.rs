@@ -280,7 +280,9 @@ fn kubelet_configuration(host: &Host) -> Value {
     }
     merge(&mut all, &host.kubelet);
     // That is done by kube-certs.
-    all.as_object_mut().and_then(|fields| fields.remove("rotateCertificates"));
+    for field in ["rotateCertificates", "serverTLSBootstrap"] {
+        all.as_object_mut().and_then(|fields| fields.remove(field));
+    }
     all
 }
 
@@ -393,5 +395,12 @@ mod tests {
         let mut given = host(false);
         given.kubelet["clusterDNS"] = Value::Null;
         assert_eq!(kubelet_configuration(&given), kubelet_configuration(&host(false)));
+    }
+
+    #[test]
+    fn the_kubelet_asks_for_no_certificate_itself() {
+        let mut given = host(true);
+        given.kubelet["serverTLSBootstrap"] = true.into();
+        assert_eq!(kubelet_configuration(&given), kubelet_configuration(&host(true)));
     }
 }
