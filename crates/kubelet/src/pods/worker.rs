@@ -273,7 +273,8 @@ impl Worker {
         if plan.finished && self.tasks.is_empty() {
             return self.finish(&pod, &runtime, &status).await;
         }
-        if !matches!(stage, Stage::Run) {
+        // A grace period may outlast a token. There are none for a pod whose object has gone.
+        if !matches!(stage, Stage::Run) && (!runtime.any_running() || self.entry.desired().removed) {
             return Next::At(plan.wake_at);
         }
         self.refresh_volumes(&pod, &runtime, marked, now);
