@@ -78,7 +78,7 @@ impl Starter {
             () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return Ok(()),
         };
         Box::pin(crate::devices::prepare(&self.ctx, &self.pod)).await?;
-        self.ctx.cgroups.create_pod(&self.pod).await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
+        self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
         let isolation = self.isolation().await.map_err(failed)?;
         let (id, ips, attempt) = match (&self.sandbox, self.job.create_sandbox) {
@@ -118,6 +118,13 @@ impl Starter {
             }
         }
         Ok(())
+    }
+
+    /// A sandbox that runs has its group. Limits which that does not take are the resizer's affair, and hold up no restart.
+    async fn group(&self) -> anyhow::Result<()> {
+        self.ctx.cgroups.settle().await?;
+        let made = self.ctx.cgroups.create_pod(&self.pod).await;
+        if self.sandbox.is_some() && self.job.create_sandbox.is_none() { Ok(()) } else { made }
     }
 
     async fn isolation(&self) -> Result<Isolation, String> {
