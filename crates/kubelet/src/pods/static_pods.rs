@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use daemon::CancellationToken;
 use daemon::watch_file::Watch;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
@@ -80,6 +80,9 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     ensure!(super::housekeeping::references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("no spec")?;
     ensure!(!spec.containers.is_empty(), "no containers");
+    if let Some(what) = needed_objects(spec) {
+        bail!("static pods may not reference {what}");
+    }
     default(spec);
     spec.node_name = Some(node.to_owned());
     let all = k8s_openapi::api::core::v1::Toleration {
@@ -102,6 +105,22 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     meta.uid = Some(uid);
     pod.status = None;
     Ok(pod)
+}
+
+/// Beside Secrets and ConfigMaps. The mirror of such a pod is refused, so it would run unseen.
+fn needed_objects(spec: &PodSpec) -> Option<&'static str> {
+    let volumes = || spec.volumes.iter().flatten();
+    let sources = || volumes().filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
+    let has_account = spec.service_account_name.iter().chain(&spec.service_account).any(|name| !name.is_empty());
+    let kinds = [
+        ("serviceaccounts", has_account || sources().any(|source| source.service_account_token.is_some())),
+        ("resourceclaims", spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty())),
+        ("persistentvolumeclaims", volumes().any(|v| v.persistent_volume_claim.is_some() || v.ephemeral.is_some())),
+        ("csidrivers", volumes().any(|volume| volume.csi.is_some())),
+        ("clustertrustbundles", sources().any(|source| source.cluster_trust_bundle.is_some())),
+        ("podcertificates", sources().any(|source| source.pod_certificate.is_some())),
+    ];
+    kinds.into_iter().find_map(|(kind, is_needed)| is_needed.then_some(kind))
 }
 
 /// Those of the API server's defaults that the kubelet does not assume anyway.
@@ -159,5 +178,18 @@ mod tests {
         assert!(read(dir.path(), "n1", &mut known.clone()).is_empty());
         std::fs::remove_file(file).expect("removed");
         assert!(read(dir.path(), "n1", &mut known).is_empty());
+    }
+
+    #[test]
+    fn objects_of_the_api_are_not_to_be_had() {
+        let check = |more: &str, kind: &str| {
+            let text = format!("metadata: {{name: web}}\nspec: {{containers: [{{name: c, image: i}}], {more}}}\n");
+            let error = parse(&text, Path::new("/m/x"), "n1").expect_err("refused");
+            assert_eq!(error.to_string(), format!("static pods may not reference {kind}"));
+        };
+        check("serviceAccountName: a", "serviceaccounts");
+        check("volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: p}}]}}]", "serviceaccounts");
+        check("volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]", "persistentvolumeclaims");
+        check("resourceClaims: [{name: c}]", "resourceclaims");
     }
 }
