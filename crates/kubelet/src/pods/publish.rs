@@ -57,6 +57,11 @@ pub async fn write(ctx: &Context, entry: &Entry, status: &PodStatus) -> kube::Re
             *entry.written.lock() = kept.then(|| (status.clone(), version(&taken)));
             Ok(())
         }
+        // The same status would be refused again.
+        Err(kube::Error::Api(refusal)) if refusal.code == 422 && !client::is_replaced(&refusal) => {
+            tracing::warn!(pod = entry.uid, refusal.message, "the pod's status is refused");
+            Ok(())
+        }
         Err(kube::Error::Api(refusal)) if matches!(refusal.code, 404 | 409 | 422) => {
             tracing::debug!(pod = entry.uid, refusal.message, "status not written");
             Ok(())
