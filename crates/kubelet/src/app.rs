@@ -51,7 +51,8 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     client::metrics::register(health.metrics());
     let metrics = health.metrics().register(crate::metrics::Metrics::new);
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
-    let milli = |name: &str| machine.enforced.get(name).map_or(0, podsync::quantity::milli);
+    let bound = if settings.config.enforces_allocatable() { &machine.enforced } else { &machine.capacity };
+    let milli = |name: &str| bound.get(name).map_or(0, podsync::quantity::milli);
     let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
     let api = identity::connect(&settings).await?;
     let recorder = api.clone().map(|api| Recorder::new(api, "kubelet", Some(&settings.node_name)));

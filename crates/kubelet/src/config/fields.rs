@@ -35,6 +35,7 @@ pub struct KubeletConfiguration {
     pub cgroup_driver: Driver,
     #[serde(rename = "cgroupsPerQOS")]
     pub cgroups_per_qos: bool,
+    pub enforce_node_allocatable: Vec<String>,
     pub container_runtime_endpoint: String,
     pub pod_logs_dir: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -210,6 +211,10 @@ impl KubeletConfiguration {
             .into()
     }
 
+    pub fn enforces_allocatable(&self) -> bool {
+        self.cgroups_per_qos && self.enforce_node_allocatable == ["pods"]
+    }
+
     pub fn tls_policy(&self) -> anyhow::Result<Policy> {
         let policy = match &*self.tls_min_version {
             "VersionTLS13" => Policy::new("TLS1.3", "", []),
@@ -235,6 +240,7 @@ impl Default for KubeletConfiguration {
             cgroup_root: "/".into(),
             cgroup_driver: Driver::Cgroupfs,
             cgroups_per_qos: true,
+            enforce_node_allocatable: vec!["pods".into()],
             container_runtime_endpoint: "unix:///run/containerd/containerd.sock".into(),
             pod_logs_dir: PathBuf::from("/var/log/pods"),
             tls_cert_file: None,

@@ -55,12 +55,11 @@ const DEPENDENT: [&str; 7] = [
 ];
 
 /// With the one value that each may have, in JSON.
-const SETTLED: [(&str, &str); 14] = [
+const SETTLED: [(&str, &str); 13] = [
     ("cpuCFSQuotaPeriod", r#""100ms""#),
     ("cpuManagerPolicyOptions", "{}"),
     ("enableControllerAttachDetach", "true"),
     ("enableServer", "true"),
-    ("enforceNodeAllocatable", r#"["pods"]"#),
     ("memoryManagerPolicy", r#""None""#),
     ("memorySwap", r#"{"swapBehavior":"NoSwap"}"#),
     ("qosReserved", "{}"),

@@ -192,6 +192,11 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
 }
 
 fn validate_reserved(config: &KubeletConfiguration) -> anyhow::Result<()> {
+    let enforced = config.enforce_node_allocatable.join(",");
+    ensure!(
+        matches!(enforced.as_str(), "" | "none" | "pods"),
+        "enforceNodeAllocatable: {enforced:?} is not supported, only pods or none"
+    );
     for (field, list) in [("kubeReserved", &config.kube_reserved), ("systemReserved", &config.system_reserved)] {
         for (name, text) in list {
             let is_known = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage" | "pid");
@@ -380,6 +385,16 @@ mod tests {
         load("--kube-reserved=memory=1Gi,cpu=100m,pid=1000").expect("valid");
         for bad in ["memory=1GB", "mem=1Gi", "cpu=-1"] {
             assert!(load(&format!("--system-reserved={bad}")).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn allocatable_is_enforced_on_pods_or_not_at_all() {
+        for (list, expected) in
+            [("", Some(false)), ("none", Some(false)), ("pods", Some(true)), ("pods,kube-reserved", None)]
+        {
+            let loaded = load(&format!("--enforce-node-allocatable={list}")).ok();
+            assert_eq!(loaded.map(|settings| settings.config.enforces_allocatable()), expected, "{list}");
         }
     }
 }
