@@ -11,6 +11,8 @@ use jiff::{SignedDuration, Timestamp};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
     MemoryAvailable,
+    /// Of what all pods together are held to.
+    AllocatableMemoryAvailable,
     NodefsAvailable,
     NodefsInodesFree,
     ImagefsAvailable,
@@ -38,8 +40,9 @@ enum Amount {
     Percent(f64),
 }
 
-const NAMES: [(&str, Signal); 6] = [
+const NAMES: [(&str, Signal); 7] = [
     ("memory.available", Signal::MemoryAvailable),
+    ("allocatableMemory.available", Signal::AllocatableMemoryAvailable),
     ("nodefs.available", Signal::NodefsAvailable),
     ("nodefs.inodesFree", Signal::NodefsInodesFree),
     ("imagefs.available", Signal::ImagefsAvailable),
@@ -104,9 +107,15 @@ pub struct Watch {
 
 impl Thresholds {
     pub fn parse(config: &Config) -> Result<Thresholds, String> {
-        let mut all = Vec::new();
+        let mut all = Vec::<Threshold>::new();
         for (name, text) in config.hard.into_iter().flatten() {
             all.extend(threshold(name, text, None, config).map_err(|e| format!("evictionHard: {e}"))?);
+        }
+        // The node's hard threshold of memory holds within the pods' share too, unless that has its own.
+        let signal = Signal::AllocatableMemoryAvailable;
+        if config.hard.is_some_and(|hard| !hard.contains_key(signal.name())) {
+            let of_node = all.iter().find(|t| t.signal == Signal::MemoryAvailable).cloned();
+            all.extend(of_node.map(|of_node| Threshold { signal, ..of_node }));
         }
         for (name, text) in config.soft.into_iter().flatten() {
             let grace = config.soft_grace.get(name).and_then(|grace| SignedDuration::try_from(*grace).ok());
@@ -185,7 +194,7 @@ impl Signal {
 
     fn pressure(self) -> Pressure {
         match self {
-            Signal::MemoryAvailable => Pressure::Memory,
+            Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => Pressure::Memory,
             Signal::PidAvailable => Pressure::Pid,
             _ => Pressure::Disk,
         }
@@ -248,6 +257,9 @@ mod tests {
         check(&DEFAULTS, Signal::NodefsInodesFree, 49, &[Pressure::Disk]);
         check(&DEFAULTS, Signal::MemoryAvailable, 1 << 20, &[Pressure::Memory]);
         check(&DEFAULTS, Signal::MemoryAvailable, 100 << 20, &[]);
+        check(&DEFAULTS, Signal::AllocatableMemoryAvailable, 1 << 20, &[Pressure::Memory]);
+        let off = [("memory.available", "1Gi"), ("allocatableMemory.available", "0%")];
+        check(&off, Signal::AllocatableMemoryAvailable, 0, &[]);
         check(&DEFAULTS, Signal::PidAvailable, 0, &[]);
         check(&[("pid.available", "5%")], Signal::PidAvailable, 49, &[Pressure::Pid]);
         check(&[("pid.available", "20")], Signal::PidAvailable, 20, &[]);

@@ -34,7 +34,7 @@ impl Signal {
     /// The resource that pods ask for, as upstream names it in its messages.
     pub fn resource(self) -> &'static str {
         match self {
-            Signal::MemoryAvailable => "memory",
+            Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => "memory",
             Signal::NodefsAvailable | Signal::ImagefsAvailable => "ephemeral-storage",
             Signal::NodefsInodesFree | Signal::ImagefsInodesFree => "inodes",
             Signal::PidAvailable => "pids",
@@ -53,7 +53,7 @@ pub fn may_end(pod: &Pod) -> bool {
 
 fn used(usage: &Usage, signal: Signal) -> i64 {
     let amount = match signal {
-        Signal::MemoryAvailable => usage.memory,
+        Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => usage.memory,
         Signal::PidAvailable => usage.pids,
         Signal::NodefsInodesFree | Signal::ImagefsInodesFree => usage.inodes,
         Signal::NodefsAvailable | Signal::ImagefsAvailable => usage.disk,

@@ -49,6 +49,11 @@ impl Hierarchy {
         leaves_room(&self.dir("memory", path), limit)
     }
 
+    /// In bytes; none of a group that is not there.
+    pub fn working_set(&self, path: &str) -> u64 {
+        working_set(&self.dir("memory", path)).unsigned_abs()
+    }
+
     /// The root of the unified hierarchy has no such file: this process's own group tells.
     pub fn counts_swap(&self) -> bool {
         if !matches!(self, Self::Unified) {
@@ -128,14 +133,18 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
 
 /// Where the first hierarchies refuse a limit below what is used, the unified one kills somebody.
 fn leaves_room(dir: &Path, limit: i64) -> anyhow::Result<()> {
+    let used = working_set(dir);
+    anyhow::ensure!(used <= limit, "attempting to set pod memory limit ({limit}) below current usage ({used})");
+    Ok(())
+}
+
+fn working_set(dir: &Path) -> i64 {
     let read = |file| std::fs::read_to_string(dir.join(file)).ok();
     let text = ["memory.current", "memory.usage_in_bytes"].into_iter().find_map(read).unwrap_or_default();
     // Any group that reads files fills up with their pages, which the kernel just drops.
     let stat = read("memory.stat").unwrap_or_default();
     let idle = stat.lines().filter_map(|line| line.split_once("inactive_file ")?.1.parse::<i64>().ok()).max();
-    let used = text.trim().parse::<i64>().unwrap_or(0) - idle.unwrap_or(0);
-    anyhow::ensure!(used <= limit, "attempting to set pod memory limit ({limit}) below current usage ({used})");
-    Ok(())
+    (text.trim().parse::<i64>().unwrap_or(0) - idle.unwrap_or(0)).max(0)
 }
 
 fn create_split(controller: &str, root: &Path, dir: &Path, limits: Limits) -> anyhow::Result<()> {

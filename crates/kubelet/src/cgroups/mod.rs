@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use podsync::eviction::Level;
 use podsync::qos::{self, Qos};
 use podsync::resources::{self, Limits};
 use serde::{Deserialize, Serialize};
@@ -181,6 +182,13 @@ impl Cgroups {
             Driver::Cgroupfs => self.hierarchy.create(group, limits, pids),
             Driver::Systemd => Box::pin(slices::create(&slices::path(group), limits, pids, is_unified)).await,
         }
+    }
+
+    /// What all pods together have left.
+    pub fn memory(&self) -> Level {
+        let path = self.driver.lock().path(&self.class(GUARANTEED));
+        let capacity = self.allocatable.memory_bytes.unsigned_abs();
+        Level { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
     }
 
     /// How many processes a pod has.

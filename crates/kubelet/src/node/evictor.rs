@@ -89,7 +89,7 @@ async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed) {
     tracing::warn!(resource, crossed.available, crossed.threshold, "the node runs out");
     let node = register::node_reference(&ctx.settings.node_name);
     ctx.events.node(&node, Type::Warning, "EvictionThresholdMet", &text);
-    if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::PidAvailable) {
+    if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable | Signal::PidAvailable) {
         image_gc::collect(ctx, pods, u64::MAX).await;
         if pressure::look(ctx).await.1.is_none_or(|still| still.signal != crossed.signal) {
             return;
@@ -140,7 +140,7 @@ async fn container_stats(ctx: &Context) -> Option<BTreeMap<String, Usage>> {
 async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usage)> {
     let by_pod = match container_stats(ctx).await {
         // Any pod would be as good as the one that has the memory.
-        None if signal == Signal::MemoryAvailable => return Vec::new(),
+        None if signal.resource() == "memory" => return Vec::new(),
         known => known.unwrap_or_default(),
     };
     let mut all = Vec::new();
@@ -148,7 +148,7 @@ async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usa
         let uid = spec::uid(&pod);
         let mut usage = by_pod.get(uid).cloned().unwrap_or_default();
         match signal {
-            Signal::MemoryAvailable => {}
+            Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => {}
             Signal::PidAvailable => usage.pids = ctx.cgroups.pids(&pod),
             _ => {
                 for dir in [ctx.settings.pod_dir(uid), sandbox::log_dir(ctx, &pod)] {

@@ -22,6 +22,9 @@ async fn levels(ctx: &Context) -> BTreeMap<Signal, Level> {
             .into_iter()
             .filter_map(|(signal, level)| Some((signal, level?))),
     );
+    if ctx.settings.config.enforces_allocatable() {
+        levels.insert(Signal::AllocatableMemoryAvailable, ctx.cgroups.memory());
+    }
     levels.extend(disk(&ctx.settings.root_dir, Signal::NodefsAvailable, Signal::NodefsInodesFree));
     if let Some(path) = image_path(ctx).await {
         levels.extend(disk(&path, Signal::ImagefsAvailable, Signal::ImagefsInodesFree));
