@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use podsync::resources::{self, Limits};
 
+use super::NO_QUOTA;
+
 const ROOT: &str = "/sys/fs/cgroup";
 /// The v1 controllers pods are accounted and limited by; those not mounted are passed over.
 const CONTROLLERS: [&str; 8] = ["cpu", "cpuacct", "cpuset", "memory", "pids", "blkio", "devices", "freezer"];
@@ -121,7 +123,9 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
     if limits.cpu_shares > 0 {
         set("cpu.weight", resources::cpu_weight(limits.cpu_shares).to_string())?;
     }
-    if limits.cpu_quota > 0 {
+    if limits.cpu_quota == NO_QUOTA {
+        set("cpu.max", "max".to_owned())?;
+    } else if limits.cpu_quota > 0 {
         set("cpu.max", format!("{} {}", limits.cpu_quota, limits.cpu_period))?;
     }
     if limits.memory_bytes > 0 {
@@ -164,7 +168,7 @@ fn create_split(controller: &str, root: &Path, dir: &Path, limits: Limits) -> an
 fn write_if(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
     let path = dir.join(file);
     // A kernel without that knob (no CFS bandwidth, say) is not a reason to refuse the pod.
-    if value > 0 && path.exists() {
+    if (value > 0 || value == NO_QUOTA) && path.exists() {
         std::fs::write(&path, value.to_string()).with_context(|| format!("cannot set {}", path.display()))?;
     }
     Ok(())

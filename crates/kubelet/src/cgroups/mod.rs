@@ -22,6 +22,9 @@ use crate::config::KubeletConfiguration;
 use crate::containerd;
 use files::Hierarchy;
 
+/// Lifts a quota, where 0 leaves it as it is.
+pub const NO_QUOTA: i64 = -1;
+
 const GUARANTEED: &str = "";
 const BURSTABLE: &str = "/burstable";
 const BEST_EFFORT: &str = "/besteffort";
@@ -47,6 +50,7 @@ pub struct Cgroups {
     root: String,
     per_qos: bool,
     has_quotas: bool,
+    gives_processors: bool,
     kills_singly: bool,
     pod_pids: Option<i64>,
     /// Of all pods together.
@@ -67,6 +71,7 @@ impl Cgroups {
             root: config.cgroup_root.trim_end_matches('/').to_owned(),
             per_qos: config.cgroups_per_qos,
             has_quotas: config.cpu_cfs_quota,
+            gives_processors: config.cpu_manager_policy == "static",
             kills_singly: config.single_process_oom_kill,
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
@@ -167,7 +172,7 @@ impl Cgroups {
     /// Or changes its limits.
     pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
         self.settle().await?;
-        let (group, limits) = (self.of(pod), self.enforced(resources::pod_limits(pod)));
+        let (group, limits) = (self.of(pod), self.enforced(pod_limits(pod, self.gives_processors)));
         // systemd does not tell when the kernel refuses.
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
             self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
@@ -225,5 +230,30 @@ impl Cgroups {
         };
         let names = CLASSES.into_iter().filter(|_| self.per_qos).flat_map(|class| in_class(self.class(class)));
         names.filter_map(|name| Some(name.strip_prefix("pod")?.to_owned())).collect()
+    }
+}
+
+/// The pod's quota would throttle the containers that have processors to themselves. The others have their own, unless the pod
+/// is limited as a whole.
+fn pod_limits(pod: &Pod, gives_processors: bool) -> Limits {
+    let limits = resources::pod_limits(pod);
+    let is_whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();
+    let is_free = gives_processors && !is_whole && podsync::cpus::is_exclusive(pod);
+    if is_free { Limits { cpu_quota: NO_QUOTA, ..limits } } else { limits }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_with_its_own_processors_has_no_quota() {
+        let quota = |cpu: &str, gives_processors: bool| {
+            let amounts = serde_json::json!({"cpu": cpu, "memory": "1Gi"});
+            let container = serde_json::json!({"name": "c", "resources": {"requests": amounts, "limits": amounts}});
+            let pod = serde_json::json!({"metadata": {}, "spec": {"containers": [container]}});
+            pod_limits(&serde_json::from_value::<Pod>(pod).expect("a pod"), gives_processors).cpu_quota
+        };
+        assert_eq!([quota("1", true), quota("1", false), quota("500m", true)], [NO_QUOTA, 100_000, 50_000]);
     }
 }

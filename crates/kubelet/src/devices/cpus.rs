@@ -67,7 +67,7 @@ impl Processors {
     }
 }
 
-fn own(ctx: &Context, uid: &str, container: &str) -> Option<Set> {
+pub fn own(ctx: &Context, uid: &str, container: &str) -> Option<Set> {
     records::read::<Given>(&ctx.settings.pod_dir(uid), NAME)?.0.remove(container)
 }
 

@@ -7,7 +7,9 @@ use cri::v1::{ContainerStatsRequest, UpdateContainerResourcesRequest};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use podsync::{Group, Resize};
 
+use crate::cgroups::NO_QUOTA;
 use crate::context::Context;
+use crate::devices::cpus;
 use crate::records::{self, Record};
 
 /// After something could not be changed.
@@ -34,7 +36,7 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
     for resize in resizes {
         let record = Resized { id: resize.id.clone(), resources: resize.resources.clone() };
         let dir = ctx.settings.pod_dir(podsync::pod::uid(pod));
-        match one(ctx, &resize).await.and_then(|()| records::write(&dir, &resize.name, &record)) {
+        match one(ctx, pod, &resize).await.and_then(|()| records::write(&dir, &resize.name, &record)) {
             Ok(()) => {
                 let text = format!("Container {} was resized", resize.name);
                 ctx.events.container(pod, &resize.name, Type::Normal, "ResizeCompleted", &text);
@@ -59,11 +61,15 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
     (done, grouped.ok().map(|()| Group::of(pod)), failure)
 }
 
-async fn one(ctx: &Context, resize: &Resize) -> Result<(), String> {
+async fn one(ctx: &Context, pod: &Pod, resize: &Resize) -> Result<(), String> {
     if resize.shrinks {
         leaves_room(ctx, resize).await?;
     }
-    let linux = ctx.cgroups.for_runtime(resize.limits);
+    let mut limits = resize.limits;
+    if ctx.processors.is_some() && cpus::own(ctx, podsync::pod::uid(pod), &resize.name).is_some() {
+        limits.cpu_quota = NO_QUOTA;
+    }
+    let linux = ctx.cgroups.for_runtime(limits);
     let request = UpdateContainerResourcesRequest { container_id: resize.id.clone(), linux: Some(linux) };
     ctx.cri.update_container_resources(request).await.map(|_| ()).map_err(|error| error.to_string())
 }
