@@ -36,15 +36,25 @@ fn cluster(config: &KubeletConfiguration, namespace: &str, host: DnsConfig) -> D
     DnsConfig { servers: config.cluster_dns.clone(), searches, options: vec!["ndots:5".into()] }
 }
 
+fn policy(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|s| s.dns_policy.as_deref()).unwrap_or("ClusterFirst")
+}
+
+fn is_clusterwide(pod: &Pod) -> bool {
+    policy(pod) == "ClusterFirstWithHostNet" || (policy(pod) == "ClusterFirst" && !podsync::pod::host_network(pod))
+}
+
+/// What is to be said if the pod asks for the cluster's servers and gets the host's.
+pub fn missing(pod: &Pod, config: &KubeletConfiguration) -> Option<&'static str> {
+    let text = "kubelet does not have ClusterDNS IP configured and cannot create Pod using \"ClusterFirst\" policy. \
+        Falling back to \"Default\" policy.";
+    (is_clusterwide(pod) && config.cluster_dns.is_empty()).then_some(text)
+}
+
 fn by_policy(pod: &Pod, config: &KubeletConfiguration, host: DnsConfig) -> DnsConfig {
-    let policy = pod.spec.as_ref().and_then(|s| s.dns_policy.as_deref()).unwrap_or("ClusterFirst");
-    let clusterwide = match policy {
-        "None" => return DnsConfig::default(),
-        "ClusterFirstWithHostNet" => true,
-        "ClusterFirst" => !podsync::pod::host_network(pod),
-        _ => false,
-    };
-    if clusterwide && !config.cluster_dns.is_empty() {
+    if policy(pod) == "None" {
+        DnsConfig::default()
+    } else if is_clusterwide(pod) && !config.cluster_dns.is_empty() {
         cluster(config, podsync::pod::namespace(pod), host)
     } else {
         host
@@ -136,5 +146,13 @@ mod tests {
         let (dns, warnings) = config(&Pod::default(), &KubeletConfiguration::default(), host);
         assert_eq!(dns.options, ["edns0", "rotate"]);
         assert!(matches!(&warnings[..], [one] if one.ends_with("nameserver line is: a b c")), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_lack_of_servers_is_told() {
+        let mut settings = KubeletConfiguration::default();
+        assert!(missing(&Pod::default(), &settings).is_some());
+        settings.cluster_dns.push("10.96.0.10".into());
+        assert!(missing(&Pod::default(), &settings).is_none());
     }
 }

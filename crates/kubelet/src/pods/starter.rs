@@ -15,7 +15,7 @@ use podsync::{Job, Reason, Start, pod as spec};
 use tokio::sync::mpsc;
 
 use crate::container::isolation::Isolation;
-use crate::container::{config, log_links, sandbox};
+use crate::container::{config, dns, log_links, sandbox};
 use crate::context::Context;
 use crate::images;
 use crate::pods::{hooks, killer};
@@ -149,6 +149,18 @@ impl Starter {
         })
     }
 
+    fn warn_of_resolver(&self) {
+        for warning in sandbox::resolver(&self.ctx, &self.pod).1 {
+            self.ctx.events.pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
+        }
+        if let Some(text) = dns::missing(&self.pod, &self.ctx.settings.config) {
+            let node = crate::node::register::node_reference(&self.ctx.settings.node_name);
+            self.ctx.events.node(&node, Type::Warning, "MissingClusterDNS", text);
+            let text = format!("pod: {:?}. {text}", spec::full_name(&self.pod));
+            self.ctx.events.pod(&self.pod, Type::Warning, "MissingClusterDNS", &text);
+        }
+    }
+
     async fn create_sandbox(
         &self,
         attempt: u32,
@@ -159,9 +171,7 @@ impl Starter {
         if let Err(error) = std::fs::create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "cannot make the pod's log directory");
         }
-        for warning in sandbox::resolver(&self.ctx, &self.pod).1 {
-            self.ctx.events.pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
-        }
+        self.warn_of_resolver();
         let mut config = sandbox::config(&self.ctx, &self.pod, attempt);
         isolation.confine_sandbox(&mut config);
         let request = RunPodSandboxRequest { config: Some(config), runtime_handler: handler };
