@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cri::v1::{AttachRequest, ExecRequest, PortForwardRequest};
+use cri::v1::{AttachRequest, ExecRequest, ExecSyncResponse, PortForwardRequest};
 use http::{Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -201,10 +201,26 @@ pub async fn run(server: &Server, request: &Request<Incoming>, parts: &[&str]) -
         ran.map_err(|e| refuse(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))
     };
     match outcome.await {
-        Ok(done) => {
-            let output = [done.stdout, done.stderr].concat();
-            crate::server::body::page(StatusCode::OK, "text/plain; charset=utf-8", output)
-        }
+        Ok(done) => answer(query.get("cmd").unwrap_or_default(), done),
         Err(refusal) => *refusal,
+    }
+}
+
+fn answer(command: &str, done: ExecSyncResponse) -> Response<Body> {
+    if done.exit_code != 0 {
+        let (code, said) = (done.exit_code, String::from_utf8_lossy(&done.stderr));
+        return text(StatusCode::INTERNAL_SERVER_ERROR, format!("command '{command}' exited with {code}: {said}"));
+    }
+    crate::server::body::page(StatusCode::OK, "text/plain; charset=utf-8", [done.stdout, done.stderr].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_fails_is_an_error() {
+        let status = |exit_code| answer("c", ExecSyncResponse { exit_code, ..Default::default() }).status().as_u16();
+        assert_eq!([0, 1].map(status), [200, 500]);
     }
 }
