@@ -124,7 +124,7 @@ impl Server {
         let read = matches!(*request.method(), Method::GET | Method::HEAD);
         let config = &self.ctx.settings.config;
         match parts.as_slice() {
-            ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz", ..]
+            ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz" | "runningpods", ..]
                 if !config.enable_debugging_handlers =>
             {
                 text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.\n")
@@ -133,6 +133,7 @@ impl Server {
                 text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n")
             }
             ["pods"] if read => pods::list(self),
+            ["runningpods"] if read => Box::pin(pods::running(self)).await,
             ["configz"] if read => body::json(&json!({"kubeletconfig": self.ctx.settings.config})),
             ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
             ["containerLogs", namespace, pod, container] if read => {
