@@ -1,5 +1,6 @@
 //! The serving certificate: configured, or one made for this node when there is none.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -60,7 +61,9 @@ fn own_certificate(settings: &Settings) -> anyhow::Result<(PathBuf, PathBuf)> {
     let mut names = vec![name.clone()];
     names.extend(settings.node_ips.iter().map(ToString::to_string));
     let pair = authority.issue(&pki::Leaf::server(name, names), now)?;
-    std::fs::write(&cert, &pair.cert_pem).with_context(|| format!("cannot write {}", cert.display()))?;
+    replace(&cert, &pair.cert_pem)?;
+    std::fs::set_permissions(&cert, std::fs::Permissions::from_mode(0o644))
+        .with_context(|| format!("cannot make {} readable", cert.display()))?;
     replace(&key, &pair.key_pem)?;
     Ok((cert, key))
 }
