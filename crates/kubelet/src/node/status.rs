@@ -109,13 +109,17 @@ fn address(type_: &str, address: &str) -> NodeAddress {
     NodeAddress { type_: type_.into(), address: address.into() }
 }
 
+/// What is empty is left out, as the server does: else the status would never be found unchanged.
 fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
     let names = |image: &cri::v1::Image| {
         let both = image.repo_digests.iter().chain(&image.repo_tags);
         both.take(MAX_NAMES).cloned().collect::<Vec<_>>()
     };
     all.iter()
-        .map(|image| ContainerImage { names: Some(names(image)), size_bytes: i64::try_from(image.size).ok() })
+        .map(|image| ContainerImage {
+            names: Some(names(image)).filter(|names| !names.is_empty()),
+            size_bytes: i64::try_from(image.size).ok().filter(|size| *size > 0),
+        })
         .collect()
 }
 
@@ -276,5 +280,10 @@ mod tests {
         let foreign = NodeCondition { type_: "NetworkUnavailable".into(), ..NodeCondition::default() };
         let before = NodeStatus { conditions: Some(vec![foreign.clone()]), ..NodeStatus::default() };
         assert!(!conditions(Some(&before), &Observed::default(), Timestamp::UNIX_EPOCH).contains(&foreign));
+    }
+
+    #[test]
+    fn an_image_without_a_name_is_told_as_the_server_keeps_it() {
+        assert_eq!(images(&[cri::v1::Image::default()]), [ContainerImage::default()]);
     }
 }
