@@ -28,3 +28,10 @@ pub fn is_replaced(refusal: &kube::core::Status) -> bool {
     let mut causes = refusal.details.iter().flat_map(|details| &details.causes);
     refusal.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
 }
+
+/// The body of an answer from a peer that is not trusted to keep it short.
+pub async fn text_within(body: kube::client::Body, most_bytes: usize) -> kube::Result<String> {
+    use http_body_util::{BodyExt as _, Limited};
+    let whole = Limited::new(body, most_bytes).collect().await.map_err(kube::Error::Service)?.to_bytes();
+    Ok(String::from_utf8_lossy(&whole).into_owned())
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use client::kube::Client;
+use client::kube::client::Body;
 use http::Request;
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
@@ -21,6 +22,8 @@ const STALE: SignedDuration = SignedDuration::from_secs(90);
 /// Between the first two.
 const FIRST_WINDOW: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Room for thousands of containers.
+const MAX_ANSWER_BYTES: usize = 8 << 20;
 
 /// The later one is the second.
 pub type Window = (Arc<Sample>, Arc<Sample>);
@@ -104,9 +107,16 @@ impl Kubelet {
         }
     }
 
+    async fn read(&self, url: &str) -> anyhow::Result<String> {
+        let request = Request::get(url).body(Body::from(Vec::<u8>::new()))?;
+        let (head, body) = self.client.send(request).await?.into_parts();
+        let text = client::text_within(body, MAX_ANSWER_BYTES).await?;
+        anyhow::ensure!(head.status.is_success(), "{}: {text:.200}", head.status);
+        Ok(text)
+    }
+
     async fn ask(&self, url: &str) -> anyhow::Result<Arc<Sample>> {
-        let request = Request::get(url).body(Vec::new())?;
-        let answered = tokio::time::timeout(PATIENCE, self.client.request_text(request)).await;
+        let answered = tokio::time::timeout(PATIENCE, self.read(url)).await;
         let text = answered.context("no answer")?;
         let text = text.with_context(|| format!("cannot read {url}"))?;
         Ok(Arc::new(Sample::parse(&text, Timestamp::now())))
@@ -115,8 +125,6 @@ impl Kubelet {
 
 #[cfg(test)]
 mod tests {
-    use client::kube::client::Body;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -135,5 +143,14 @@ mod tests {
         assert!(ask().await.is_none(), "nobody waits for the next try");
         tokio::time::sleep(PATIENCE).await;
         assert!(ask().await.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_is_bounded() {
+        let service = tower::service_fn(|_: Request<Body>| async {
+            http::Response::builder().body(Body::from(vec![b'#'; MAX_ANSWER_BYTES + 1]))
+        });
+        let collector = Collector::new(Client::new(service, "default"));
+        assert!(collector.window("n", "https://n/metrics/resource").await.is_none());
     }
 }
