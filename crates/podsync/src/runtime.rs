@@ -1,7 +1,7 @@
 //! What the container runtime says about one pod.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 
 /// Newest first, both lists.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -35,6 +35,8 @@ pub struct Container {
     /// The reference the user wrote and what it resolved to.
     pub image: String,
     pub image_id: String,
+    /// Of its first process, if the runtime tells.
+    pub user: Option<LinuxContainerUser>,
     pub state: State,
 }
 

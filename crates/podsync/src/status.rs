@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{
     Container as Spec, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting,
-    ContainerStatus, HostIP, Pod, PodIP, PodStatus, VolumeMount, VolumeMountStatus,
+    ContainerStatus, ContainerUser, HostIP, Pod, PodIP, PodStatus, VolumeMount, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -273,6 +273,7 @@ impl View<'_> {
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
             // Unknown stays unsaid: the API server then refuses a resize that nobody would carry out.
             resources: container.resources.clone(),
+            user: container.user.clone().map(|user| ContainerUser { linux: Some(user) }),
             ..ContainerStatus::default()
         }
     }

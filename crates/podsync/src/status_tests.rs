@@ -239,3 +239,10 @@ fn a_resize_that_fails_says_why() {
     let said = conditions::resizes(&Pod::default(), &memory, true, at(0)).remove(0);
     assert_eq!((said.reason.as_deref(), said.message.as_deref()), (Some("Error"), Some("in use")));
 }
+
+#[test]
+fn the_user_is_the_runtimes() {
+    let instance = Container { user: Some(Default::default()), ..running("a", 0) };
+    let status = case(json!({"containers": [{"name": "a", "image": "i"}]}), vec![instance]).status();
+    assert!(status.container_statuses.expect("one")[0].user.is_some());
+}

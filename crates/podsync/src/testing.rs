@@ -36,6 +36,7 @@ pub fn container(name: &str, restart_count: u32, state: State) -> Container {
         created_at: at(i64::from(restart_count)),
         image: "i".into(),
         image_id: "sha256:0".into(),
+        user: None,
         state,
     }
 }

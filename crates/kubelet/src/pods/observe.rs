@@ -9,6 +9,7 @@ use cri::v1::{
     ListPodSandboxRequest, PodSandbox, PodSandboxFilter, PodSandboxState, PodSandboxStatusRequest,
 };
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::LinuxContainerUser;
 use podsync::{Container, Exit, PodRuntime, Sandbox, State, labels};
 
 use crate::container::config::termination_file;
@@ -137,12 +138,21 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
         created_at: timestamp(status.created_at).unwrap_or_default(),
         image: status.image.map(|i| i.image).unwrap_or_default(),
         image_id: status.image_ref,
+        user: status.user.and_then(user),
         id: status.id,
         sandbox_id: sandbox.to_owned(),
         name,
         restart_count,
         state,
     }
+}
+
+/// An image may name ids for which the API server would refuse the whole status.
+fn user(told: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
+    let cri::v1::LinuxContainerUser { uid, gid, supplemental_groups } = told.linux?;
+    let is_valid = supplemental_groups.iter().chain([&uid, &gid]).all(|id| (0..=i64::from(i32::MAX)).contains(id));
+    let supplemental_groups = Some(supplemental_groups).filter(|groups| !groups.is_empty());
+    is_valid.then_some(LinuxContainerUser { uid, gid, supplemental_groups })
 }
 
 /// The termination message: from its file, or from the log's end if the container failed silently.
