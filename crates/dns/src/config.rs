@@ -101,10 +101,13 @@ fn upstreams(resolv_conf: &str, own: &[SocketAddr]) -> anyhow::Result<Vec<Socket
         }
     };
     let servers = resolv_conf::name_servers(&text).into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT));
-    let ours = |server: &SocketAddr| {
-        own.iter().any(|bound| bound == server || (bound.ip().is_unspecified() && server.ip().is_loopback()))
-    };
-    Ok(servers.filter(|server| !ours(server)).collect())
+    Ok(servers.filter(|server| !own.iter().any(|bound| receives(*bound, *server))).collect())
+}
+
+/// A socket on `::` takes both families, one on 0.0.0.0 only its own.
+fn receives(bound: SocketAddr, to: SocketAddr) -> bool {
+    let anywhere = bound.ip().is_unspecified() && (bound.is_ipv6() || to.is_ipv4());
+    bound == to || (anywhere && bound.port() == to.port() && to.ip().is_loopback())
 }
 
 #[cfg(test)]
@@ -126,5 +129,13 @@ mod tests {
         assert_eq!(config.cluster_domain.to_string(), "example.org.");
         let error = load("--bind-address=dns").expect_err("no address");
         assert!(format!("{error:#}").contains("invalid address \"dns\""), "{error:#}");
+    }
+
+    #[test]
+    fn a_server_on_loopback_is_ours_only_on_our_port() {
+        let ours = |bound, to| receives(address(bound).expect("an address"), address(to).expect("an address"));
+        assert!(ours("0.0.0.0", "127.0.0.53") && ours("::", "127.0.0.1") && ours("10.0.0.1", "10.0.0.1"));
+        assert!(!ours("0.0.0.0:1053", "127.0.0.53"));
+        assert!(!ours("0.0.0.0", "::1"));
     }
 }
