@@ -53,6 +53,15 @@ impl Cluster {
         self.update(&state, &key);
     }
 
+    /// A slice may be given to another Service. One that stays is never missing in between.
+    pub fn replace_slice(&self, old: &EndpointSlice, new: Arc<EndpointSlice>) {
+        let has_moved = service_of(old) != service_of(&new);
+        self.set_slice(new);
+        if has_moved {
+            self.remove_slice(old);
+        }
+    }
+
     pub fn remove_slice(&self, slice: &EndpointSlice) {
         let Some(key) = service_of(slice) else { return };
         let mut state = self.state.lock();

@@ -94,13 +94,7 @@ fn watch_slices(client: &kube::Client, cluster: &Arc<Cluster>, token: &Cancellat
         })
         .on_change(move |change| match change {
             Change::Added(slice) => cluster.set_slice(slice.clone()),
-            Change::Updated { old, new } => {
-                // A slice may be given to another Service.
-                if old.metadata.labels != new.metadata.labels {
-                    cluster.remove_slice(old);
-                }
-                cluster.set_slice(new.clone());
-            }
+            Change::Updated { old, new } => cluster.replace_slice(old, new.clone()),
             Change::Deleted(slice) => cluster.remove_slice(slice),
         })
         .start(token.clone())

@@ -33,6 +33,19 @@ async fn answers_follow_changes() {
     assert_eq!(summary(&namespace), "NXDOMAIN:  | SOA");
 }
 
+#[tokio::test]
+async fn only_the_label_that_names_the_service_takes_a_slice_from_it() {
+    let server = start(Vec::new()).await;
+    server.service("shop", "db", json!({"clusterIP": "None"}));
+    let old = slice("shop", "db", json!([{"addresses": ["10.244.0.6"]}]));
+    for (label, answers) in [("team", 1), ("kubernetes.io/service-name", 0)] {
+        let mut new = old.clone();
+        new.metadata.labels.as_mut().expect("labels").insert(label.into(), "other".into());
+        server.cluster.replace_slice(&old, new.into());
+        assert_eq!(server.ask("db.shop.svc.cluster.local.", RecordType::A).await.answers.len(), answers);
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Step {
     /// Service, whether headless, addresses of its endpoints.
