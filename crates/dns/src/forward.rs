@@ -23,7 +23,7 @@ use crate::cache::{Cache, Dnssec, limit_ttls};
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// For how long one that did not is asked after the others.
 const DISTRUST: Duration = Duration::from_secs(60);
-/// Questions under way at once; more are refused.
+/// Questions under way at once, for each stub domain and for all other names; more are refused.
 const MAX_CONCURRENT: usize = 1000;
 /// Fits into any path without fragments.
 const UDP_PAYLOAD: u16 = 1232;
@@ -63,6 +63,7 @@ pub struct Forwarder {
     /// Domains that have servers of their own.
     stubs: Vec<(Name, SocketAddr)>,
     slots: Semaphore,
+    stub_slots: HashMap<Name, Semaphore>,
     /// When each last failed to answer.
     failures: Mutex<HashMap<SocketAddr, Instant>>,
     cache: Cache,
@@ -76,6 +77,7 @@ impl Forwarder {
             servers,
             stubs: Vec::new(),
             slots: Semaphore::new(MAX_CONCURRENT),
+            stub_slots: HashMap::new(),
             failures: Mutex::default(),
             cache: Cache::default(),
             hits: Counter::default(),
@@ -85,7 +87,13 @@ impl Forwarder {
 
     #[must_use]
     pub fn with_stubs(self, stubs: Vec<(Name, SocketAddr)>) -> Self {
-        Self { stubs, ..self }
+        let stub_slots = stubs.iter().map(|(domain, _)| (domain.clone(), Semaphore::new(MAX_CONCURRENT))).collect();
+        Self { stubs, stub_slots, ..self }
+    }
+
+    fn slots_for(&self, name: &Name) -> &Semaphore {
+        let above = self.stub_slots.iter().filter(|(domain, _)| domain.zone_of(name));
+        above.max_by_key(|(domain, _)| domain.num_labels()).map_or(&self.slots, |(_, slots)| slots)
     }
 
     /// Those of the nearest domain that has any. A name of a stub domain is never shown to the others.
@@ -103,7 +111,7 @@ impl Forwarder {
             return Ok(message);
         }
         self.misses.inc();
-        let _slot = self.slots.try_acquire().map_err(|_| Error::Busy)?;
+        let _slot = self.slots_for(name).try_acquire().map_err(|_| Error::Busy)?;
         let mut result = Err(Error::NoServer);
         let mut servers = self.servers_for(name);
         servers.sort_by_cached_key(|server| {
@@ -198,5 +206,16 @@ mod tests {
         assert_eq!(forwarder.servers_for(&name("a.CORP.")), [at(2), at(4)]);
         assert_eq!(forwarder.servers_for(&name("a.lab.corp.")), [at(3)]);
         assert_eq!(forwarder.servers_for(&name("notcorp.")), [at(1)]);
+    }
+
+    #[tokio::test]
+    async fn a_stub_domain_uses_up_only_its_own_slots() {
+        let name = |text| Name::from_ascii(text).expect("a name");
+        let stubs = vec![(name("corp."), SocketAddr::from(([10, 0, 0, 1], 53)))];
+        let forwarder = Forwarder::new(Vec::new()).with_stubs(stubs);
+        forwarder.slots_for(&name("a.corp.")).forget_permits(MAX_CONCURRENT);
+        let within = forwarder.ask(&name("b.corp."), RecordType::A, Dnssec::default()).await;
+        let outside = forwarder.ask(&name("example."), RecordType::A, Dnssec::default()).await;
+        assert!(matches!((within, outside), (Err(Error::Busy), Err(Error::NoServer))));
     }
 }
