@@ -38,7 +38,7 @@ metadata:
     k8s-app: kube-dns
 rules:
 - apiGroups: [""]
-  resources: [services, namespaces]
+  resources: [services, namespaces, nodes]
   verbs: [list, watch]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]

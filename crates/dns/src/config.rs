@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use hickory_proto::rr::Name;
+use ipnet::IpNet;
 
 use crate::resolv_conf;
 
@@ -20,6 +21,9 @@ pub struct Flags {
     /// Where to answer, over UDP and TCP: addresses with an optional port, comma-separated
     #[arg(long, value_delimiter = ',', default_value = "0.0.0.0:53")]
     pub bind_address: Vec<String>,
+    /// Networks that may ask besides private ones and the Nodes' addresses and pod CIDRs; 0.0.0.0/0,::/0 for everybody
+    #[arg(long, value_delimiter = ',')]
+    pub allow_from: Vec<IpNet>,
     /// The domain of the cluster
     #[arg(long, default_value = "cluster.local")]
     pub cluster_domain: String,
@@ -40,6 +44,7 @@ pub struct Flags {
 pub struct Config {
     pub kubeconfig: PathBuf,
     pub bind_addresses: Vec<SocketAddr>,
+    pub allow_from: Vec<IpNet>,
     pub cluster_domain: Name,
     pub upstreams: Vec<SocketAddr>,
     pub stubs: Vec<(Name, SocketAddr)>,
@@ -64,6 +69,7 @@ impl Config {
                 .context("--stub-domains")?,
             metrics_address: if metrics.is_empty() { None } else { Some(parsed()?) },
             kubeconfig: flags.kubeconfig,
+            allow_from: flags.allow_from,
             bind_addresses,
         })
     }

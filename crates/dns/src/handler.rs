@@ -14,6 +14,7 @@ use hickory_server::zone_handler::MessageResponseBuilder;
 use parking_lot::RwLock;
 
 use crate::cache::Dnssec;
+use crate::clients::Clients;
 use crate::forward::{Error, Forwarder};
 use crate::index::Index;
 use crate::metrics::{Metrics, Source};
@@ -34,6 +35,7 @@ const HEADER_BYTES: usize = 18;
 pub struct Handler {
     index: Arc<RwLock<Index>>,
     forwarder: Arc<Forwarder>,
+    pub(crate) clients: Arc<Clients>,
     /// Before the first full list, a name that is not known may well exist.
     synced: Arc<AtomicBool>,
     metrics: Metrics,
@@ -71,14 +73,18 @@ impl Handler {
     pub fn new(
         index: Arc<RwLock<Index>>,
         forwarder: Arc<Forwarder>,
+        clients: Arc<Clients>,
         synced: Arc<AtomicBool>,
         metrics: Metrics,
     ) -> Self {
-        Self { index, forwarder, synced, metrics }
+        Self { index, forwarder, clients, synced, metrics }
     }
 
     async fn reply(&self, request: &Request) -> (Reply, RecordType) {
         let refused = |code| (Reply::error(code, Source::Server), RecordType::ANY);
+        if !self.clients.admit(request.src().ip()) {
+            return refused(ResponseCode::Refused);
+        }
         if request.metadata.message_type != MessageType::Query {
             return refused(ResponseCode::FormErr);
         }
@@ -267,5 +273,26 @@ impl RequestHandler for Handler {
         let info = self.respond(request, &reply, record_type, to).await;
         self.metrics.response(reply.code, reply.source, started.elapsed());
         info
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stranger_is_told_nothing() {
+        let zone = Name::from_ascii("cluster.local.").expect("a name");
+        let mut question = Message::new(7, MessageType::Query, OpCode::Query);
+        question.add_query(hickory_proto::op::Query::query(zone.clone(), RecordType::SOA));
+        let (index, forwarder) = (Arc::new(RwLock::new(Index::new(zone))), Arc::new(Forwarder::new(Vec::new())));
+        let metrics = Metrics::register(&mut Default::default(), &forwarder.hits, &forwarder.misses);
+        let handler = Handler::new(index, forwarder, Arc::new(Clients::new(&[])), Arc::default(), metrics);
+        handler.clients.set_synced();
+        for (from, code) in [("10.0.0.1:9", ResponseCode::NoError), ("192.0.2.1:9", ResponseCode::Refused)] {
+            let (bytes, from) = (question.to_vec().expect("encodes"), from.parse().expect("an address"));
+            let request = Request::from_bytes(bytes, from, Protocol::Udp).expect("decodes");
+            assert_eq!(handler.reply(&request).await.0.code, code);
+        }
     }
 }

@@ -5,6 +5,7 @@
 //! from memory, so the API server may be away.
 
 pub mod cache;
+pub mod clients;
 pub mod cluster;
 pub mod config;
 pub mod forward;

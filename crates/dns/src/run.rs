@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::informer::{Change, Informer, Key};
-use k8s_openapi::api::core::v1::{Namespace, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, NodeStatus, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::watcher;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::forward::Forwarder;
@@ -27,7 +28,9 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let synced = Arc::new(AtomicBool::new(false));
     let metrics = serve_side_port(&config, &forwarder, &synced, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
-    let handler = Handler::new(index.clone(), forwarder, synced.clone(), metrics);
+    let clients = Arc::new(Clients::new(&config.allow_from));
+    tokio::spawn(watch_nodes(client.clone(), clients.clone(), token.clone()));
+    let handler = Handler::new(index.clone(), forwarder, clients, synced.clone(), metrics);
     let cluster = Arc::new(Cluster::new(config.cluster_domain, index.clone()));
     let services = watch_services(&client, &cluster, &token);
     let slices = watch_slices(&client, &cluster, &token);
@@ -65,6 +68,23 @@ async fn serve_side_port(
         tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));
     }
     Ok(metrics)
+}
+
+async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: CancellationToken) {
+    let changed = clients.clone();
+    let nodes = Informer::builder(Api::<Node>::all(client), watcher::Config::default())
+        .trim(|node| {
+            node.metadata.managed_fields = None;
+            node.metadata.annotations = None;
+            node.metadata.labels = None;
+            let addresses = node.status.take().and_then(|status| status.addresses);
+            node.status = Some(NodeStatus { addresses, ..NodeStatus::default() });
+        })
+        .on_change(move |change| changed.apply(change))
+        .start(token);
+    nodes.synced().await;
+    clients.set_synced();
+    tracing::info!(nodes = nodes.len(), "strangers are refused from now on");
 }
 
 fn watch_services(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<Service> {

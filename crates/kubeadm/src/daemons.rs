@@ -331,13 +331,17 @@ fn podnet(host: &Host) -> (String, &[Arg]) {
 
 fn dns(host: &Host) -> (String, &[Arg]) {
     let (address, domain) = (host.at(53), &host.cluster.networking.dns_domain);
-    (
-        format!(
-            "kubeconfig={ETC}/kube-dns.conf\nbind-address={address}\ncluster-domain={domain}\nmetrics-bind-address={}",
-            anywhere(host, 9153)
-        ),
-        &[],
-    )
+    // Another network plugin need not keep to the Nodes' pod CIDRs.
+    let pods = &host.cluster.networking.pod_subnet;
+    let flags = format!(
+        "kubeconfig={ETC}/kube-dns.conf
+        bind-address={address}
+        allow-from={pods}
+        cluster-domain={domain}
+        metrics-bind-address={}",
+        anywhere(host, 9153)
+    );
+    (flags, &[])
 }
 
 fn metrics(host: &Host) -> (String, &[Arg]) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use dns::clients::Clients;
 use dns::cluster::Cluster;
 use dns::forward::Forwarder;
 use dns::handler::Handler;
@@ -40,7 +41,9 @@ pub async fn start_synced(upstreams: Vec<SocketAddr>, synced: bool) -> Server {
     let forwarder = Arc::new(Forwarder::new(upstreams));
     let registry = daemon::metrics::Metrics::default();
     let metrics = registry.register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
-    let handler = Handler::new(index.clone(), forwarder, Arc::new(AtomicBool::new(synced)), metrics);
+    let clients = Arc::new(Clients::new(&[]));
+    clients.set_synced();
+    let handler = Handler::new(index.clone(), forwarder, clients, Arc::new(AtomicBool::new(synced)), metrics);
     let sockets = Sockets::bind(&[(Ipv4Addr::LOCALHOST, 0).into()]).await.expect("loopback has free ports");
     let address = sockets.addresses().expect("bound")[0];
     let token = CancellationToken::new();
