@@ -16,4 +16,5 @@ pub mod records;
 pub mod resolv_conf;
 pub mod run;
 pub mod server;
+mod tcp;
 pub mod zone;

@@ -1,19 +1,15 @@
 //! The sockets: every address serves UDP and TCP.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::Context;
 use hickory_server::Server;
 use tokio::net::{TcpListener, UdpSocket};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::handler::Handler;
-
-/// A TCP client that asks nothing is let go after this.
-const TCP_IDLE: Duration = Duration::from_secs(10);
-/// Answers waiting for a TCP client to take them.
-const TCP_BUFFER: usize = 32;
+use crate::tcp;
 
 /// Sockets that are bound, so that a failure to bind shows before anything else is started.
 pub struct Sockets {
@@ -41,9 +37,9 @@ impl Sockets {
 
     /// Answers until the token is cancelled.
     pub async fn serve(self, handler: Handler, token: CancellationToken) -> anyhow::Result<()> {
-        let mut server = Server::new(handler);
+        let mut server = Server::new(handler.clone());
         self.udp.into_iter().for_each(|socket| server.register_socket(socket));
-        self.tcp.into_iter().for_each(|listener| server.register_listener(listener, TCP_IDLE, TCP_BUFFER));
+        let _listening: JoinSet<()> = self.tcp.into_iter().map(|one| tcp::serve(one, handler.clone())).collect();
         tokio::select! {
             () = token.cancelled() => server.shutdown_gracefully().await.context("cannot stop the server"),
             ended = server.block_until_done() => ended.context("the server failed"),

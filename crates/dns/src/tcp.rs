@@ -1,0 +1,106 @@
+//! Questions over TCP. The library's listener would take any number of connections from anybody.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::StreamExt;
+use hickory_server::net::BufDnsStreamHandle;
+use hickory_server::net::runtime::TokioTime;
+use hickory_server::net::xfer::Protocol;
+use hickory_server::server::{Request, RequestHandler, ResponseHandle};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::handler::Handler;
+
+/// A client that asks nothing, or does not take its answer, is let go after this.
+const IDLE: Duration = Duration::from_secs(10);
+const MAX_CONNECTIONS: usize = 10_000;
+/// All pods of a node may come from its address.
+const MAX_OF_CLIENT: usize = 500;
+/// Accepting fails again at once for as long as file descriptors are lacking.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+type Counts = Arc<Mutex<HashMap<IpAddr, usize>>>;
+
+/// One of a client's connections, until it is dropped.
+struct Slot(Counts, IpAddr);
+
+impl Slot {
+    fn take(counts: &Counts, ip: IpAddr) -> Option<Self> {
+        let mut all = counts.lock();
+        let count = all.entry(ip).or_default();
+        if *count >= MAX_OF_CLIENT {
+            return None;
+        }
+        *count += 1;
+        Some(Self(counts.clone(), ip))
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut all = self.0.lock();
+        if let Some(count @ 2..) = all.remove(&self.1) {
+            all.insert(self.1, count - 1);
+        }
+    }
+}
+
+/// Serves until it is dropped, which closes the connections.
+pub async fn serve(listener: TcpListener, handler: Handler) {
+    let (counts, mut connections) = (Counts::default(), JoinSet::<()>::new());
+    loop {
+        let Ok((stream, from)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        while connections.try_join_next().is_some() {}
+        if connections.len() < MAX_CONNECTIONS
+            && handler.clients.admit(from.ip())
+            && let Some(slot) = Slot::take(&counts, from.ip())
+        {
+            connections.spawn(converse(stream, from, handler.clone(), slot));
+        }
+    }
+}
+
+async fn converse(mut stream: TcpStream, from: SocketAddr, handler: Handler, _slot: Slot) {
+    while exchange(&mut stream, from, &handler).await.is_ok() {}
+}
+
+async fn exchange(stream: &mut TcpStream, from: SocketAddr, handler: &Handler) -> anyhow::Result<()> {
+    let length = timeout(IDLE, stream.read_u16()).await??;
+    let mut question = vec![0; usize::from(length)];
+    timeout(IDLE, stream.read_exact(&mut question)).await??;
+    let request = Request::from_bytes(question, from, Protocol::Tcp)?;
+    let (sender, mut answers) = BufDnsStreamHandle::new(from);
+    handler.handle_request::<_, TokioTime>(&request, ResponseHandle::new(from, sender, Protocol::Tcp)).await;
+    let answer = answers.next().await.context("no answer")?;
+    let length = u16::try_from(answer.bytes().len())?;
+    let framed = [&length.to_be_bytes()[..], answer.bytes()].concat();
+    timeout(IDLE, stream.write_all(&framed)).await??;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_uses_up_only_its_own_connections() {
+        let counts = Counts::default();
+        let take = |host: u8| Slot::take(&counts, IpAddr::from([10, 0, 0, host]));
+        let held: Vec<_> = (0..=MAX_OF_CLIENT).filter_map(|_| take(1)).collect();
+        assert_eq!(held.len(), MAX_OF_CLIENT);
+        assert!(take(2).is_some());
+        drop(held);
+        assert!(counts.lock().is_empty());
+    }
+}
