@@ -15,6 +15,7 @@ pub mod node_features;
 pub mod objectmeta;
 pub mod printers;
 pub mod quantity;
+pub mod rbac;
 pub mod resources;
 pub mod selector;
 pub mod status;

@@ -2,28 +2,19 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use k8s_openapi::api::rbac::v1::ClusterRole;
 
 use crate::meta::Meta;
 use crate::plan::{Op, Plan};
-use crate::selector;
 
 pub fn plan(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Plan {
     let mut plan = Plan::default();
-    let Some(rule) = &role.aggregation_rule else { return plan };
-    let first_selector = |part: &ClusterRole| {
-        let mut selectors = rule.cluster_role_selectors.iter().flatten();
-        selectors.position(|wanted| selector::matches(wanted, part.meta().labels.as_ref()))
-    };
-    let others = all.iter().filter(|part| part.name() != role.name());
-    let mut parts = Vec::from_iter(others.filter_map(|part| Some((first_selector(part)?, part))));
-    parts.sort_by_key(|&(place, part)| (place, part.name()));
-    let mut rules: Vec<PolicyRule> = Vec::new();
-    for part in parts.iter().flat_map(|(_, part)| part.rules.iter().flatten()) {
-        if !rules.contains(part) {
-            rules.push(part.clone());
-        }
+    if role.aggregation_rule.is_none() {
+        return plan;
     }
+    let mut all = Vec::from_iter(all.iter().map(Arc::as_ref));
+    all.sort_by_key(|&part| part.name());
+    let rules = api::rbac::gathered(role, &all);
     if role.rules.clone().unwrap_or_default() != rules {
         plan.push(Op::update(&ClusterRole { rules: Some(rules), ..role.clone() }));
     }

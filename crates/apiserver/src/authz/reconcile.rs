@@ -1,7 +1,6 @@
 //! Brings the built-in roles and bindings up to date at start (adding what is missing, never taking away what an
 //! administrator added; a role with autoupdate "false" is left alone), and keeps aggregated roles filled.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::{ApiError, meta};
@@ -155,7 +154,7 @@ async fn aggregate_all(api: &Api) -> bool {
     let user = User::loopback();
     let mut is_done = true;
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
-        let rules = gathered(role, &roles);
+        let rules = api::rbac::gathered(role, &Vec::from_iter(&roles));
         if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
             continue;
         }
@@ -177,34 +176,9 @@ async fn aggregate_all(api: &Api) -> bool {
     is_done
 }
 
-/// In any order: the controller manager fills roles too, and those of a ring in another.
+/// In any order: upstream's controller manager fills those of a ring in another.
 fn has_just(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
     have.len() == distinct.len() && distinct.iter().all(|rule| have.contains(rule))
-}
-
-/// The rules of every role that the aggregation selects, each once. An aggregated role stands for those that it selects
-/// (admin for edit for view), not for what it holds now: in a ring, rules would be passed round for ever.
-fn gathered(role: &ClusterRole, all: &[ClusterRole]) -> Vec<PolicyRule> {
-    let (mut left, mut seen) = (vec![role], HashSet::new());
-    let mut rules: Vec<PolicyRule> = Vec::new();
-    while let Some(role) = left.pop() {
-        if !seen.insert(&role.metadata.name) {
-            continue;
-        }
-        if let Some(aggregation) = &role.aggregation_rule {
-            for selector in aggregation.cluster_role_selectors.iter().flatten().rev() {
-                let Ok(selector) = api::selector::Selector::from_label_selector(Some(selector)) else { continue };
-                left.extend(all.iter().rev().filter(|other| selector.matches_opt(other.metadata.labels.as_ref())));
-            }
-            continue;
-        }
-        for rule in role.rules.iter().flatten() {
-            if !rules.contains(rule) {
-                rules.push(rule.clone());
-            }
-        }
-    }
-    rules
 }
 
 #[cfg(test)]
@@ -222,16 +196,6 @@ mod tests {
         assert_eq!(reconciled(&new, &wanted), new);
         let frozen = json!({"metadata": {"annotations": {AUTOUPDATE: "false"}}});
         assert_eq!(reconciled(&frozen, &wanted), frozen);
-    }
-
-    #[test]
-    fn a_ring_of_roles_holds_only_what_comes_from_outside() {
-        let of_all = json!({"clusterRoleSelectors": [{}]});
-        let roles = [("a", Some(&of_all)), ("b", Some(&of_all)), ("c", None), ("d", None)].map(|(name, of)| {
-            let role = json!({"metadata": {"name": name}, "aggregationRule": of, "rules": [{"verbs": [name]}]});
-            serde_json::from_value::<ClusterRole>(role).expect("a role")
-        });
-        assert_eq!(json!(gathered(&roles[0], &roles)), json!([{"verbs": ["c"]}, {"verbs": ["d"]}]));
     }
 
     #[test]
