@@ -51,6 +51,10 @@ async fn ensure(api: &Api, plural: &str, wanted: &impl Serialize) -> Result<(), 
     let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
     let mut current = write::current(api, kind, &namespace, &name).await?;
     if let Some(old) = current.take_if(|old| binds_another_role(&old.value, &wanted)) {
+        // Upstream makes this one only once, so whoever has bound a lesser role there counts on it.
+        if name == "kubeadm:cluster-admins" {
+            return Ok(());
+        }
         let only = Deletion { uid: Some(meta::uid(&old.value).to_owned()), ..Deletion::default() };
         if let Err(error) = delete::one(api, kind, &writer, &namespace, &name, &only).await {
             tracing::warn!(name, %error, "replacing a built-in binding that names another role");
