@@ -46,11 +46,14 @@ impl Args {
 
 async fn user(tokens: &Api<TokenReview>, shown: Credential) -> kube::Result<Option<UserInfo>> {
     match shown {
-        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().map(|subject| UserInfo {
-            username: Some(subject.common_name),
-            groups: Some([subject.organizations, vec!["system:authenticated".to_owned()]].concat()),
-            ..UserInfo::default()
-        })),
+        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der)
+            .ok()
+            .filter(|subject| !subject.common_name.is_empty())
+            .map(|subject| UserInfo {
+                username: Some(subject.common_name),
+                groups: Some([subject.organizations, vec!["system:authenticated".to_owned()]].concat()),
+                ..UserInfo::default()
+            })),
         Credential::Token(token) => {
             let _turn = AT_A_TIME.acquire().await;
             let asked = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
