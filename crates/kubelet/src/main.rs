@@ -5,11 +5,14 @@ use std::process::ExitCode;
 use clap::Parser;
 use kubelet::config::Settings;
 use kubelet::flags::Flags;
+use nix::sys::stat::{Mode, umask};
 
 /// Enough to keep two cores busy; more would only cost memory.
 const WORKER_THREADS: usize = 2;
 
 fn main() -> ExitCode {
+    // Containers of any user must get through the directories of their volumes.
+    umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let flags = Flags::parse();
     let settings = Settings::load(&flags);
     daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
