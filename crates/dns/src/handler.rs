@@ -178,7 +178,11 @@ impl Handler {
             builder.edns(edns);
         }
         let mut sections = self.sections(reply, record_type);
-        if let Ok(info) = request.request_info() {
+        // Most answers are one record of ours, which is not worth encoding twice.
+        let is_small = reply.source == Source::Kubernetes && sections.is_address_or_absence();
+        if let Ok(info) = request.request_info()
+            && !is_small
+        {
             let datagram = edns.as_ref().map_or(UDP_PAYLOAD_MIN, Edns::max_payload);
             let room = usize::from(if info.protocol == Protocol::Udp { datagram } else { u16::MAX });
             metadata.truncation = sections.cut(info.query.name(), room - if edns.is_some() { EDNS_BYTES } else { 0 });
@@ -226,6 +230,14 @@ struct Sections<'a> {
 }
 
 impl Sections<'_> {
+    fn is_address_or_absence(&self) -> bool {
+        match self.answers[..] {
+            [] => true,
+            [one] => one.record_type().is_ip_addr(),
+            _ => false,
+        }
+    }
+
     /// Keeps what fits into so many bytes; true if that is not all that was asked for. The library would cut by itself, but sends
     /// the beginning of the first record that does not fit along.
     fn cut(&mut self, asked: &Name, room: usize) -> bool {
