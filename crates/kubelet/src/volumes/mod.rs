@@ -267,7 +267,11 @@ fn unmount_below(dir: &Path) -> std::io::Result<()> {
             let apart = nix::mount::MsFlags::MS_PRIVATE | nix::mount::MsFlags::MS_REC;
             nix::mount::mount(None::<&str>, top, None::<&str>, apart, None::<&str>)?;
         }
-        nix::mount::umount2(top, flags)?;
+        match nix::mount::umount2(top, flags) {
+            // Below a directory that is bound to itself each mount is listed twice, and both go at once.
+            Err(nix::errno::Errno::EINVAL) if mounts_below(top)?.is_empty() => {}
+            ended => ended?,
+        }
     }
     Ok(())
 }
