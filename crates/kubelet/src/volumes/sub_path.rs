@@ -41,7 +41,8 @@ fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
     let opened = open(volume, sub)?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
     prepare(&target, std::fs::metadata(&source)?.is_dir())?;
-    nix::mount::mount(Some(&source), &target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+    // Without the mounts within, as upstream: where our own directory is a bind mount, their copies would never go.
+    nix::mount::mount(Some(&source), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     Ok(target)
 }
 
