@@ -296,7 +296,9 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
         other => other.unwrap_or("ContainerCreating"),
     };
     let found = instances.find(|c| c.is_running() || c.exit().is_some());
-    found.ok_or_else(|| format!("container {name:?} in pod {pod:?} is waiting to start: {why}"))
+    let has_ended = said.and_then(|said| said.state.as_ref()).is_some_and(|state| state.terminated.is_some());
+    let state = if has_ended { "terminated".to_owned() } else { format!("waiting to start: {why}") };
+    found.ok_or_else(|| format!("container {name:?} in pod {pod:?} is {state}"))
 }
 
 async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
@@ -402,6 +404,14 @@ mod tests {
         std::fs::write(&path, "2026-01-01T00:00:02Z stdout F new\n").expect("writable");
         assert!(reader.follow_rotation().expect("another file"));
         assert_eq!(reader.next().expect("read").as_deref(), Some(&b"new\n"[..]));
+    }
+
+    #[test]
+    fn a_container_that_was_removed_is_not_waiting() {
+        let said = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
+        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [said]}});
+        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        assert_eq!(instance(&entry, "c", false).err().as_deref(), Some(r#"container "c" in pod "p" is terminated"#));
     }
 
     #[test]
