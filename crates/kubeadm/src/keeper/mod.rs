@@ -40,7 +40,7 @@ struct Keeper {
 
 /// Ends with the process only; a file is replaced whole or not at all.
 pub fn run(host: Host) -> anyhow::Result<()> {
-    let (mut keeper, health) = (Keeper { host, ends: Family::default(), complaint: String::new() }, Health::new());
+    let (keeper, health) = (Keeper { host, ends: Family::default(), complaint: String::new() }, Health::new());
     let help = "When a certificate of this host expires, in seconds since 1970.";
     health
         .metrics()
@@ -56,20 +56,28 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     let (wake, woken) = mpsc::sync_channel(1);
     keeper.watch(&wake);
     watch_files(wake)?;
-    let mut retry = RETRY_FIRST;
+    keep(keeper, &woken)
+}
+
+fn keep(mut keeper: Keeper, woken: &mpsc::Receiver<()>) -> ! {
+    let most = RETRY_MOST.min(keeper.host.validity().unsigned_abs() / 20);
+    let (mut retry, mut pause) = (RETRY_FIRST, Duration::ZERO);
     loop {
         let mut written = Vec::new();
         let looked = keeper.look(&mut written);
         let due = keeper.report(&written, looked.as_ref().err());
-        retry = if looked.is_ok() {
-            RETRY_FIRST
-        } else {
-            RETRY_MOST.min(retry * 2).min(keeper.host.validity().unsigned_abs() / 20)
-        };
+        retry = if looked.is_ok() { RETRY_FIRST } else { most.min(retry * 2) };
+        pause = next_pause(pause, &written, due).min(most);
         // A failure may itself be what wakes it: a file that is begun, a request that is made.
-        std::thread::sleep(if looked.is_ok() { Duration::ZERO } else { RETRY_FIRST });
+        std::thread::sleep(if looked.is_ok() { pause } else { pause.max(RETRY_FIRST) });
         let _ = woken.recv_timeout(if looked.is_ok() { due.clamp(RETRY_FIRST, LOOK_AGAIN) } else { retry });
     }
+}
+
+/// A fresh certificate is due at once if this clock is far ahead of the signer's, or the authority about to end; and writing it
+/// wakes the keeper.
+fn next_pause(last: Duration, written: &[PathBuf], due: Duration) -> Duration {
+    if due.is_zero() && !written.is_empty() { RETRY_FIRST.max(last * 2) } else { Duration::ZERO }
 }
 
 /// A certificate that was renewed by hand, or removed, is due at another time.
@@ -201,5 +209,17 @@ impl Keeper {
             "firstTimestamp": now, "lastTimestamp": now, "count": 1,
         });
         Api::own(&self.host).and_then(|api| api.post("/api/v1/namespaces/default/events", &event)).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewals_that_do_not_help_become_rarer() {
+        let (written, none) = ([PathBuf::from("kubelet.crt")], Duration::ZERO);
+        assert_eq!([none, RETRY_FIRST].map(|last| next_pause(last, &written, none)), [RETRY_FIRST, RETRY_FIRST * 2]);
+        assert_eq!([next_pause(RETRY_MOST, &written, LOOK_AGAIN), next_pause(RETRY_MOST, &[], none)], [none; 2]);
     }
 }
