@@ -96,11 +96,10 @@ impl Host {
             has_port && server.parse::<http::Uri>().is_ok_and(|uri| uri.path() == "/"),
             "controlPlaneEndpoint is no host or host:port"
         );
-        let is_domain = |name: &str| api::names::dns_1123_subdomain(name).is_empty();
-        ensure!(is_domain(&cluster.networking.dns_domain), "dnsDomain is no DNS name in lower case");
+        ensure!(is_domain(&cluster.networking.dns_domain), "dnsDomain is no DNS name");
         for name in cluster.api_server.cert_sans.iter().chain(&store.server_cert_sans).chain(&store.peer_cert_sans) {
-            let domain = name.strip_prefix("*.").unwrap_or(name).to_ascii_lowercase();
-            ensure!(name.parse::<IpAddr>().is_ok() || is_domain(&domain), "the SAN {name:?} is no address or DNS name");
+            let is_name = name.is_empty() || is_domain(name.strip_prefix("*.").unwrap_or(name));
+            ensure!(name.parse::<IpAddr>().is_ok() || is_name, "the SAN {name:?} is no address or DNS name");
         }
         Ok(())
     }
@@ -290,6 +289,12 @@ impl External {
     }
 }
 
+/// As leniently as resolvers: a cluster that runs with such a name must still be joined and upgraded.
+fn is_domain(name: &str) -> bool {
+    let plain = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase().replace('_', "a");
+    api::names::dns_1123_subdomain(&plain).is_empty()
+}
+
 pub fn dirs() -> Dirs {
     Dirs { certs: paths::PKI.into(), kubeconfigs: paths::ETC.into() }
 }
@@ -337,7 +342,8 @@ pub(crate) mod tests {
         check("certificateValidityPeriod: 1y", "must be a duration");
         check("controlPlaneEndpoint: https://a:1", "controlPlaneEndpoint");
         check("controlPlaneEndpoint: a:99999", "controlPlaneEndpoint");
-        check("networking: {dnsDomain: a_b}", "dnsDomain");
+        check("networking: {dnsDomain: a/b}", "dnsDomain");
+        check("networking: {dnsDomain: My_cluster.local.}\napiServer: {certSANs: [a_b.example., '']}", "");
         check("apiServer: {certSANs: ['*.A.b', 'fd00::1', 'https://a']}", "https://a");
         check("networking: {podSubnet: 10.1.0.0/25}", "too small");
         check("controllerManager: {extraArgs: [{name: node-cidr-mask-size, value: '15'}]}", "a /15");
