@@ -44,16 +44,20 @@ impl Args {
     }
 }
 
+fn named(subject: pki::Facts) -> Option<UserInfo> {
+    if subject.common_name.is_empty() {
+        return None;
+    }
+    Some(UserInfo {
+        username: Some(subject.common_name),
+        groups: Some([subject.organizations, vec!["system:authenticated".to_owned()]].concat()),
+        ..UserInfo::default()
+    })
+}
+
 async fn user(tokens: &Api<TokenReview>, shown: Credential) -> kube::Result<Option<UserInfo>> {
     match shown {
-        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der)
-            .ok()
-            .filter(|subject| !subject.common_name.is_empty())
-            .map(|subject| UserInfo {
-                username: Some(subject.common_name),
-                groups: Some([subject.organizations, vec!["system:authenticated".to_owned()]].concat()),
-                ..UserInfo::default()
-            })),
+        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().and_then(named)),
         Credential::Token(token) => {
             let _turn = AT_A_TIME.acquire().await;
             let asked = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
@@ -85,4 +89,21 @@ async fn review(
     let _turn = OF_USERS.acquire().await;
     let answer = rights.create(&PostParams::default(), &SubjectAccessReview { spec, ..Default::default() }).await?;
     Ok(if answer.status.is_some_and(|status| status.allowed) { StatusCode::OK } else { StatusCode::FORBIDDEN })
+}
+
+#[cfg(test)]
+mod tests {
+    use pki::{Authority, Leaf};
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_without_a_common_name_is_nobody() {
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let ca = Authority::load(&Authority::create("ca", now).expect("made")).expect("loaded");
+        for (name, expected) in [("ann", true), ("", false)] {
+            let pair = ca.issue(&Leaf::client(name, Some("system:masters")), now).expect("issued");
+            assert_eq!(named(pki::inspect::facts(&pair.cert_pem).expect("read")).is_some(), expected);
+        }
+    }
 }
