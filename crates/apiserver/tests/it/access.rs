@@ -342,14 +342,18 @@ async fn a_node_is_restricted_before_anything_is_dropped_or_validated() {
 #[tokio::test]
 async fn a_start_gives_built_in_subjects_no_other_role() {
     const NAME: &str = "system:public-info-viewer";
+    const ADMINS: &str = "kubeadm:cluster-admins";
     let h = Harness::start().await;
     let (c, all) = (h.admin(), format!("{RBAC}/clusterrolebindings"));
-    let path = format!("{all}/{NAME}");
-    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
-    assert_eq!(c.post(&all, &binding("ClusterRoleBinding", NAME, "view", "ann")).await.0, 201);
+    for name in [NAME, ADMINS] {
+        assert_eq!(c.delete(&format!("{all}/{name}"), &json!({})).await.0, 200);
+        assert_eq!(c.post(&all, &binding("ClusterRoleBinding", name, "view", "ann")).await.0, 201);
+    }
+    let lessened = c.get(&format!("{all}/{ADMINS}")).await.1;
     let next = h.beside(&[]).await;
     next.wait_ready().await;
-    assert_eq!(next.admin().get(&path).await.1["roleRef"]["name"], NAME);
+    assert_eq!(next.admin().get(&format!("{all}/{NAME}")).await.1["roleRef"]["name"], NAME);
+    assert_eq!(next.admin().get(&format!("{all}/{ADMINS}")).await.1, lessened);
 }
 
 #[tokio::test]
