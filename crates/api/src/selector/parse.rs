@@ -7,6 +7,8 @@
 //! exact       ::= ("=" | "==" | "!=" | ">" | "<") [ VALUE ]
 //! ```
 
+use std::collections::BTreeSet;
+
 use super::{Error, Operator, Requirement};
 
 const BINARY: &str = "in, notin, =, ==, !=, gt, lt";
@@ -56,8 +58,7 @@ fn lex(text: &str) -> Vec<Token> {
     while let Some(first) = rest.chars().next() {
         let end = if special(first) {
             // Only comparisons are longer than one character; brackets and commas stand alone.
-            let run = rest.find(|c: char| !"=!><".contains(c)).unwrap_or(rest.len());
-            longest_operator(&rest[..run.max(1)])
+            if rest.starts_with("==") || rest.starts_with("!=") { 2 } else { 1 }
         } else {
             rest.find(|c: char| special(c) || c.is_whitespace()).unwrap_or(rest.len())
         };
@@ -66,10 +67,6 @@ fn lex(text: &str) -> Vec<Token> {
     }
     tokens.push(Token::End);
     tokens
-}
-
-fn longest_operator(run: &str) -> usize {
-    if run.starts_with("==") || run.starts_with("!=") { 2 } else { 1 }
 }
 
 fn token(text: &str) -> Token {
@@ -165,7 +162,7 @@ impl Parser {
             Token::Open => {}
             other => return Err(expected(&other, "'('")),
         }
-        let mut values = Vec::new();
+        let mut values = BTreeSet::new();
         loop {
             let value = match self.peek() {
                 Token::Word(word) => {
@@ -176,12 +173,10 @@ impl Parser {
                 Token::Comma | Token::Close => String::new(),
                 other => return Err(expected(other, "',', ')' or identifier")),
             };
-            if !values.contains(&value) {
-                values.push(value);
-            }
+            values.insert(value);
             match self.next() {
                 Token::Comma => {}
-                Token::Close => return Ok(values),
+                Token::Close => return Ok(values.into_iter().collect()),
                 other => return Err(expected(&other, "',' or ')'")),
             }
         }

@@ -122,3 +122,8 @@ fn fields_that_a_kind_does_not_have() {
     let known = r#"only "metadata.name", "metadata.namespace""#;
     check("configmaps", "data.x=n", Err(&format!(r#""data.x" is not a known field selector: {known}"#)));
 }
+
+#[test]
+fn a_long_run_of_signs_is_read_once() {
+    Selector::parse(&"!".repeat(200_000)).expect_err("no key");
+}
