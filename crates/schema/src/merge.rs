@@ -44,6 +44,8 @@ pub enum MergeError {
     Order { patch: String, order: String },
     #[error("cannot merge items of different types in one list")]
     Mixed,
+    #[error("the patch names the same item of a list too often")]
+    Repeats,
 }
 
 impl From<MergeError> for ApiError {

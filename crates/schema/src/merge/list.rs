@@ -1,13 +1,18 @@
 //! Lists: scalars merge as a set, objects by their merge key. Items of the patch come in the patch's order; items that
 //! only the original has keep their places among those they had before.
 
-use std::collections::HashSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashSet};
 
 use serde_json::Value;
 
 use super::order::Places;
 use super::{MergeError, Object, PATCH, go_map, merge_map, order, plain};
 use crate::node::Node;
+
+/// A patch may name an item twice, and each time all that the item has become is gone through. That may add up to so many
+/// times the size of the lists.
+const MAX_PASSES: usize = 4;
 
 /// `deletes`: the items of the patch are taken out instead.
 pub(super) fn merge_list(
@@ -33,7 +38,7 @@ pub(super) fn merge_list(
     let unkeyed = || MergeError::Unkeyed(element.and_then(Node::definition).map_or("", |d| d.short_name()).to_owned());
     let key = merge_key.ok_or_else(unkeyed)?;
     let (original, patch) = special_items(original, patch, key)?;
-    let merged = merge_items(original.clone(), &patch, element, key)?;
+    let merged = merge_items(&original, &patch, element, key)?;
     Ok(order::arrange(merged, &patch, &original, Some(key)))
 }
 
@@ -72,26 +77,30 @@ fn special_items(
 }
 
 fn merge_items(
-    mut merged: Vec<Value>,
+    original: &[Value],
     patch: &[Value],
     element: Option<&Node>,
     key: &str,
 ) -> Result<Vec<Value>, MergeError> {
-    let mut places = Places::of(&merged, Some(key));
+    let (mut merged, mut places) = (original.to_vec(), Places::of(original, Some(key)));
+    let size = |item: &Value| item.to_string().len();
+    let room = LazyCell::new(|| MAX_PASSES * original.iter().chain(patch).map(size).sum::<usize>());
+    let (mut met, mut again) = (BTreeSet::new(), 0);
     for item in patch {
         let Value::Object(new) = item else { return Err(MergeError::Mixed) };
         new.get(key).ok_or_else(|| no_key(new, key))?;
-        match places.find(item).and_then(|at| merged.get_mut(at)) {
-            Some(old) => {
-                let before = old.as_object_mut().map(std::mem::take).unwrap_or_default();
-                *old = Value::Object(merge_map(before, new.clone(), element)?);
-            }
-            None => {
-                if let Some(item) = plain(item.clone()) {
-                    places.add(&item, merged.len());
-                    merged.push(item);
+        if let Some(at) = places.find(item) {
+            if !met.insert(at) {
+                again += size(&merged[at]);
+                if again > *room {
+                    return Err(MergeError::Repeats);
                 }
             }
+            let before = merged[at].as_object_mut().map(std::mem::take).unwrap_or_default();
+            merged[at] = Value::Object(merge_map(before, new.clone(), element)?);
+        } else if let Some(item) = plain(item.clone()) {
+            places.add(&item, merged.len());
+            merged.push(item);
         }
     }
     Ok(merged)

@@ -185,3 +185,12 @@ fn refusals() {
     check(json!([]), 400, "json: cannot unmarshal array into Go value of type map[string]interface {}");
     check(json!({"spec": {"containers": [[]]}}), 422, "lists of lists are not supported");
 }
+
+#[test]
+fn an_item_that_grows_is_not_merged_again_and_again() {
+    let patched = |items: Value| merged(POD, pod(json!([{"name": "a"}])), pod(items));
+    let growing = |n: usize| json!({"name": "a", "env": [{"name": n.to_string()}]});
+    patched((0..5).map(growing).collect()).expect("few");
+    patched((0..100).map(|n| json!({"name": "a", "image": n.to_string()})).collect()).expect("small");
+    assert_eq!(patched((0..100).map(growing).collect()), Err(MergeError::Repeats));
+}
