@@ -13,6 +13,8 @@ use super::write::{MAX_DEPTH, fits};
 
 /// What the copies of one patch may add up to, as upstream has it.
 const MAX_COPIED: usize = 3 << 20;
+/// How many items of lists one patch may shift, by what it adds or removes before them.
+const MAX_SHIFTED: usize = 200_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
@@ -24,6 +26,8 @@ pub enum Refused {
     Copies,
     #[error("the json patch nests the object more than {MAX_DEPTH} levels deep")]
     Depth,
+    #[error("the json patch shifts more than {MAX_SHIFTED} items of lists")]
+    Shifts,
 }
 
 /// A patch from its list of operations; null is how Go writes an empty one.
@@ -40,7 +44,7 @@ pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
 }
 
 pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Refused> {
-    let mut copied = 0;
+    let (mut copied, mut shifted) = (0, 0);
     for operation in operations {
         let Some(operation) = strict(object, operation.clone()) else { continue };
         let steps = operation.path().count();
@@ -59,9 +63,27 @@ pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<()
         if taken.or(given).is_some_and(|value| !fits(value, MAX_DEPTH.saturating_sub(steps))) {
             return Err(Refused::Depth);
         }
+        shifted += shifts(object, &operation);
+        if shifted > MAX_SHIFTED {
+            return Err(Refused::Shifts);
+        }
         patch(object, &[operation])?;
     }
     Ok(())
+}
+
+fn shifts(object: &Value, operation: &PatchOperation) -> usize {
+    let behind = |path: &str| {
+        let (list, at) = path.rsplit_once('/')?;
+        let at: usize = at.parse().ok()?;
+        object.pointer(list)?.as_array()?.len().checked_sub(at)
+    };
+    let from = match operation {
+        PatchOperation::Test(_) | PatchOperation::Replace(_) => return 0,
+        PatchOperation::Move(moved) => behind(moved.from.as_str()),
+        _ => None,
+    };
+    from.into_iter().chain(behind(operation.path().as_str())).sum()
 }
 
 /// The operation of RFC 6902 that is meant; none where nothing is to be done.
@@ -117,6 +139,17 @@ mod tests {
     fn patched(operations: impl IntoIterator<Item = Value>) -> Result<Value, Refused> {
         let mut object = json!({"data": {"a": "b"}, "list": [1, 2]});
         carry_out(&mut object, &read(operations.into_iter().collect()).expect("a patch")).map(|()| object)
+    }
+
+    #[test]
+    fn a_long_list_is_not_shifted_without_end() {
+        let long = json!({"op": "add", "path": "/list", "value": vec![0; 30_000]});
+        let removed = |path: &str| {
+            let removals = std::iter::repeat_n(json!({"op": "remove", "path": path}), 9_000);
+            patched(std::iter::once(long.clone()).chain(removals))
+        };
+        removed("/list/-1").expect("nothing is behind them");
+        assert!(matches!(removed("/list/0"), Err(Refused::Shifts)));
     }
 
     #[test]
