@@ -18,6 +18,8 @@ const MAX_COMPARED: usize = 100_000;
 const MAX_NAMED: usize = 1_000;
 /// Each of them has its own copy of its words.
 const MAX_WORD: usize = 1_024;
+/// Each may be compared with every word of the rules that the user holds, and he can give himself many.
+const MAX_PAIRS: usize = 1_000_000_000;
 
 pub fn check(
     authorizer: &Authorizer,
@@ -62,11 +64,15 @@ pub fn check(
 }
 
 fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
-    if wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add) > MAX_COMPARED {
+    let atoms = wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add);
+    if atoms > MAX_COMPARED {
         return Err(format!("granting more than {MAX_COMPARED} permissions takes the verb escalate or bind"));
     }
-    if wanted.iter().any(|rule| rules::longest_word(rule) > MAX_WORD) {
+    if wanted.iter().flat_map(rules::all_words).any(|word| word.len() > MAX_WORD) {
         return Err(format!("granting by names of more than {MAX_WORD} bytes takes the verb escalate or bind"));
+    }
+    if atoms.saturating_mul(owned.iter().flat_map(rules::all_words).count()) > MAX_PAIRS {
+        return Err("granting so many permissions out of so many takes the verb escalate or bind".to_owned());
     }
     let missing = apart(|| missing(owned, wanted));
     if missing.is_empty() {
@@ -137,6 +143,13 @@ fn words(rule: &PolicyRule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_huge_roles_are_not_compared() {
+        let names = vec!["a"; 40_000];
+        let role = rules_of(&json!({"rules": [{"verbs": names, "apiGroups": [""], "resources": ["pods"]}]}));
+        assert!(held(&User::anonymous(), &role, &role).expect_err("too many").contains("out of so many"));
+    }
 
     #[test]
     fn what_is_missing_is_named() {

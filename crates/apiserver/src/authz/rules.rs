@@ -82,9 +82,9 @@ pub fn count_atoms(rule: &PolicyRule) -> usize {
     places.saturating_add(length(&rule.non_resource_urls)).saturating_mul(rule.verbs.len())
 }
 
-pub fn longest_word(rule: &PolicyRule) -> usize {
+pub fn all_words(rule: &PolicyRule) -> impl Iterator<Item = &String> {
     let lists = [&rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls];
-    lists.into_iter().flatten().flatten().chain(&rule.verbs).map(String::len).max().unwrap_or(0)
+    lists.into_iter().flatten().flatten().chain(&rule.verbs)
 }
 
 /// Whether one rule of `owned` covers the whole atom.
