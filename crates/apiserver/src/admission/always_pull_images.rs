@@ -1,5 +1,7 @@
 //! AlwaysPullImages: nobody uses an image that is on a node without being allowed to pull it.
 
+use std::collections::HashSet;
+
 use api::{ApiError, meta};
 use serde_json::Value;
 
@@ -37,14 +39,14 @@ fn lax(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usize, &'static st
     {
         return Vec::new();
     }
-    let had = |name: &Value| {
-        let is_in = |old: &Value, list, image| items(&old["spec"][list]).any(|item| item.pointer(image) == Some(name));
-        a.old.is_some_and(|old| PLACES.iter().any(|(list, image, _)| is_in(old, *list, *image)))
-    };
+    let (old, mut had) = (a.old.unwrap_or(&Value::Null), HashSet::<&Value>::new());
+    for (list, image, _) in PLACES {
+        had.extend(items(&old["spec"][list]).filter_map(|item| item.pointer(image)));
+    }
     let mut found = Vec::new();
     for (list, image, policy) in PLACES {
         let is_lax = |item: &Value| {
-            item.pointer(image).is_some_and(|name| !had(name))
+            item.pointer(image).is_some_and(|name| !had.contains(name))
                 && item.pointer(policy).is_none_or(|policy| policy != "Always")
         };
         found.extend(

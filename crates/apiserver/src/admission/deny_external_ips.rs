@@ -1,5 +1,7 @@
 //! DenyServiceExternalIPs: who may make a Service could draw the traffic of any address to it. Those that are there may stay.
 
+use std::collections::HashSet;
+
 use api::{ApiError, meta};
 use serde_json::Value;
 
@@ -7,8 +9,8 @@ use super::{Attributes, Operation, items};
 
 pub fn check(a: &Attributes<'_>, service: &Value) -> Result<(), ApiError> {
     let is_written = a.is(Operation::Create, "services") || a.is(Operation::Update, "services");
-    let is_new = |ip: &Value| a.old.is_none_or(|old| items(&old["spec"]["externalIPs"]).all(|had| had != ip));
-    if is_written && items(&service["spec"]["externalIPs"]).any(is_new) {
+    let had: HashSet<&Value> = a.old.into_iter().flat_map(|old| items(&old["spec"]["externalIPs"])).collect();
+    if is_written && items(&service["spec"]["externalIPs"]).any(|ip| !had.contains(ip)) {
         return Err(a.refuse(meta::name(service), "Use of external IPs is denied by admission control"));
     }
     Ok(())

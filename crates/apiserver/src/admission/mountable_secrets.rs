@@ -1,6 +1,8 @@
 //! The validating half of ServiceAccount: a mirror pod has neither account nor Secrets, and an account may keep its pods to
 //! the Secrets that it lists.
 
+use std::collections::HashSet;
+
 use api::{ApiError, meta};
 use serde_json::Value;
 
@@ -30,9 +32,9 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
     // Debugging adds nothing but ephemeral containers.
     let used = if is_new { uses(spec) } else { in_environment(&spec["ephemeralContainers"], "ephemeral container") };
-    let listed =
-        |list: &str, secret: &Value| secret.is_null() || items(&account[list]).any(|own| own["name"] == *secret);
-    match used.into_iter().find(|(_, list, secret)| !listed(list, secret)) {
+    let named = |list: &'static str| items(&account[list]).map(move |own| (list, &own["name"]));
+    let listed: HashSet<_> = named("secrets").chain(named("imagePullSecrets")).collect();
+    match used.into_iter().find(|(_, list, secret)| !secret.is_null() && !listed.contains(&(*list, *secret))) {
         Some((place, _, secret)) => refuse(&format!(
             "{place}={secret} is not allowed because service account {name} does not reference that secret"
         )),
@@ -55,7 +57,7 @@ fn uses(spec: &Value) -> Vec<(String, &'static str, &Value)> {
 }
 
 fn in_environment<'a>(containers: &'a Value, sort: &str) -> Vec<(String, &'static str, &'a Value)> {
-    let name = |of: &Value| of["name"].as_str().unwrap_or_default().to_owned();
+    let name = |of: &Value| api::field::shortened(of["name"].as_str().unwrap_or_default()).to_owned();
     let mut found = Vec::new();
     for container in items(containers) {
         let place = |by: &str| format!("{sort} {} with {by} referencing secret.secretName", name(container));
