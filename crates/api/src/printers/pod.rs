@@ -1,6 +1,6 @@
 //! Pods. The STATUS column tells why a pod is not running rather than its bare phase.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -171,6 +171,8 @@ fn readiness_gates(pod: &Value) -> String {
     if gates.is_empty() {
         return NONE.to_owned();
     }
-    let met = gates.iter().filter(|gate| condition_is_true(pod, text(gate, "/conditionType"))).count();
+    let conditions = list(pod, "/status/conditions").iter().rev();
+    let said: HashMap<_, _> = conditions.map(|of| (text(of, "/type"), text(of, "/status"))).collect();
+    let met = gates.iter().filter(|gate| said.get(text(gate, "/conditionType")) == Some(&"True")).count();
     format!("{met}/{}", gates.len())
 }

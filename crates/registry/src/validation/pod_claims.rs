@@ -6,6 +6,9 @@ use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus, Resou
 
 use super::{Error, ErrorList, Path, each, items, names, shown, text};
 
+/// Every refusal of an unknown claim names so many of the pod's.
+const MAX_NAMED: usize = 100;
+
 pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, claim) in items(list, path) {
@@ -64,7 +67,8 @@ pub fn used(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &P
         }
         seen.insert((name, request));
         if !of_pod.contains(name) && !errs.is_full() {
-            let known = of_pod.iter().copied().collect::<Vec<_>>().join(", ");
+            let known =
+                of_pod.iter().copied().take(MAX_NAMED).map(api::field::shortened).collect::<Vec<_>>().join(", ");
             let known = if known.is_empty() { " which is empty".to_owned() } else { format!(": {known}") };
             let detail = format!("must be one of the names in pod.spec.resourceClaims{known}");
             errs.push(Error::not_found_in(&path, name, &detail));
@@ -80,9 +84,10 @@ pub fn statuses(
     errs: &mut ErrorList,
 ) {
     let mut seen = BTreeSet::new();
+    let known: BTreeSet<_> = claims.iter().flatten().map(|claim| &claim.name).collect();
     for (path, status) in items(list, path) {
         let at = path.child("name");
-        if !claims.iter().flatten().any(|claim| claim.name == status.name) {
+        if !known.contains(&status.name) {
             let detail = "must match the name of an entry in `spec.resourceClaims`";
             errs.push(Error::invalid(&at, status.name.as_str(), detail));
         }

@@ -1,6 +1,6 @@
 //! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Affinity, Container, ContainerRestartRuleOnExitCodes, ContainerStatus, NodeSelectorRequirement, NodeSelectorTerm,
@@ -245,8 +245,9 @@ fn meets(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
 
 /// Ephemeral containers are added through their own subresource and stay as they are.
 pub fn ephemeral_update(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    let by_name: BTreeMap<_, _> = new.ephemeral_containers.iter().flatten().rev().map(|e| (&e.name, e)).collect();
     for before in old.ephemeral_containers.iter().flatten() {
-        match new.ephemeral_containers.iter().flatten().find(|e| e.name == before.name) {
+        match by_name.get(&before.name).copied() {
             None => {
                 let detail = format!("existing ephemeral containers \"{}\" may not be removed\n", before.name);
                 errs.push(Error::forbidden(path, &detail));
