@@ -66,6 +66,9 @@ fn list(items: &[Value], old: Option<&Value>, place: &Place, path: &str, errors:
     let Some(of) = &place.items else { return };
     for (at, (item, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
         errors.extend(check(item, old, of, &format!("{path}[{at}]")));
+        if errors.is_full() {
+            return;
+        }
     }
 }
 
