@@ -462,6 +462,7 @@ fn what_is_owned_of_a_custom_resource() {
         json!({"type": "object", "x-kubernetes-map-type": "atomic", "x-kubernetes-preserve-unknown-fields": true});
     check(holding(free), json!({"a": {"b": 1}}), json!({"f:a": {}}));
     check(holding(json!({"type": "object"})), json!({"a": {"b": 1}}), json!({"f:a": {"f:b": {}}}));
+    check(holding(json!({"type": "object", "properties": {}})), json!({"a": {"b": 1}}), json!({"f:a": {"f:b": {}}}));
     let mut both = holding(holding(text()));
     both["additionalProperties"] = true.into();
     check(both, json!({"a": {"a": "b"}, "c": 1}), json!({"f:a": {"f:a": {}}, "f:c": {}}));

@@ -85,7 +85,7 @@ fn within(schema: &JSONSchemaProps, open: bool) -> Node {
                 object(fields(schema, open), true, embedded)
             }
             Some(JSONSchemaPropsOrBool::Bool(true)) => plain(Shape::Map(Box::new(Node::any()))),
-            _ if schema.properties.is_none() && !embedded => {
+            _ if schema.properties.as_ref().is_none_or(|all| all.is_empty()) && !embedded => {
                 if open {
                     Node::any()
                 } else {
