@@ -128,12 +128,17 @@ impl Walk<'_> {
             let why = "must not be used if x-kubernetes-embedded-resource is set";
             self.found.push(Error::forbidden(&others, why));
         }
-        let both = schema.properties.as_ref().is_some_and(|properties| !properties.is_empty());
-        if both && !matches!(additional, JSONSchemaPropsOrBool::Bool(true)) {
-            self.found.push(Error::forbidden(&others, "additionalProperties and properties are mutual exclusive"));
-        }
+        self.fields_or_map(schema, path);
         if let JSONSchemaPropsOrBool::Schema(values) = additional {
             self.place(values, &others, Level::Field, within.and(schema, path), no_defaults);
+        }
+    }
+
+    fn fields_or_map(&mut self, schema: &JSONSchemaProps, path: &Path) {
+        let has_fields = schema.properties.as_ref().is_some_and(|properties| !properties.is_empty());
+        if has_fields && !matches!(schema.additional_properties, None | Some(JSONSchemaPropsOrBool::Bool(true))) {
+            let why = "additionalProperties and properties are mutual exclusive";
+            self.found.push(Error::forbidden(&path.child("additionalProperties"), why));
         }
     }
 
@@ -195,6 +200,7 @@ impl Walk<'_> {
 
     fn allowed_throughout(&mut self, schema: &JSONSchemaProps, path: &Path) {
         self.allowed(schema, path, None);
+        self.fields_or_map(schema, path);
         for (name, member) in schema.properties.iter().flatten() {
             self.allowed_throughout(member, &path.child("properties").key(name));
         }

@@ -58,6 +58,7 @@ fn definitions() {
         (with(of("object"), "not", json!({"properties": {"a": {"$ref": "b"}}})), "not.properties[a].$ref: Forbidden"),
         (with(of("string"), "anyOf", json!([{"pattern": "("}])), "anyOf[0].pattern: Invalid value"),
         (with(of("object"), "oneOf", json!([{"additionalProperties": false}])), ""),
+        (with(of("object"), "not", json!({"properties": {"a": {}}, "additionalProperties": false})), "exclusive"),
         (with(of("string"), "allOf", json!([{"anyOf": [of("integer"), text], "default": "a"}])), "allOf[0].default"),
         (labelled("?"), "must result in valid metadata: metadata.labels"),
         (inner(json!({"metadata": resource()})), "must not be used inside of resource meta"),
