@@ -46,7 +46,7 @@ impl Pattern {
     /// Refuses what the `regex` crate takes and Go does not: `a++`, `a{1024}`, `(?x)`. Stored patterns may go on having it.
     pub(crate) fn check_dialect(written: &str) -> Result<(), Error> {
         const PASSED: &str = r"(?s)\\Q.*?(?:\\E|$)|\\x\{|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]";
-        const REPEAT: &str = r"([*+?]|\{[0-9]+,?[0-9]*\})\??";
+        const REPEAT: &str = r"([*+?]|\{(?:0|[1-9][0-9]*)(?:,(?:0|[1-9][0-9]*)?)?\})\??";
         static PIECES: LazyLock<Regex> = LazyLock::new(|| {
             let piece = format!(r"{PASSED}|\(\?[imsU-]*([xuR])?|{REPEAT}(?:{REPEAT})?");
             Regex::new(&piece).expect("a pattern written here compiles")

@@ -53,6 +53,7 @@ fn definitions() {
         (ruled(of("string"), "authorizer.requestResource.check('a').allowed()"), "reference to 'authorizer'"),
         (with(of("string"), "pattern", "a{1,1024}"), "invalid repeat count: `{1,1024}`"),
         (with(of("string"), "pattern", "a{2}*"), "invalid nested repetition operator: `{2}*`"),
+        (with(of("string"), "pattern", "a{01}+"), ""),
         (with(of("string"), "pattern", "(?x)a"), "unsupported Perl syntax: `(?x`"),
         (with(of("string"), "pattern", r"(?i:x*?)\x{2028}+[*+]{1,1000}?\++\p{L}+\(?u"), ""),
         (with(of("object"), "not", json!({"properties": {"a": {"$ref": "b"}}})), "not.properties[a].$ref: Forbidden"),
