@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::ByteString;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionStatus,
+    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use schema::custom::structural;
 use x509_parser::pem::Pem;
@@ -32,6 +33,10 @@ impl Strategy for Rules {
     fn default(&self, object: &mut CustomResourceDefinition) {
         let spec = &mut object.spec;
         complete(&mut spec.names);
+        spec.versions
+            .iter_mut()
+            .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
+            .for_each(drop_zeros);
         let none = CustomResourceConversion { strategy: "None".to_owned(), webhook: None };
         spec.conversion.get_or_insert(none).webhook.take_if(|webhook| *webhook == Default::default());
         for webhook in spec.conversion.iter_mut().filter_map(|conversion| conversion.webhook.as_mut()) {
@@ -137,6 +142,34 @@ fn note_storage(object: &mut CustomResourceDefinition) {
 fn is_established(object: &CustomResourceDefinition) -> bool {
     let conditions = object.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.into_iter().any(|condition| condition.type_ == ESTABLISHED && condition.status == "True")
+}
+
+/// Go writes none of these. Decoding drops them, but not below `items` and `additionalProperties`, which have no model.
+fn drop_zeros(of: &mut JSONSchemaProps) {
+    for text in [&mut of.description, &mut of.title, &mut of.type_, &mut of.format, &mut of.pattern] {
+        text.take_if(|text| text.is_empty());
+    }
+    for flag in [&mut of.nullable, &mut of.unique_items, &mut of.exclusive_minimum, &mut of.exclusive_maximum] {
+        flag.take_if(|flag| !*flag);
+    }
+    of.x_kubernetes_embedded_resource.take_if(|flag| !*flag);
+    of.x_kubernetes_int_or_string.take_if(|flag| !*flag);
+    of.x_kubernetes_list_map_keys.take_if(|all| all.is_empty());
+    of.x_kubernetes_validations.take_if(|all| all.is_empty());
+    of.required.take_if(|all| all.is_empty());
+    of.enum_.take_if(|all| all.is_empty());
+    of.properties.take_if(|all| all.is_empty());
+    for junction in [&mut of.all_of, &mut of.any_of, &mut of.one_of] {
+        junction.take_if(|all| all.is_empty());
+        junction.iter_mut().flatten().for_each(drop_zeros);
+    }
+    of.properties.iter_mut().flat_map(|all| all.values_mut()).chain(of.not.as_deref_mut()).for_each(drop_zeros);
+    if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut of.items {
+        drop_zeros(items);
+    }
+    if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut of.additional_properties {
+        drop_zeros(values);
+    }
 }
 
 #[cfg(test)]
@@ -274,5 +307,15 @@ mod tests {
         for expected in ["either a URL or", "array notation is not allowed", "if the status subresource is enabled"] {
             assert!(found.contains(expected), "{found}");
         }
+    }
+
+    #[test]
+    fn zeros_go_from_the_items_of_a_schema() {
+        let items = json!({"properties": {}, "required": [], "description": "", "nullable": false, "default": false});
+        let version = json!({"schema": {"openAPIV3Schema": {"properties": {"a": {"items": items}}}}});
+        let mut definition = serde_json::from_value(json!({"spec": {"versions": [version]}})).expect("a definition");
+        Strategy::default(&Rules, &mut definition);
+        let kept = json!(definition.spec.versions[0].schema);
+        assert_eq!(kept["openAPIV3Schema"]["properties"]["a"]["items"], json!({"default": false}));
     }
 }
