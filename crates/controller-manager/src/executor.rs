@@ -98,8 +98,10 @@ impl Error {
         }
     }
 
+    /// A webhook that is down denies, too, by a 500.
     fn is_denial(&self) -> bool {
         matches!(self.code(), 400 | 403 | 422)
+            || matches!(self, Self::Refused { message, .. } if message.contains("failed calling webhook"))
     }
 
     fn is_unanswered(&self) -> bool {

@@ -209,3 +209,16 @@ async fn a_plan_may_go_on_after_a_denial_and_yet_end_with_a_conflict() {
         assert_eq!(log.lock().len(), sent, "{code}");
     }
 }
+
+#[test]
+fn a_webhook_that_is_down_denies_and_a_store_does_not() {
+    let failure = |message: &str| Error::Refused {
+        what: String::new(),
+        code: 500,
+        message: message.to_owned(),
+        create: false,
+        delete: false,
+    };
+    assert!(failure("Internal error occurred: failed calling webhook \"a\"").is_denial());
+    assert!(!failure("Internal error occurred: writing to etcd").is_denial());
+}
