@@ -57,9 +57,14 @@ fn whole(container: &Container) -> Option<usize> {
     usize::try_from(milli / 1000).ok().filter(|count| *count > 0 && milli % 1000 == 0)
 }
 
+/// How many processors each container has to itself.
+pub(crate) fn counts(of: &Pod) -> Vec<Option<usize>> {
+    let is_guaranteed = qos::class(of) == Qos::Guaranteed;
+    pod::init_containers(of).iter().chain(pod::containers(of)).map(|c| whole(c).filter(|_| is_guaranteed)).collect()
+}
+
 pub fn is_exclusive(of: &Pod) -> bool {
-    qos::class(of) == Qos::Guaranteed
-        && pod::init_containers(of).iter().chain(pod::containers(of)).any(|c| whole(c).is_some())
+    counts(of).iter().any(Option::is_some)
 }
 
 /// By container; those that come after an init container has ended get its processors. `None`: there are too few.

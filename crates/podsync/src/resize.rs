@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use crate::plan::Reason;
 use crate::resources::{Limits, container_limits, pod_limits, pod_request_milli};
 use crate::runtime::{Container, PodRuntime};
-use crate::{admit, quantity};
+use crate::{admit, cpus, quantity};
 
 /// New resources for a container that goes on running.
 #[derive(Debug, Clone, PartialEq)]
@@ -120,6 +120,13 @@ pub fn refused<'a>(
     Some((kept, reason))
 }
 
+/// The same under the static policy, which gives processors out once: a pod would keep what it is no longer counted for.
+pub fn refused_for_processors(pod: &Pod, runtime: &PodRuntime) -> Option<(Pod, Reason)> {
+    let kept = as_given(pod, runtime);
+    let text = r#"Resize is infeasible for Guaranteed Pods alongside CPU Manager policy "static""#;
+    (cpus::counts(pod) != cpus::counts(&kept)).then(|| (kept, Reason::new("Infeasible", text.to_owned())))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -183,5 +190,17 @@ mod tests {
         let (kept, why) = refused(&whole, &runtime, std::iter::empty(), &allocatable).expect("too much");
         assert_eq!(why.reason, "Infeasible");
         assert!(!is_asked(&kept, &runtime));
+    }
+
+    #[test]
+    fn whole_processors_are_not_resized() {
+        let both =
+            |cpu: &str| json!({"requests": {"cpu": cpu, "memory": "1Gi"}, "limits": {"cpu": cpu, "memory": "1Gi"}});
+        for (has, wants, is_refused) in
+            [("1", "10m", true), ("500m", "1", true), ("1", "2", true), ("1", "1", false), ("500m", "600m", false)]
+        {
+            let found = refused_for_processors(&pod(&both(wants), "NotRequired"), &runtime(&both(has)));
+            assert_eq!(found.is_some(), is_refused, "{has} to {wants}");
+        }
     }
 }

@@ -325,7 +325,8 @@ impl Worker {
         }
         let others = self.pods.active_except(&self.entry.uid);
         let others = others.iter().map(AsRef::as_ref);
-        let refused = podsync::resize::refused(&pod, runtime, others, &self.ctx.machine.allocatable);
+        let pinned = self.ctx.processors.as_ref().and_then(|_| podsync::resize::refused_for_processors(&pod, runtime));
+        let refused = pinned.or_else(|| podsync::resize::refused(&pod, runtime, others, &self.ctx.machine.allocatable));
         let Some((kept, why)) = refused else { return pod };
         if before.as_ref() != Some(&why) {
             self.ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
