@@ -29,15 +29,15 @@ impl Iptables {
         finished(self.restore, run(self.restore, &args, Some(text)).await?).map(drop)
     }
 
-    /// How many rules a chain has. Only a clear "no such chain" is None.
-    pub async fn count_rules(self, table: &str, chain: &str) -> Result<Option<usize>, Error> {
+    /// Whether the listing of a chain has that word. Of failures, only a clear "no such chain" is a no.
+    pub async fn lists(self, table: &str, chain: &str, word: &str) -> Result<bool, Error> {
         let args = ["-w", LOCK_SECONDS, "-t", table, "-S", chain];
         let output = run(self.command, &args, None).await?;
         if output.status.code() == Some(1) {
-            return Ok(None);
+            return Ok(false);
         }
         let listing = finished(self.command, output)?.stdout;
-        Ok(Some(String::from_utf8_lossy(&listing).lines().filter(|line| line.starts_with("-A ")).count()))
+        Ok(String::from_utf8_lossy(&listing).split_whitespace().any(|listed| listed == word))
     }
 
     pub async fn abilities(self) -> Result<Abilities, Error> {

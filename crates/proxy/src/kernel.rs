@@ -30,8 +30,8 @@ impl Kernel {
         if self.mode == Mode::Nftables {
             return nft::finds(&proxyrules::nftables_probe(self.family)).await;
         }
-        for (table, chain, least) in CANARIES {
-            if self.iptables().count_rules(table.as_str(), chain).await? < Some(least) {
+        for (table, chain, word) in CANARIES {
+            if !self.iptables().lists(table.as_str(), chain, word).await? {
                 return Ok(false);
             }
         }

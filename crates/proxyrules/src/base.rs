@@ -6,9 +6,14 @@ use crate::rules::{RuleSet, Table};
 /// An empty chain whose disappearance tells that somebody flushed the tables.
 const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
 
-/// For each table a short chain, and the rules that it has at least: `iptables -F` leaves the chains, but empty.
-pub const CANARIES: [(Table, &str, usize); 3] =
-    [(Table::Filter, FORWARD, 1), (Table::Mangle, CANARY_CHAIN, 0), (Table::Nat, POSTROUTING, 1)];
+/// Short chains, and a word that their listing has: `iptables -F` leaves the chains, but empty.
+pub const CANARIES: [(Table, &str, &str); 5] = [
+    (Table::Filter, "FORWARD", FORWARD),
+    (Table::Mangle, CANARY_CHAIN, CANARY_CHAIN),
+    (Table::Nat, "OUTPUT", SERVICES),
+    (Table::Nat, "PREROUTING", SERVICES),
+    (Table::Nat, "POSTROUTING", POSTROUTING),
+];
 
 pub(crate) const SERVICES: &str = "KUBE-SERVICES";
 pub(crate) const EXTERNAL_SERVICES: &str = "KUBE-EXTERNAL-SERVICES";

@@ -219,7 +219,9 @@ fn a_thousand_chains_are_written_twice_and_removed() {
 fn a_flushed_kernel_is_written_again() {
     in_both_modes(Family::V4, async |case, _| {
         let flushes: &[&str] = match case.mode {
-            Mode::Iptables => &["iptables -t nat -F; iptables -t nat -X", "iptables -t nat -F"],
+            Mode::Iptables => {
+                &["iptables -t nat -F; iptables -t nat -X", "iptables -t nat -F", "iptables -t nat -F OUTPUT"]
+            }
             Mode::Nftables => {
                 &["nft flush ruleset", "nft flush table kube-proxy", "nft flush chain kube-proxy services"]
             }
