@@ -19,7 +19,8 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
         let old = list_of(original.get(name))?;
         let new = list_of(patch.get(name))?;
         check_order(new.as_deref().unwrap_or_default(), &wanted, key)?;
-        let merged = match (old.clone(), new) {
+        let before = with_replacements(old.as_deref().unwrap_or_default(), new.as_deref().unwrap_or_default(), key);
+        let merged = match (old, new) {
             (None, None) => continue,
             (Some(old), None) => old,
             (None, Some(new)) => match plain(Value::Array(new)) {
@@ -37,11 +38,30 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
         {
             return Err(no_key(item, key));
         }
-        let arranged = arrange(merged, &wanted, &old.unwrap_or_default(), key);
+        let arranged = arrange(merged, &wanted, &before, key);
         original.insert(name.to_owned(), Value::Array(arranged));
         patch.remove(name);
     }
     Ok(())
+}
+
+/// For each item that the patch deletes, upstream takes one that it adds to have stood at the end. So a variable that is renamed
+/// stays behind one that somebody has injected, and can still refer to it.
+fn with_replacements(old: &[Value], patch: &[Value], key: Option<&str>) -> Vec<Value> {
+    let deletions = Vec::from_iter(patch.iter().filter(|item| item[PATCH] == "delete").cloned());
+    if deletions.is_empty() {
+        return old.to_vec();
+    }
+    let deleted = Places::of(&deletions, key);
+    let mut before = Vec::from_iter(old.iter().filter(|item| deleted.find(item).is_none()).cloned());
+    let mut known = Places::of(&before, key);
+    for item in patch.iter().filter(|item| item.get(PATCH).is_none()) {
+        if before.len() < old.len() && known.find(item).is_none() {
+            known.add(item, before.len());
+            before.push(item.clone());
+        }
+    }
+    before
 }
 
 /// An explicit null is no list, and is left for the patch itself to carry out.

@@ -155,6 +155,14 @@ fn set_element_order_orders_what_it_names() {
 }
 
 #[test]
+fn what_is_renamed_stays_behind_what_was_injected() {
+    let patch = json!({"$setElementOrder/containers": [{"name": "new"}],
+        "containers": [{"name": "new"}, {"name": "old", "$patch": "delete"}]});
+    let with = |name: &str| pod(json!([{"name": "injected"}, {"name": name}]));
+    check(POD, with("old"), json!({"spec": patch}), with("new"));
+}
+
+#[test]
 fn refusals() {
     let check = |patch: Value, code: u16, expected: &str| {
         let original = pod(json!([{"name": "a"}]));
