@@ -16,7 +16,10 @@ use crate::names;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The text does not follow the grammar, or a key or value is not one.
+    /// What stands between the requirements is not one comma.
+    #[error("{0}")]
+    List(String),
+    /// A requirement does not follow the grammar, or its key or a value is not one.
     #[error("unable to parse requirement: {0}")]
     Parse(String),
     #[error("{0:?} is not a valid label selector operator")]

@@ -48,7 +48,7 @@ impl Token {
 
 pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, Error> {
     let mut parser = Parser { tokens: lex(text), at: 0 };
-    parser.selector().map_err(Error::Parse)
+    parser.selector()
 }
 
 fn lex(text: &str) -> Vec<Token> {
@@ -100,21 +100,21 @@ impl Parser {
         token
     }
 
-    fn selector(&mut self) -> Result<Vec<Requirement>, String> {
+    fn selector(&mut self) -> Result<Vec<Requirement>, Error> {
         let mut found = Vec::new();
         if *self.peek() == Token::End {
             return Ok(found);
         }
         loop {
             match self.peek() {
-                Token::Word(_) | Token::Bang => found.push(self.requirement()?),
-                other => return Err(expected(other, "!, identifier, or 'end of string'")),
+                Token::Word(_) | Token::Bang => found.push(self.requirement().map_err(Error::Parse)?),
+                other => return Err(Error::List(expected(other, "!, identifier, or 'end of string'"))),
             }
             match self.next() {
                 Token::End => return Ok(found),
                 Token::Comma if matches!(self.peek(), Token::Word(_) | Token::Bang) => {}
-                Token::Comma => return Err(format!("found '{}', expected: identifier after ','", self.peek().text())),
-                other => return Err(expected(&other, "',' or 'end of string'")),
+                Token::Comma => return Err(Error::List(expected(self.peek(), "identifier after ','"))),
+                other => return Err(Error::List(expected(&other, "',' or 'end of string'"))),
             }
         }
     }
@@ -128,12 +128,10 @@ impl Parser {
             Token::Word(key) => key,
             other => return Err(expected(&other, "identifier")),
         };
-        if matches!(self.peek(), Token::End | Token::Comma) {
-            let operator = if negated { Operator::DoesNotExist } else { Operator::Exists };
-            return Requirement::new(&key, operator, Vec::new());
-        }
-        if negated {
-            return Err(expected(self.peek(), "',' or 'end of string'"));
+        // A bad key is told before whatever follows it.
+        let bare = Requirement::new(&key, if negated { Operator::DoesNotExist } else { Operator::Exists }, Vec::new())?;
+        if negated || matches!(self.peek(), Token::End | Token::Comma) {
+            return Ok(bare);
         }
         let operator = self.operator()?;
         let values = match operator {
@@ -160,7 +158,7 @@ impl Parser {
     fn set(&mut self) -> Result<Vec<String>, String> {
         match self.next() {
             Token::Open => {}
-            other => return Err(expected(&other, "'('")),
+            other => return Err(format!("found '{}' expected: '('", other.text())),
         }
         let mut values = BTreeSet::new();
         loop {
@@ -171,7 +169,8 @@ impl Parser {
                     word
                 }
                 Token::Comma | Token::Close => String::new(),
-                other => return Err(expected(other, "',', ')' or identifier")),
+                other if values.is_empty() => return Err(expected(other, "',', ')' or identifier")),
+                other => return Err(expected(other, "',', or identifier")),
             };
             values.insert(value);
             match self.next() {

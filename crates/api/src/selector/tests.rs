@@ -33,17 +33,24 @@ fn selectors_match_and_are_written_back() {
 }
 
 #[test]
+fn faults_between_requirements_are_of_none() {
+    let said = |text: &str| Selector::parse(text).expect_err("not a selector").to_string();
+    assert_eq!(said(",a"), "found ',', expected: !, identifier, or 'end of string'");
+    assert_eq!(said("a,"), "found '', expected: identifier after ','");
+    assert_eq!(["a=b=c", "!a=b"].map(said), ["found '=', expected: ',' or 'end of string'"; 2]);
+}
+
+#[test]
 fn selectors_refused() {
     let check = |text: &str, expected: &str| {
         let error = Selector::parse(text).expect_err("not a selector");
         assert_eq!(error.to_string(), format!("unable to parse requirement: {expected}"), "{text}");
     };
     check("a b", "found 'b', expected: in, notin, =, ==, !=, gt, lt");
-    check(",a", "found ',', expected: !, identifier, or 'end of string'");
-    check("a,", "found '', expected: identifier after ','");
-    check("a in x", "found 'x', expected: '('");
+    check("a in x", "found 'x' expected: '('");
+    check("a in (x,=", "found '=', expected: ',', or identifier");
+    check("/a b", r#"<nil>: Invalid value: "/a": prefix part must be non-empty"#);
     check("a in (x", "found '', expected: ',' or ')'");
-    check("a=b=c", "found '=', expected: ',' or 'end of string'");
     check("!", "found '', expected: identifier");
     assert_eq!(Selector::parse("a in ()").expect("the empty value").to_string(), "a in ()");
     check("a>x", r#"values[0]: Invalid value: "x": for 'Gt', 'Lt' operators, the value must be an integer"#);
