@@ -5,8 +5,8 @@
 //! and is equal to null, an index may count from the end, a value that is left out is null, and a path begins at its first
 //! slash.
 
-use json_patch::jsonptr::PointerBuf;
-use json_patch::{AddOperation, Patch, PatchOperation, ReplaceOperation, TestOperation, patch};
+use json_patch::jsonptr::{Pointer, PointerBuf};
+use json_patch::{AddOperation, Patch, PatchErrorKind, PatchOperation, ReplaceOperation, patch};
 use serde_json::Value;
 
 use super::write::{MAX_DEPTH, fits};
@@ -18,8 +18,10 @@ const MAX_SHIFTED: usize = 200_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    #[error(transparent)]
-    Patch(#[from] json_patch::PatchError),
+    #[error("testing value {0} failed: test failed")]
+    Test(PointerBuf),
+    #[error("{0}")]
+    Path(String),
     #[error(
         "Unable to complete json patch copy operation, the accumulated size increase of copy operations exceeds the limit {MAX_COPIED}"
     )]
@@ -67,9 +69,41 @@ pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<()
         if shifted > MAX_SHIFTED {
             return Err(Refused::Shifts);
         }
-        patch(object, &[operation])?;
+        patch(object, std::slice::from_ref(&operation)).map_err(|error| failure(object, &operation, &error.kind))?;
     }
     Ok(())
+}
+
+/// Whether it names a member that an object does not have.
+fn is_absent(object: &Value, path: &Pointer) -> bool {
+    let parent = path.parent().and_then(|parent| object.pointer(parent.as_str()));
+    parent.is_some_and(Value::is_object) && object.pointer(path.as_str()).is_none()
+}
+
+/// In upstream's words, which is all that the author of a webhook has to search for.
+fn failure(object: &Value, operation: &PatchOperation, kind: &PatchErrorKind) -> Refused {
+    let (path, absent) = (operation.path(), is_absent(object, operation.path()));
+    let either = |from: &PointerBuf| match kind {
+        PatchErrorKind::InvalidFromPointer => format!("from path: {from}"),
+        _ => format!("destination path: {path}"),
+    };
+    let (verb, missing) = match operation {
+        PatchOperation::Test(test) if absent || matches!(kind, PatchErrorKind::TestFailed) => {
+            return Refused::Test(test.path.clone());
+        }
+        PatchOperation::Remove(_) if absent => {
+            let key = path.back().map(|key| key.decoded().into_owned()).unwrap_or_default();
+            let why = format!("Unable to remove nonexistent key: {key}: missing value");
+            return Refused::Path(format!("error in remove for path: '{path}': {why}"));
+        }
+        PatchOperation::Add(_) => ("add", format!("path: \"{path}\"")),
+        PatchOperation::Remove(_) => ("remove", format!("path: \"{path}\"")),
+        PatchOperation::Replace(_) => ("replace", format!("path: {path}")),
+        PatchOperation::Test(_) => ("test", format!("path: {path}")),
+        PatchOperation::Copy(copy) => ("copy", either(&copy.from)),
+        PatchOperation::Move(moved) => ("move", either(&moved.from)),
+    };
+    Refused::Path(format!("{verb} operation does not apply: doc is missing {missing}: missing value"))
 }
 
 fn shifts(object: &Value, operation: &PatchOperation) -> usize {
@@ -104,12 +138,12 @@ fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperatio
         PatchOperation::Test(test) => (&mut test.path, false),
     };
     count_from_end(object, path, inserts);
-    let parent = path.parent().and_then(|parent| object.pointer(parent.as_str()));
-    let absent = parent.is_some_and(Value::is_object) && object.pointer(path.as_str()).is_none();
+    let absent = is_absent(object, path);
     match operation {
         PatchOperation::Test(test) if absent && test.value.is_null() => None,
-        // It fails as any test does, not for its path: no object is null.
-        PatchOperation::Test(_) if absent => Some(PatchOperation::Test(TestOperation::default())),
+        PatchOperation::Copy(copy) if is_absent(object, &copy.from) => {
+            Some(PatchOperation::Add(AddOperation { path: copy.path, value: Value::Null }))
+        }
         PatchOperation::Replace(ReplaceOperation { path, value }) if absent => {
             Some(PatchOperation::Add(AddOperation { path, value }))
         }
@@ -195,5 +229,28 @@ mod tests {
         ];
         assert_eq!(patched(moves).expect("taken")["list"], json!([1, 2, {}]));
         assert_eq!(patched([json!({"op": "add", "path": "/data"})]).expect("taken")["data"], Value::Null);
+    }
+
+    #[test]
+    fn an_absent_member_is_copied_as_null() {
+        let copied = patched([json!({"op": "copy", "from": "/data/x", "path": "/data/a"})]).expect("taken");
+        assert_eq!(copied["data"], json!({"a": null}));
+    }
+
+    #[test]
+    fn a_failure_names_operation_and_path() {
+        let said = |op: &str, path: &str| {
+            patched([json!({"op": op, "from": "/data", "path": path, "value": 1})]).expect_err("refused").to_string()
+        };
+        assert_eq!(said("add", "/x/y"), r#"add operation does not apply: doc is missing path: "/x/y": missing value"#);
+        assert_eq!(
+            said("copy", "/x/y"),
+            "copy operation does not apply: doc is missing destination path: /x/y: missing value"
+        );
+        assert_eq!(
+            said("remove", "/x"),
+            "error in remove for path: '/x': Unable to remove nonexistent key: x: missing value"
+        );
+        assert_eq!(said("test", "/x"), "testing value /x failed: test failed");
     }
 }

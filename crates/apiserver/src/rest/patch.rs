@@ -93,7 +93,7 @@ impl Patch {
         };
         match &self.content {
             Content::Json(patch) => carry_out(&mut new, patch).map_err(|error| match error {
-                Refused::Patch(_) => patch_errors::rejected(),
+                Refused::Test(_) | Refused::Path(_) => patch_errors::rejected(),
                 Refused::Copies | Refused::Depth | Refused::Shifts => ApiError::too_large(error.to_string()),
             })?,
             Content::Merge(patch) => json_patch::merge(&mut new, patch),

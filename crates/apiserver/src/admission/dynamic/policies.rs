@@ -362,7 +362,7 @@ fn patched(object: Value, operations: Value) -> Result<Value, String> {
     let mut new = object.clone();
     match carry_out(&mut new, &patch) {
         Ok(()) => Ok(new),
-        Err(Refused::Patch(error)) if matches!(error.kind, json_patch::PatchErrorKind::TestFailed) => Ok(object),
+        Err(Refused::Test(_)) => Ok(object),
         Err(error) => Err(format!("JSON Patch: {error}")),
     }
 }
