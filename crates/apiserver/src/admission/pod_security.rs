@@ -164,6 +164,8 @@ fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
         settings.exempts(namespace, "", class).is_none()
     };
     let entries = a.api.cached("pods").in_namespace(namespace);
-    let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().ok()).filter(counts);
+    let unchecked =
+        |error| a.writer.warn(format!("an existing pod in namespace {namespace:?} was not checked: {error}"));
+    let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().map_err(unchecked).ok()).filter(counts);
     apart(|| pod_security::warnings(namespace, enforce, pods)).into_iter().for_each(|warning| a.writer.warn(warning));
 }
