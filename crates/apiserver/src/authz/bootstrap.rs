@@ -79,8 +79,10 @@ impl Policy {
                 self.cluster_role_bindings.push(cluster_binding(role, role, subjects));
                 Target::None
             }
-            ["bindas", name, role, subjects @ ..] => {
-                self.cluster_role_bindings.push(cluster_binding(name, role, subjects));
+            ["bindonce", name, role, subjects @ ..] => {
+                let mut binding = cluster_binding(name, role, subjects);
+                binding.metadata.annotations = Some([(AUTOUPDATE.to_owned(), "false".to_owned())].into());
+                self.cluster_role_bindings.push(binding);
                 Target::None
             }
             ["nsrole", namespace, name] => {

@@ -50,11 +50,11 @@ async fn ensure(api: &Api, plural: &str, wanted: &impl Serialize) -> Result<(), 
     let user = User::loopback();
     let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
     let mut current = write::current(api, kind, &namespace, &name).await?;
-    if let Some(old) = current.take_if(|old| binds_another_role(&old.value, &wanted)) {
-        // Upstream makes this one only once, so whoever has bound a lesser role there counts on it.
-        if name == "kubeadm:cluster-admins" {
-            return Ok(());
-        }
+    if current.as_ref().is_some_and(|old| is_left_alone(&old.value) || is_left_alone(&wanted)) {
+        return Ok(());
+    }
+    // The built-in subjects, which may be everybody, must not get another role; and that of a binding cannot be changed.
+    if let Some(old) = current.take_if(|old| old.value["roleRef"] != wanted["roleRef"]) {
         let only = Deletion { uid: Some(meta::uid(&old.value).to_owned()), ..Deletion::default() };
         if let Err(error) = delete::one(api, kind, &writer, &namespace, &name, &only).await {
             tracing::warn!(name, %error, "replacing a built-in binding that names another role");
@@ -74,15 +74,14 @@ fn whole<'a>(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Target<'a> {
     Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Owns::Changes }
 }
 
-/// The built-in subjects, which may be everybody, must not get that role; and the role of a binding cannot be changed.
-fn binds_another_role(old: &Value, wanted: &Value) -> bool {
-    old["roleRef"] != wanted["roleRef"] && meta::annotation(old, AUTOUPDATE) != Some("false")
+fn is_left_alone(object: &Value) -> bool {
+    meta::annotation(object, AUTOUPDATE) == Some("false")
 }
 
 /// The existing object with everything that the built-in one has.
 fn reconciled(old: &Value, wanted: &Value) -> Value {
     let mut new = old.clone();
-    if meta::annotation(old, AUTOUPDATE) == Some("false") {
+    if is_left_alone(old) {
         return new;
     }
     for field in ["labels", "annotations"] {
