@@ -47,7 +47,7 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
     for entry in std::fs::read_dir(&ctx.settings.config.pod_logs_dir).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.rsplit('_').next().is_some_and(gone) && name.matches('_').count() == 2 {
-            let _ = std::fs::remove_dir_all(entry.path());
+            remove_logs(&entry.path());
         }
     }
     let used: HashSet<_> = pods.all().iter().flat_map(|entry| references(&entry.desired().pod)).collect();
@@ -110,7 +110,7 @@ async fn remove_runtime(ctx: &Context, uid: &str, grace_seconds: i64) -> cri::Re
 /// The containers, sandboxes, logs and groups of a pod that has ended. Whether they are gone.
 pub async fn remove_remains(ctx: &Context, pod: &Pod, runtime: &podsync::PodRuntime) -> bool {
     // First: on a full disk the runtime cannot write down that it removes something.
-    let _ = std::fs::remove_dir_all(crate::container::sandbox::log_dir(ctx, pod));
+    remove_logs(&crate::container::sandbox::log_dir(ctx, pod));
     let mut gone = true;
     for container in &runtime.containers {
         gone &= remove_container(ctx, &container.id).await;
@@ -119,6 +119,15 @@ pub async fn remove_remains(ctx: &Context, pod: &Pod, runtime: &podsync::PodRunt
         gone &= remove_sandbox(ctx, &sandbox.id).await;
     }
     gone && ctx.cgroups.remove_pod(podsync::pod::uid(pod)).await
+}
+
+fn remove_logs(dir: &std::path::Path) {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(%error, dir = %dir.display(), "cannot remove a pod's logs");
+        }
+        _ => {}
+    }
 }
 
 /// Whether it is gone.
