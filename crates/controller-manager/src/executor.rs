@@ -56,7 +56,7 @@ pub enum Error {
     #[error("{what} changed meanwhile")]
     Conflict { what: String, exists: bool },
     #[error("{what}: {message}")]
-    Refused { what: String, code: u16, message: String, create: bool, delete: bool },
+    Refused { what: String, code: u16, message: String, causes: Vec<String>, create: bool, delete: bool },
     #[error("{what}: no answer in time")]
     Timeout { what: String },
     #[error("{what}")]
@@ -98,10 +98,9 @@ impl Error {
         }
     }
 
-    /// A webhook that is down denies, too, by a 500.
+    /// A webhook that is down denies by a 500. Only words tell that from a store that fails, after which the write may have been done.
     fn is_denial(&self) -> bool {
-        matches!(self.code(), 400 | 403 | 422)
-            || matches!(self, Self::Refused { message, .. } if message.contains("failed calling webhook"))
+        matches!(self, Self::Refused { code: 400 | 403 | 422 | 500, .. })
     }
 
     fn is_unanswered(&self) -> bool {
@@ -111,7 +110,7 @@ impl Error {
     /// In a namespace that is going away nothing can be created any more; trying again is pointless.
     pub fn is_pointless(&self) -> bool {
         matches!(self, Self::Resigned)
-            || matches!(self, Self::Refused { message, .. } if message.contains("because it is being terminated"))
+            || matches!(self, Self::Refused { causes, .. } if causes.iter().any(|cause| cause == "NamespaceTerminating"))
     }
 }
 
@@ -362,6 +361,7 @@ impl Executor {
             what: what.clone(),
             code: 400,
             message: error.to_string(),
+            causes: Vec::new(),
             create: op.is_create(),
             delete: op.is_delete(),
         })?;
@@ -442,6 +442,12 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
             what,
             code: status.code,
             message: status.message.clone(),
+            causes: status
+                .details
+                .iter()
+                .flat_map(|details| &details.causes)
+                .map(|cause| cause.reason.clone())
+                .collect(),
             create: op.is_create(),
             delete: op.is_delete(),
         }),

@@ -170,7 +170,7 @@ pub struct Op {
     pub stale_is_ok: bool,
     /// If it is refused, only what else the plan has for the same object is left out.
     pub is_aside: bool,
-    /// The same, but only if admission or authorization denies it: a conflict still shows that the plan is out of date.
+    /// The same, but only if admission or authorization denies it, or by a 500: a conflict still shows that the plan is out of date.
     pub denied_is_ok: bool,
     /// It is left out, too, if such a write to one of these was refused.
     pub needs: Vec<Target>,

@@ -211,14 +211,15 @@ async fn a_plan_may_go_on_after_a_denial_and_yet_end_with_a_conflict() {
 }
 
 #[test]
-fn a_webhook_that_is_down_denies_and_a_store_does_not() {
-    let failure = |message: &str| Error::Refused {
-        what: String::new(),
-        code: 500,
-        message: message.to_owned(),
-        create: false,
-        delete: false,
+fn a_refusal_is_judged_by_code_and_causes_whatever_its_words() {
+    let judged = |status: Value| {
+        let status: kube::core::Status = serde_json::from_value(status).expect("a Status");
+        let Err(error) = refused(&Op::create(&Pod::default()), String::new(), &status) else { panic!("it is refused") };
+        (error.is_denial(), error.is_pointless())
     };
-    assert!(failure("Internal error occurred: failed calling webhook \"a\"").is_denial());
-    assert!(!failure("Internal error occurred: writing to etcd").is_denial());
+    assert_eq!(judged(json!({"code": 500})), (true, false));
+    assert_eq!(judged(json!({"code": 429, "message": "failed calling webhook"})), (false, false));
+    assert_eq!(judged(json!({"code": 403, "message": "because it is being terminated"})), (true, false));
+    assert_eq!(judged(json!({"code": 403, "details": {"causes": [{"reason": "NamespaceTerminating"}]}})), (true, true));
+    assert!(!Error::Timeout { what: String::new() }.is_denial());
 }

@@ -8,6 +8,7 @@ use api::selector::{FieldSelector, Selector};
 use api::table::{Resource, Sub, Table};
 use api::{ApiError, meta, names};
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use registry::{Context, Erased};
 use schema::{Node, Schemas};
 use serde_json::{Value, json};
@@ -148,7 +149,8 @@ impl Api {
             return Ok(());
         }
         let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
-        Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), &why))
+        let cause = StatusCause { reason: Some("NamespaceTerminating".to_owned()), ..StatusCause::default() };
+        Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), &why).with_causes(vec![cause]))
     }
 
     /// `sub` is a subresource, or empty. `change` makes the new object from the old one.
