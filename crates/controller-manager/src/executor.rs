@@ -1,7 +1,7 @@
 //! Carries out plans: the one place from which controllers write.
 //!
 //! Neighbouring creates go out in batches of 1, 2, 4, ...: when every create fails, as with a quota, one request finds
-//! out. Neighbouring deletes go side by side, everything else in order. The first group with a failure ends the plan;
+//! out. Neighbouring deletes go side by side, everything else in order. The first group with a failure ends its strand of the plan;
 //! what is left is planned anew from the state found then. A status that lost to a newer version of its object may be
 //! excepted: others who write to an object must not keep its controller from acting on it. So may a write that
 //! stands aside: a webhook that protects one pod must not hold up what is due for all others.
@@ -189,8 +189,18 @@ impl Executor {
     pub async fn execute(&self, plan: &Plan) -> Done {
         plan.events.iter().for_each(|event| self.tell(event, "", ""));
         let mut done = Done { samples: plan.samples.clone(), ..Done::default() };
+        let mut first_error = None;
+        for strand in plan.ops.chunk_by(|a, b| a.strand == b.strand) {
+            self.run_strand(strand, &mut done).await;
+            first_error = first_error.or(done.error.take());
+        }
+        done.error = first_error.or(done.stale.take());
+        done
+    }
+
+    async fn run_strand(&self, ops: &[Op], done: &mut Done) {
         let mut guards = HashMap::new();
-        for group in plan.ops.chunk_by(|a, b| a.is_create() && b.is_create() || a.is_delete() && b.is_delete()) {
+        for group in ops.chunk_by(|a, b| a.is_create() && b.is_create() || a.is_delete() && b.is_delete()) {
             for op in group {
                 if let Some(guard) = op.guard.as_ref().filter(|_| done.error.is_none()) {
                     self.check(guard, &mut guards).await.unwrap_or_else(|error| done.fail(op, error));
@@ -200,15 +210,13 @@ impl Executor {
             let mut size = if group[0].is_create() { FIRST_BATCH } else { group.len() };
             while !rest.is_empty() && done.error.is_none() {
                 let (batch, later) = rest.split_at(size.min(rest.len()));
-                self.run_pods_last(batch, &mut done).await;
+                self.run_pods_last(batch, done).await;
                 (rest, size) = (later, size * 2);
             }
             if done.error.is_some() {
                 break;
             }
         }
-        done.error = done.error.or(done.stale.take());
-        done
     }
 
     /// A new pod needs what is made beside it, as a StatefulSet's does its claims.

@@ -64,7 +64,7 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     }
     // An endpoint that moves is in two slices for a moment, not in none.
-    plan.ops.sort_by_key(|op| (op.is_delete(), !op.is_create()));
+    plan.ops.sort_by_key(|op| (op.strand, op.is_delete(), !op.is_create()));
     let distribution = service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()).unwrap_or_default();
     let writes = SLICE_WRITES
         .count(plan.ops.len())
@@ -337,7 +337,7 @@ fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoint
         ports: slice_ports(ports),
     };
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
-    failing(Op::create(&slice).counted([SLICE_CHANGES.of(1).with("operation", "create")]), service)
+    failing(in_family(Op::create, &slice).counted([SLICE_CHANGES.of(1).with("operation", "create")]), service)
 }
 
 fn updated(&Shape { service, ports, trigger_time, .. }: &Shape, draft: &Draft) -> Op {
@@ -345,11 +345,16 @@ fn updated(&Shape { service, ports, trigger_time, .. }: &Shape, draft: &Draft) -
     slice.ports = slice_ports(ports);
     slice.metadata.labels = Some(labels(service));
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
-    failing(Op::update(&slice).counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
+    failing(in_family(Op::update, &slice).counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
 }
 
 fn delete(service: &Service, slice: &EndpointSlice) -> Op {
-    failing(Op::delete(slice).counted([SLICE_CHANGES.of(1).with("operation", "delete")]), service)
+    failing(in_family(Op::delete, slice).counted([SLICE_CHANGES.of(1).with("operation", "delete")]), service)
+}
+
+/// No endpoint moves between families, so neither waits for the other.
+pub(crate) fn in_family(write: fn(&EndpointSlice) -> Op, slice: &EndpointSlice) -> Op {
+    Op { strand: u8::from(slice.address_type == "IPv6"), ..write(slice) }
 }
 
 fn failing(op: Op, service: &Service) -> Op {
@@ -569,5 +574,12 @@ mod tests {
     #[test]
     fn an_empty_zone_is_no_hint() {
         assert_eq!(hints(&service(json!({"trafficDistribution": "PreferSameZone"})), None, Some("")), None);
+    }
+
+    #[test]
+    fn each_family_is_a_strand() {
+        let slices = created(&run(&service(json!({})), &[], &[pod(1, true)]));
+        let plan = run(&service(json!({"ipFamilies": ["IPv4", "IPv6"]})), &slices, &[pod(1, false)]);
+        assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.strand, op.is_create()))), [(0, false), (1, true)]);
     }
 }

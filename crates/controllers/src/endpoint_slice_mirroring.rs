@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Ser
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, turnover};
+use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, in_family, turnover};
 use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{MIRROR_ADDED, MIRROR_CHANGES, MIRROR_REMOVED, MIRROR_SKIPPED, MIRROR_UPDATED};
@@ -40,16 +40,17 @@ pub fn plan(observed: &Observed) -> Plan {
             let spare = || left.iter().position(|slice| slice.address_type == wanted.address_type && is_spare(slice));
             let found = left.iter().position(|slice| is_alike(slice, wanted)).or_else(spare);
             let op = match found {
-                None => counted(Op::create(wanted), "create"),
+                None => counted(in_family(Op::create, wanted), "create"),
                 Some(at) => match updated(left.remove(at), wanted.clone()) {
-                    Some(changed) => counted(Op::update(&changed), "update"),
+                    Some(changed) => counted(in_family(Op::update, &changed), "update"),
                     None => continue,
                 },
             };
             plan.push(failing(op, endpoints));
         }
     }
-    plan.ops.extend(left.into_iter().map(|slice| counted(Op::delete(slice.as_ref()), "delete")));
+    plan.ops.extend(left.into_iter().map(|slice| counted(in_family(Op::delete, slice), "delete")));
+    plan.ops.sort_by_key(|op| op.strand);
     plan
 }
 
@@ -290,5 +291,12 @@ mod tests {
         let one = json!([{"ip": "10.9.0.1"}]);
         let all = slices(&endpoints(json!({}), json!([{"addresses": one, "notReadyAddresses": one}])));
         assert_eq!(json!(all[0].endpoints), json!([{"addresses": ["10.9.0.1"], "conditions": {"ready": false}}]));
+    }
+
+    #[test]
+    fn each_family_is_a_strand() {
+        let (endpoints, service) = (endpoints(json!({}), both()), service(Value::Null));
+        let plan = plan(&Observed { endpoints: Some(&endpoints), service: Some(&service), slices: &[] });
+        assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.strand)), [0, 1]);
     }
 }

@@ -277,6 +277,7 @@ fn op(node: &Node, verb: Verb) -> Op {
         is_aside: false,
         denied_is_ok: false,
         needs: Vec::new(),
+        strand: 0,
     }
 }
 

@@ -174,6 +174,8 @@ pub struct Op {
     pub denied_is_ok: bool,
     /// It is left out, too, if such a write to one of these was refused.
     pub needs: Vec<Target>,
+    /// Neighbours of one strand are carried out like a plan of their own: a failure ends only that.
+    pub strand: u8,
 }
 
 impl Op {
@@ -191,6 +193,7 @@ impl Op {
             is_aside: false,
             denied_is_ok: false,
             needs: Vec::new(),
+            strand: 0,
         }
     }
 

@@ -223,3 +223,11 @@ fn a_refusal_is_judged_by_code_and_causes_whatever_its_words() {
     assert_eq!(judged(json!({"code": 403, "details": {"causes": [{"reason": "NamespaceTerminating"}]}})), (true, true));
     assert!(!Error::Timeout { what: String::new() }.is_denial());
 }
+
+#[tokio::test]
+async fn a_failure_ends_only_its_own_strand() {
+    let ((executor, log), mut plan) = (executor(1, 403), creates(3));
+    plan.push(Op { strand: 1, ..Op::update(&Pod::default()) });
+    assert!(executor.execute(&plan).await.error.is_some());
+    assert_eq!(*log.lock(), ["POST /api/v1/namespaces/ns/pods", "PUT /api/v1/pods"]);
+}
