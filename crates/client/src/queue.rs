@@ -52,7 +52,7 @@ struct Inner<T> {
     is_backlogs_turn: bool,
     waiting: HashSet<T>,
     active: HashMap<T, Turn>,
-    most_of_lane: usize,
+    shared_workers: usize,
     delayed: BTreeMap<(Instant, u64), T>,
     due: HashMap<T, (Instant, u64)>,
     failures: HashMap<T, u32>,
@@ -97,7 +97,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             is_backlogs_turn: false,
             waiting: HashSet::new(),
             active: HashMap::new(),
-            most_of_lane: usize::MAX,
+            shared_workers: usize::MAX,
             delayed: BTreeMap::new(),
             due: HashMap::new(),
             failures: HashMap::new(),
@@ -113,9 +113,9 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self
     }
 
-    /// No more keys of one lane are worked on at a time.
-    pub fn limit_lanes(&self, most: usize) {
-        self.inner.lock().most_of_lane = most;
+    /// While so many keys are worked on, a further one is handed out only of a lane that has none among them.
+    pub fn limit_lanes(&self, shared_workers: usize) {
+        self.inner.lock().shared_workers = shared_workers;
     }
 
     /// `None` unless it is held.
@@ -204,7 +204,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.wake.notify_one();
     }
 
-    /// Works with `workers` tasks until the token is cancelled; work under way is completed.
+    /// Works with up to `workers` tasks, each begun with its first key, until the token is cancelled; work under way is completed.
     pub async fn run<F, Fut>(&self, workers: usize, token: &CancellationToken, work: F)
     where
         F: Fn(T) -> Fut + Clone + Send + 'static,
@@ -213,19 +213,25 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.inner.lock().release();
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..workers {
+            let Some(mut key) = self.next_until(token).await else { break };
             let (queue, token, work) = (self.clone(), token.clone(), work.clone());
             tasks.spawn(async move {
                 loop {
-                    let key = tokio::select! { biased; () = token.cancelled() => return, key = queue.next() => key };
                     // A few objects that meet a bug would else take all workers, and nobody would notice.
                     let outcome = AssertUnwindSafe(work(key.clone())).catch_unwind().await;
                     queue.finish(key, outcome.unwrap_or(Outcome::Retry));
                     // Keys that need nothing done never wait, and would keep the thread from watches and answers.
                     tokio::task::yield_now().await;
+                    let Some(next) = queue.next_until(&token).await else { return };
+                    key = next;
                 }
             });
         }
         while tasks.join_next().await.is_some() {}
+    }
+
+    async fn next_until(&self, token: &CancellationToken) -> Option<T> {
+        tokio::select! { biased; () = token.cancelled() => None, key = self.next() => Some(key) }
     }
 }
 
@@ -291,9 +297,8 @@ impl<T: Clone + Eq + Hash> Inner<T> {
 
     fn take(&mut self) -> Option<T> {
         self.is_backlogs_turn = !self.is_backlogs_turn || self.ready.len() == 0;
-        let (active, lane_of, most) = (&self.active, self.ready.lane_of, self.most_of_lane);
-        let is_open =
-            |lane: &str| active.len() < most || active.keys().filter(|key| lane_of(key) == lane).count() < most;
+        let (active, lane_of, shared) = (&self.active, self.ready.lane_of, self.shared_workers);
+        let is_open = |lane: &str| active.len() < shared || active.keys().all(|key| lane_of(key) != lane);
         let old = if self.is_backlogs_turn { self.backlog.pop(&is_open) } else { None };
         let (key, since) = old.or_else(|| self.ready.pop(&is_open)).or_else(|| self.backlog.pop(&is_open))?;
         self.waiting.remove(&key);
@@ -441,5 +446,16 @@ mod tests {
         assert_eq!(taken(), ["d1"]);
         queue.finish("a1", Outcome::Done);
         assert_eq!((taken().len(), queue.depth()), (1, 1));
+    }
+
+    #[test]
+    fn beyond_the_shared_workers_a_lane_gets_one() {
+        let queue = Queue::in_lanes(|key: &&'static str| &key[..1]);
+        queue.limit_lanes(2);
+        let taken = |keys: [&'static str; 3]| {
+            keys.into_iter().for_each(|key| queue.add(key));
+            std::iter::from_fn(|| queue.inner.lock().take()).count()
+        };
+        assert_eq!([["a1", "a2", "a3"], ["b1", "b2", "b3"], ["c1", "c2", "c3"]].map(taken), [2, 1, 1]);
     }
 }

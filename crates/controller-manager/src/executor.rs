@@ -38,9 +38,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests of one plan under way at a time.
 const PARALLEL: usize = 16;
 /// Of all plans of a controller. The queues of its default priority level hold 300 of one namespace, and refuse more.
-const MAX_WRITES: usize = 256;
-/// One whose webhook hangs leaves the rest to the others.
-const MAX_WRITES_OF_NAMESPACE: usize = 208;
+const SHARED_WRITES: usize = 204;
+/// Besides, for each namespace: those whose webhooks hang may hold all that are shared.
+const OWN_WRITES: usize = 4;
 /// Tried for one object, as the API server would.
 const NAMES: usize = 8;
 const FIRST_BATCH: usize = 1;
@@ -164,7 +164,7 @@ impl Executor {
             lister,
             recorder,
             rate: None,
-            slots: Arc::new(Semaphore::new(MAX_WRITES)),
+            slots: Arc::new(Semaphore::new(SHARED_WRITES)),
             shares: Arc::default(),
             term: CancellationToken::new(),
             tenure: Tenure::default(),
@@ -286,7 +286,7 @@ impl Executor {
             return share;
         }
         shares.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Semaphore::new(MAX_WRITES_OF_NAMESPACE));
+        let share = Arc::new(Semaphore::new(OWN_WRITES));
         shares.insert(namespace.to_owned(), Arc::downgrade(&share));
         share
     }
@@ -296,7 +296,7 @@ impl Executor {
             self.term.run_until_cancelled(rate.turn()).await;
         }
         let share = self.share(op.target.namespace.as_deref().unwrap_or_default());
-        let _slots = (share.acquire().await, self.slots.acquire().await);
+        let _slot = tokio::select! { biased; own = share.acquire() => own, shared = self.slots.acquire() => shared };
         if self.term.is_cancelled() {
             return Err(Error::Resigned);
         }

@@ -32,6 +32,8 @@ use crate::samples::Samples;
 /// How soon to look again whether the caches caught up; their events usually are sooner.
 const CATCH_UP: Duration = Duration::from_secs(1);
 const LONGEST_LIST: Duration = Duration::from_secs(60);
+/// So many namespaces may hang without holding up another.
+const SPARE_WORKERS: usize = 16;
 
 /// Where the time comes from.
 pub type Clock = fn() -> Timestamp;
@@ -172,8 +174,8 @@ impl Work {
         self.queue.add_after(key, delay);
     }
 
-    /// Works until the token is cancelled. A namespace gets `workers` tasks, and one more is there for the others, should its
-    /// writes hang. A single worker stays alone: its controller may count on that.
+    /// Works until the token is cancelled. Namespaces share `workers` tasks; while all are busy, one that has none gets a spare
+    /// one. A single worker stays alone: its controller may count on that.
     pub async fn run<F, Fut>(&self, workers: usize, token: &CancellationToken, sync: F)
     where
         F: Fn(Key) -> Fut + Clone + Send + Sync + 'static,
@@ -194,7 +196,7 @@ impl Work {
             }
         };
         self.queue.limit_lanes(workers);
-        self.queue.run(workers + usize::from(workers > 1), token, timed).await;
+        self.queue.run(if workers > 1 { workers + SPARE_WORKERS } else { workers }, token, timed).await;
     }
 
     /// Every change of an object wakes the object itself.

@@ -140,7 +140,7 @@ async fn a_plan_ends_with_the_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_plans_together_have_a_bound_and_each_namespace_a_lower_one() {
+async fn all_plans_together_have_a_bound_and_each_namespace_a_few_writes_of_its_own() {
     let sent = Arc::new(Mutex::new(0));
     let count = sent.clone();
     let silent = tower::service_fn(move |_: http::Request<Body>| {
@@ -148,14 +148,14 @@ async fn all_plans_together_have_a_bound_and_each_namespace_a_lower_one() {
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });
     let (executor, plan) = (Executor { client: Client::new(silent, "default"), ..executor(0, 403).0 }, creates(1));
-    let mut hanging = Box::pin(futures::future::join_all((0..2 * MAX_WRITES).map(|_| executor.execute(&plan))));
+    let mut hanging = Box::pin(futures::future::join_all((0..2 * SHARED_WRITES).map(|_| executor.execute(&plan))));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, &mut hanging).await.is_err());
-    assert_eq!(*sent.lock(), MAX_WRITES_OF_NAMESPACE);
+    assert_eq!(*sent.lock(), SHARED_WRITES + OWN_WRITES);
     let mut elsewhere = creates(1);
     elsewhere.ops[0].target.namespace = Some("other".into());
-    let others = futures::future::join_all((0..MAX_WRITES).map(|_| executor.execute(&elsewhere)));
+    let others = futures::future::join_all((0..SHARED_WRITES).map(|_| executor.execute(&elsewhere)));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, others).await.is_err());
-    assert_eq!(*sent.lock(), MAX_WRITES);
+    assert_eq!(*sent.lock(), SHARED_WRITES + 2 * OWN_WRITES);
 }
 
 #[tokio::test]
