@@ -8,13 +8,15 @@
 //!
 //! The controllers, the scheduler and their clients are the real ones. Simulated are the API server ([`rules`], [`server`]),
 //! the kubelets ([`kubelet`]), the people ([`scenes`]) and time. What goes wrong: daemons are killed between any two
-//! writes, requests and answers are lost, watches lag behind by seconds, end or begin anew, nodes are silent for minutes.
+//! writes, requests and answers are lost, watches lag behind by seconds, end or begin anew, nodes are silent for minutes,
+//! one sort of write is refused for a while ([`admission`]).
 //! What is checked: all workloads come to what was asked for and nothing is left over ([`goals`]), nothing is written any
 //! more after that, and on the way no slot was ever filled twice and nothing was counted twice ([`history`]).
 //!
 //! Of a single seed all that was written is told. A seed replays exactly: also the order in which hash maps are walked follows
 //! from it ([`chance`]).
 
+mod admission;
 #[allow(unsafe_code)]
 mod chance;
 mod clock;
@@ -47,11 +49,12 @@ const TO_REST: Duration = Duration::from_secs(30 * 60);
 const AT_REST: Duration = Duration::from_secs(60);
 
 /// What a run of this many seeds must have seen, else it shows nothing.
-const MUST_HAPPEN: [&str; 18] = [
+const MUST_HAPPEN: [&str; 19] = [
     "conflicts",
     "leaders killed beside a standby",
     "leaders that handed over",
     "writes done, but said to have failed",
+    "writes not admitted",
     "answers lost",
     "namespaces deleted",
     "nodes lost",

@@ -22,6 +22,7 @@ use schema::discovery::Aggregated;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::admission;
 use crate::rules::{self, Patch, Selection, TABLE};
 use crate::scenes::{SCENES, Scene};
 use crate::world::World;
@@ -86,8 +87,21 @@ impl Line {
         if rules::kind(asked.kind).row.plural == "events" {
             return Ok(whole_text(201, body));
         }
-        let body = std::str::from_utf8(&body).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
-        let written = self.write(&parts, &asked, body);
+        self.answer_write(&parts, &asked, &body).await
+    }
+
+    async fn answer_write(
+        &self,
+        parts: &http::request::Parts,
+        asked: &Asked,
+        body: &[u8],
+    ) -> Result<Answer, std::io::Error> {
+        if let Some(error) = admission::refuse(&self.world, &(parts.method.clone(), asked.kind, asked.sub.clone())) {
+            self.world.count("writes not admitted");
+            return Ok(refusal(error));
+        }
+        let body = std::str::from_utf8(body).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
+        let written = self.write(parts, asked, body);
         if written.as_ref().is_err_and(|error| error.code() == 409) {
             self.world.count("conflicts");
         }

@@ -21,6 +21,7 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::admission::Outage;
 use crate::clock;
 use crate::dice::Dice;
 use crate::rules::{Api, Patch, of};
@@ -35,6 +36,7 @@ pub struct World {
     pub dice: Dice,
     /// The kind whose watches are often far behind the others.
     pub laggard: usize,
+    pub outage: OnceLock<Outage>,
     rough: AtomicBool,
     figures: Mutex<Figures>,
 }
@@ -48,6 +50,7 @@ impl World {
             laggard,
             api: Mutex::new(Api::new(seed)),
             dice,
+            outage: OnceLock::new(),
             rough: AtomicBool::new(true),
             figures: Mutex::default(),
         })
