@@ -297,4 +297,24 @@ mod tests {
         assert_eq!((container["cpu"].value, container["memory"].value), (0.25, 1_048_576.0));
         assert_eq!(container["cpu"].window, SignedDuration::from_millis(15_500));
     }
+
+    #[tokio::test]
+    async fn the_metrics_of_another_namespace_are_not_read() {
+        let (executor, asked) = crate::testing::executor(200, json!({"items": [{"value": "1"}]}));
+        let autoscalers = Autoscalers {
+            executor,
+            caches: Informers::default().caches(),
+            period: Duration::ZERO,
+            tolerance: 0.1,
+            warm_up: WarmUp::default(),
+            down_window: Duration::ZERO,
+            samples: Samples::register(daemon::health::Health::new().metrics()),
+            clock: Timestamp::now,
+            known: Mutex::default(),
+        };
+        let other = CrossVersionObjectReference { api_version: None, kind: "Namespace".into(), name: "other".into() };
+        let metric = MetricIdentifier { name: "load".into(), selector: None };
+        assert!(autoscalers.of_object("own", &other, &metric).await.is_ok());
+        assert_eq!(asked.try_iter().last(), Some(format!("GET {CUSTOM_METRICS}/v1beta2/namespaces/own/metrics/load")));
+    }
 }

@@ -274,3 +274,24 @@ enum LookError {
     #[error("cannot read the owner")]
     Read(#[from] client::kube::Error),
 }
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+    use serde_json::json;
+
+    use super::*;
+    use crate::discovery::Served;
+    use crate::testing;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_kind_that_cannot_be_listed_is_not_awaited_for_ever() {
+        let (executor, _asked) = testing::executor(500, json!({"status": "Failure", "code": 500}));
+        let collector = Collector::new(executor, testing::work(), Arc::default(), None);
+        let verbs = ["list", "watch", "delete"].map(str::to_owned).to_vec();
+        let kinds = [("pods.".to_owned(), Served { kind: Kind::of::<Pod>(), namespaced: true, verbs })].into();
+        collector.follow(Discovered { kinds, ..Discovered::default() }, &CancellationToken::new());
+        assert!(tokio::time::timeout(PATIENCE / 2, collector.clone().synced()).await.is_err());
+        assert!(tokio::time::timeout(PATIENCE * 2, collector.synced()).await.is_ok());
+    }
+}

@@ -148,6 +148,11 @@ impl<K: Object> Feed<K> {
     pub fn on_change(&mut self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
         self.handlers.push(Box::new(handler));
     }
+
+    #[cfg(test)]
+    pub fn tell(&self, change: &Change<K>) {
+        self.handlers.iter().for_each(|handler| handler(change));
+    }
 }
 
 /// A feed whose kind is forgotten, so that all can be started alike.

@@ -22,6 +22,8 @@ mod request;
 mod samples;
 mod scale;
 pub mod signer;
+#[cfg(test)]
+mod testing;
 mod work;
 
 use std::sync::Arc;

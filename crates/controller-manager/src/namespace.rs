@@ -249,4 +249,18 @@ mod tests {
             assert_eq!((done.is_ok(), paths.try_iter().count()), (is_done, 1 + singly), "{of_all}");
         }
     }
+
+    #[tokio::test]
+    async fn a_kind_without_deletecollection_is_emptied_too() {
+        let (executor, asked) =
+            crate::testing::executor(200, serde_json::json!({"items": [{"metadata": {"name": "a"}}]}));
+        let namespaces =
+            Namespaces { executor, caches: Informers::default().caches(), clock: Timestamp::now, is_told: false };
+        let verbs = vec!["list".to_owned(), "delete".to_owned()];
+        let kinds =
+            [("pods.".to_owned(), Served { kind: controllers::Kind::of::<Pod>(), namespaced: true, verbs })].into();
+        namespaces.empty("n", &Discovered { kinds, ..Discovered::default() }).await;
+        let list = "GET /api/v1/namespaces/n/pods";
+        assert_eq!(Vec::from_iter(asked.try_iter()), [list, "DELETE /api/v1/namespaces/n/pods/a", list]);
+    }
 }

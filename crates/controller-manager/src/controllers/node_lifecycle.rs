@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
 use crate::index::{Index, Indexes};
-use crate::informers::{Caches, NODE_LEASES};
-use crate::work::Controller;
+use crate::informers::{Caches, Feed, NODE_LEASES};
+use crate::work::{Controller, Work};
 
 struct Shell {
     caches: Caches,
@@ -33,15 +33,7 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.nodes);
     let waker = work.clone();
     setup.informers.leases.on_change(move |change| waker.add(Key::new("", &Key::of(change.object().as_ref()).name)));
-    // Nodes that are not ready are judged by how the others of their zone are.
-    let waker = work.clone();
-    let unready = Index::follow(&mut setup.informers.nodes, |node| (!is_ready(node)).then(String::new));
-    setup.informers.nodes.on_change(move |change| {
-        let counts_as = |node: &Node| (is_ready(node), node.meta().labels.clone());
-        if !matches!(change, Change::Updated { old, new } if counts_as(old) == counts_as(new)) {
-            unready.get("").iter().for_each(|node| waker.add(Key::of(node.as_ref())));
-        }
-    });
+    wake_unready(&mut setup.informers.nodes, work.clone());
     let config =
         Config { grace: setup.flags.node_monitor_grace_period, startup_grace: setup.flags.node_startup_grace_period };
     let (caches, indexes) = (setup.caches.clone(), setup.indexes.clone());
@@ -54,6 +46,17 @@ pub fn build(setup: &mut Setup) -> Built {
     let shell =
         Shell { caches, indexes, counted, config, heartbeats: Mutex::default(), rates, turns: Mutex::default() };
     built(work, 4, shell)
+}
+
+/// Nodes that are not ready are judged by how the others of their zone are.
+fn wake_unready(nodes: &mut Feed<Node>, waker: Work) {
+    let unready = Index::follow(nodes, |node| (!is_ready(node)).then(String::new));
+    nodes.on_change(move |change| {
+        let counts_as = |node: &Node| (is_ready(node), node.meta().labels.clone());
+        if !matches!(change, Change::Updated { old, new } if counts_as(old) == counts_as(new)) {
+            unready.get("").iter().for_each(|node| waker.add(Key::of(node.as_ref())));
+        }
+    });
 }
 
 impl Controller for Shell {
@@ -89,5 +92,32 @@ impl Shell {
             return Turn::Later(None);
         }
         self.turns.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::informers::Informers;
+
+    fn node(name: &str, ready: &str) -> Arc<Node> {
+        let node = json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+        Arc::new(serde_json::from_value(node).expect("a node"))
+    }
+
+    #[test]
+    fn a_zone_that_recovers_wakes_the_nodes_that_are_still_silent() {
+        let (mut nodes, work) = (Informers::default().nodes, crate::testing::work());
+        wake_unready(&mut nodes, work.clone());
+        let woken = |name: &str, ready: &str| {
+            nodes.tell(&Change::Updated { old: node(name, "Unknown"), new: node(name, ready) });
+            work.queue.held_keys()
+        };
+        assert_eq!(["a", "b", "c"].map(|name| woken(name, "Unknown")), [Some(0); 3]);
+        assert_eq!(woken("a", "True"), Some(2));
     }
 }

@@ -103,19 +103,21 @@ fn on_less<K: Object>(
     let (quotas, work) = (quotas.clone(), work.clone());
     feed.on_change(move |change| {
         let quotas = quotas.list_in(change.object().namespace());
-        let counts_otherwise = || match change {
-            Change::Added(_) => false,
-            Change::Deleted(_) => true,
-            Change::Updated { old, new } => {
-                let (old, new, now) = (subject(old), subject(new), Timestamp::now());
-                old.usage(now) != new.usage(now)
-                    || quotas.iter().any(|it| old.is_covered_by(it) != new.is_covered_by(it))
-            }
-        };
-        if !quotas.is_empty() && counts_otherwise() {
+        if !quotas.is_empty() && counts_otherwise(change, &quotas, subject) {
             wake(&quotas, resource, &work);
         }
     });
+}
+
+fn counts_otherwise<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subject: fn(&K) -> Subject<'_>) -> bool {
+    match change {
+        Change::Added(_) => false,
+        Change::Deleted(_) => true,
+        Change::Updated { old, new } => {
+            let (old, new, now) = (subject(old), subject(new), Timestamp::now());
+            old.usage(now) != new.usage(now) || quotas.iter().any(|it| old.is_covered_by(it) != new.is_covered_by(it))
+        }
+    }
 }
 
 fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Waker) {
@@ -153,13 +155,14 @@ impl Controller for Shell {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+    use serde_json::{from_value, json};
+
     use super::*;
-    use crate::work::Metrics;
 
     #[tokio::test(start_paused = true)]
     async fn a_cause_lasts_until_its_count_is_written() {
-        let queues = Metrics::register(daemon::health::Health::new().metrics());
-        let waker = Waker { work: Work::new("quota", &queues), settled: Arc::default() };
+        let waker = Waker { work: crate::testing::work(), settled: Arc::default() };
         let (key, period) = (Key::new("n", "q"), Duration::from_secs(100));
         let count = |is_done: bool| {
             let has_cause = waker.take_cause(&key, period);
@@ -172,5 +175,18 @@ mod tests {
         waker.add(key.clone());
         waker.settle(&key, true);
         assert!(waker.take_cause(&key, period), "another has come during the write");
+    }
+
+    #[test]
+    fn a_pod_that_enters_or_leaves_a_scope_is_counted_anew() {
+        let pod = |deadline: Option<i64>| -> Pod {
+            from_value(json!({"spec": {"containers": [], "activeDeadlineSeconds": deadline}})).expect("a pod")
+        };
+        let change = Change::Updated { old: Arc::new(pod(None)), new: Arc::new(pod(Some(60))) };
+        let is_woken = |scope: &str| {
+            let quota: ResourceQuota = from_value(json!({"spec": {"scopes": [scope]}})).expect("a quota");
+            counts_otherwise::<Pod>(&change, &[Arc::new(quota)], |pod| Subject::Pod(Cow::Borrowed(pod)))
+        };
+        assert_eq!(["Terminating", "NotTerminating", "BestEffort"].map(is_woken), [true, true, false]);
     }
 }
