@@ -29,15 +29,15 @@ impl Iptables {
         finished(self.restore, run(self.restore, &args, Some(text)).await?).map(drop)
     }
 
-    /// Whether the listing of a chain has that word. Of failures, only a clear "no such chain" is a no.
-    pub async fn lists(self, table: &str, chain: &str, word: &str) -> Result<bool, Error> {
+    /// One chain and its rules; empty when there is no such chain. Its cost does not grow with other chains (nf_tables).
+    pub async fn list(self, table: &str, chain: &str) -> Result<String, Error> {
         let args = ["-w", LOCK_SECONDS, "-t", table, "-S", chain];
         let output = run(self.command, &args, None).await?;
         if output.status.code() == Some(1) {
-            return Ok(false);
+            return Ok(String::new());
         }
         let listing = finished(self.command, output)?.stdout;
-        Ok(String::from_utf8_lossy(&listing).split_whitespace().any(|listed| listed == word))
+        Ok(String::from_utf8_lossy(&listing).into_owned())
     }
 
     pub async fn abilities(self) -> Result<Abilities, Error> {

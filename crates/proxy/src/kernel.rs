@@ -1,7 +1,7 @@
 //! The rules of one mode and IP family in the kernel: which command reads, writes and removes them.
 
 use netfilter::{Error, Iptables, nft};
-use proxyrules::{CANARIES, Family, Mode, Observed, Sync};
+use proxyrules::{Family, Mode, Observed, Probe, Sync};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Kernel {
@@ -26,12 +26,14 @@ impl Kernel {
     }
 
     /// False when somebody has flushed the rules.
-    pub async fn is_intact(self) -> Result<bool, Error> {
-        if self.mode == Mode::Nftables {
-            return nft::finds(&proxyrules::nftables_probe(self.family)).await;
-        }
-        for (table, chain, word) in CANARIES {
-            if !self.iptables().lists(table.as_str(), chain, word).await? {
+    pub async fn is_intact(self, probe: &Probe) -> Result<bool, Error> {
+        let canaries = match probe {
+            Probe::Iptables(canaries) => canaries,
+            Probe::Nftables(text) => return nft::finds(text).await,
+        };
+        for ((table, chain), words) in canaries {
+            let listing = self.iptables().list(table.as_str(), chain).await?;
+            if !words.iter().all(|word| listing.split_whitespace().any(|listed| listed == *word)) {
                 return Ok(false);
             }
         }

@@ -24,7 +24,7 @@ use crate::kernel::Kernel;
 use crate::metrics::FamilyMetrics;
 use crate::service_health::ServiceHealth;
 
-/// Foreign software may have removed our jumps while it left the canaries.
+/// Foreign software may have removed single rules while it left the canaries.
 const FULL_SYNC_PERIOD: Duration = Duration::from_secs(3600);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MOST: Duration = Duration::from_secs(30);
@@ -171,7 +171,8 @@ impl Proxier {
             *next_check = Instant::now() + self.periods.canary;
             // A port that was taken may be free now.
             service_health.apply().await;
-            match self.kernel.is_intact().await {
+            let probe = self.model.lock().probe();
+            match self.kernel.is_intact(&probe).await {
                 Ok(true) => {}
                 Ok(false) => {
                     tracing::warn!("the rules have been flushed by somebody else: writing them again");

@@ -1,19 +1,16 @@
 //! The chains that exist whatever the Services are, and the jumps that lead from the kernel's own chains into ours.
 
+use std::collections::BTreeMap;
+
+use crate::buckets::CLUSTER_IPS;
 use crate::config::{Config, NodePortAddresses};
 use crate::rules::{RuleSet, Table};
 
 /// An empty chain whose disappearance tells that somebody flushed the tables.
 const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
 
-/// Short chains, and a word that their listing has: `iptables -F` leaves the chains, but empty.
-pub const CANARIES: [(Table, &str, &str); 5] = [
-    (Table::Filter, "FORWARD", FORWARD),
-    (Table::Mangle, CANARY_CHAIN, CANARY_CHAIN),
-    (Table::Nat, "OUTPUT", SERVICES),
-    (Table::Nat, "PREROUTING", SERVICES),
-    (Table::Nat, "POSTROUTING", POSTROUTING),
-];
+/// Chains, and words that their listings have: `iptables -F` leaves the chains, but empty.
+pub type Canaries = BTreeMap<(Table, &'static str), Vec<&'static str>>;
 
 pub(crate) const SERVICES: &str = "KUBE-SERVICES";
 pub(crate) const EXTERNAL_SERVICES: &str = "KUBE-EXTERNAL-SERVICES";
@@ -24,6 +21,9 @@ const POSTROUTING: &str = "KUBE-POSTROUTING";
 const FORWARD: &str = "KUBE-FORWARD";
 /// Shared with the kubelet of old; kube-proxy keeps localnet traffic out when it opens `route_localnet`.
 const FIREWALL: &str = "KUBE-FIREWALL";
+
+const CHAINS: [&str; 9] =
+    [SERVICES, EXTERNAL_SERVICES, NODE_PORTS, PROXY_FIREWALL, MARK_MASQ, POSTROUTING, FORWARD, FIREWALL, CANARY_CHAIN];
 
 const NEW: &str = "-m conntrack --ctstate NEW ";
 
@@ -86,8 +86,20 @@ pub(crate) fn jumps(config: &Config) -> impl Iterator<Item = Jump> {
 
 /// Is this one of the chains that are always there?
 pub(crate) fn is_base_chain(name: &str) -> bool {
-    [SERVICES, EXTERNAL_SERVICES, NODE_PORTS, PROXY_FIREWALL, MARK_MASQ, POSTROUTING, FORWARD, FIREWALL, CANARY_CHAIN]
-        .contains(&name)
+    CHAINS.contains(&name)
+}
+
+/// Every jump into our chains, and a rule in each chain that all Services share, unless it is meant to be empty.
+pub(crate) fn canaries(config: &Config, rules: &RuleSet) -> Canaries {
+    let mut canaries = Canaries::from([((Table::Mangle, CANARY_CHAIN), vec![CANARY_CHAIN])]);
+    for jump in jumps(config) {
+        canaries.entry((jump.table, jump.from)).or_default().push(jump.to);
+    }
+    for chain in CHAINS.into_iter().chain([CLUSTER_IPS]) {
+        let has_rules = |table: &Table| rules.get(*table, chain).is_some_and(|body| !body.is_empty());
+        canaries.extend(Table::ALL.into_iter().filter(has_rules).map(|table| ((table, chain), vec!["-A"])));
+    }
+    canaries
 }
 
 /// Writes the chains whose contents do not depend on any Service.

@@ -21,13 +21,13 @@ mod rules;
 mod service;
 mod topology;
 
-pub use base::CANARIES;
+pub use base::Canaries;
 pub use config::{Config, Family, LocalDetector, Mode, NodePortAddresses};
 pub use conntrack::StaleFlow;
 pub use endpoint::{Endpoint, SliceKey};
-pub use model::{HealthCheckPort, Model, Stats, Sync};
+pub use model::{HealthCheckPort, Model, Probe, Stats, Sync};
 pub use names::{Protocol, ServiceKey, ServicePortName};
-pub use nftables::{nftables_cleanup, nftables_probe};
+pub use nftables::nftables_cleanup;
 pub use observed::{Observed, cleanup};
 pub use rules::{RuleSet, Table};
 pub use service::ServicePort;

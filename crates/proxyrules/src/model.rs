@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
+use crate::base::{Canaries, canaries};
 use crate::config::{Config, Mode};
 use crate::conntrack::{StaleFlow, UdpPort, stale_entries, stale_flows};
 use crate::endpoint::{Endpoint, SliceEndpoints, SliceKey, endpoints_of, merge, service_of};
@@ -29,6 +30,14 @@ pub struct Sync {
     pub restore: Option<String>,
     /// To be deleted after the rules are in place, or new ones would be made from the old rules.
     pub stale_flows: Vec<StaleFlow>,
+}
+
+/// How to tell whether somebody has flushed the rules, without reading them all.
+#[derive(Debug)]
+pub enum Probe {
+    Iptables(Canaries),
+    /// Input for `nft --check`.
+    Nftables(String),
 }
 
 /// A `healthCheckNodePort` and what it has to tell a load balancer.
@@ -177,6 +186,14 @@ impl Model {
     pub fn stale_entries(&self, listing: &str) -> Vec<StaleFlow> {
         let ports = self.rendered.values().flat_map(|rendered| &rendered.udp);
         stale_entries(listing, ports, &self.config.node_ips)
+    }
+
+    /// For the rules of the last sync.
+    pub fn probe(&self) -> Probe {
+        match &self.rules {
+            Rules::Iptables(iptables) => Probe::Iptables(canaries(&self.config, &iptables.rules)),
+            Rules::Nftables(nftables) => Probe::Nftables(nftables.probe(&self.config)),
+        }
     }
 
     /// The chains of the iptables mode.

@@ -65,7 +65,8 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
     let testing = async {
         let kernel = Kernel { mode: case.mode, family: case.family };
         let deadline = Instant::now() + DEADLINE;
-        while !kernel.is_intact().await.expect("the kernel answers") {
+        let probe = Model::new(case.config()).probe();
+        while !kernel.is_intact(&probe).await.expect("the kernel answers") {
             assert!(Instant::now() < deadline, "no rules were written");
         }
         eventually("the first sync", from_node(case, POD), || connect(case.vip())).await;
@@ -285,5 +286,26 @@ fn changes_do_not_hide_a_flush() {
             eventually("the rules", true, is_back).await;
         })
         .await;
+    });
+}
+
+#[test]
+fn an_emptied_chain_that_services_share_is_missed() {
+    in_both_modes(Family::V4, async |case, _| {
+        let (kernel, mut model) = (Kernel { mode: case.mode, family: case.family }, Model::new(case.config()));
+        model.apply_service(&case.service(json!({})));
+        model.apply_slice(&case.slice(&[POD]));
+        let (flush, chains): (&str, &[&str]) = match case.mode {
+            Mode::Iptables => {
+                ("iptables -F", &["KUBE-SERVICES -t nat", "KUBE-POSTROUTING -t nat", "KUBE-FORWARD", "INPUT"])
+            }
+            Mode::Nftables => ("nft flush chain kube-proxy", &["filter-input", "pick-1-of-tcp-service-ips"]),
+        };
+        for chain in chains {
+            kernel.write(&model.full_sync(&kernel.observe().await.expect("read"))).await.expect("written");
+            assert!(kernel.is_intact(&model.probe()).await.expect("read"), "{case:?}: before {chain}");
+            command(&format!("{flush} {chain}"));
+            assert!(!kernel.is_intact(&model.probe()).await.expect("read"), "{case:?}: {chain}");
+        }
     });
 }

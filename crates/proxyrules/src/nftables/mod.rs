@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 pub(crate) use base::chains_in;
-pub use base::{nftables_cleanup, nftables_probe};
+pub use base::nftables_cleanup;
 
 use self::chain::Step;
 use self::claim::{Claim, Destination};
@@ -111,6 +111,13 @@ impl Nftables {
         }
         stale.into_iter().for_each(|chain| transaction.delete_chain(chain));
         Sync { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
+    }
+
+    /// Leaves out the chains of which every Service may have its own.
+    pub fn probe(&self, config: &Config) -> String {
+        let is_own = |step: &Step| matches!(step, Step::Affinity { .. } | Step::Firewall(_));
+        let shared = self.chains.keys().map(Vec::as_slice).filter(|steps| !steps.iter().any(is_own));
+        base::probe(config, shared.map(chain::name))
     }
 
     /// Remembers what the kernel has for a destination before its claims change, and returns that.
