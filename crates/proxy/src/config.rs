@@ -44,9 +44,9 @@ pub struct Flags {
     /// The API server's URL, instead of that in the kubeconfig file
     #[arg(long)]
     pub master: Option<http::Uri>,
-    /// Has no effect: kube-proxy has no gates
-    #[arg(long)]
-    pub feature_gates: Option<String>,
+    /// kube-proxy has no gates: any that is named is refused
+    #[arg(long, default_value = "")]
+    pub feature_gates: String,
     /// How readily the kernel ends this process when memory runs out, from -1000 to 1000 [default: as inherited]
     #[arg(long, allow_negative_numbers = true)]
     pub oom_score_adj: Option<i32>,
@@ -178,6 +178,8 @@ pub struct Config {
 
 impl Config {
     pub fn load(flags: &Flags) -> anyhow::Result<Self> {
+        let gates = flags.feature_gates.trim();
+        ensure!(gates.is_empty(), "--feature-gates: unrecognized feature gate: {gates}; there are none");
         let file = match &flags.config {
             Some(path) => read(path)?,
             None => File::default(),
@@ -415,6 +417,7 @@ mod tests {
         check("clusterCDR: 1\n", &[], "unknown field \"clusterCDR\"");
         check("iptables:\n  masqueradeBits: 1\n", &[], "masqueradeBits");
         check("iptables:\n  syncPeriod: soon\n", &[], "iptables.syncPeriod: invalid duration");
+        check("", &["--feature-gates=A=true"], "unrecognized feature gate: A");
         check("", &["--proxy-mode=ipvs"], "unsupported proxy mode \"ipvs\"");
         check("", &["--cluster-cidr=10.0.0.0/8,11.0.0.0/8"], "only one network per IP family");
         check("", &["--nodeport-addresses=primary,10.0.0.0/8"], "cannot be combined");
@@ -431,8 +434,7 @@ mod tests {
 
     #[test]
     fn flags_of_upstreams_units_are_taken() {
-        let args =
-            ["--kubeconfig=/k", "--master=https://api:6443", "--feature-gates=A=true", "--oom-score-adj", "-998"];
+        let args = ["--kubeconfig=/k", "--master=https://api:6443", "--feature-gates=", "--oom-score-adj", "-998"];
         let config = load(None, &args).expect("valid");
         assert_eq!((config.master, config.oom_score_adj), ("https://api:6443".parse().ok(), Some(-998)));
     }

@@ -11,9 +11,6 @@ fn main() -> anyhow::Result<()> {
             return proxy::cleanup::run().await;
         }
         let config = Config::load(&flags).context("invalid configuration")?;
-        if flags.feature_gates.is_some() {
-            tracing::warn!("--feature-gates has no effect");
-        }
         if let Some(score) = config.oom_score_adj
             && let Err(error) = std::fs::write("/proc/self/oom_score_adj", score.to_string())
         {
