@@ -30,6 +30,8 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MOST: Duration = Duration::from_secs(30);
 /// Trigger times kept for the latency metric between two syncs; more are not measured.
 const MAX_TRIGGERS: usize = 1000;
+/// Stale flows kept while syncs fail; more are left to time out.
+const MAX_POSTPONED_FLOWS: usize = 10_000;
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// How often the loop may and must run.
@@ -46,6 +48,8 @@ pub struct Proxier {
     /// The rules of the other mode have been removed.
     is_alone: AtomicBool,
     triggers: Mutex<Vec<Timestamp>>,
+    /// Of syncs that failed: the model names a flow once.
+    postponed_flows: Mutex<Vec<StaleFlow>>,
     started: Timestamp,
     kernel: Kernel,
     periods: Periods,
@@ -62,6 +66,7 @@ impl Proxier {
             full_wanted: AtomicBool::new(true),
             is_alone: AtomicBool::new(false),
             triggers: Mutex::default(),
+            postponed_flows: Mutex::default(),
             started: Timestamp::now(),
             periods,
             health,
@@ -219,12 +224,19 @@ impl Proxier {
     }
 
     async fn apply(&self, sync: &Sync, full: bool) -> Result<(), Error> {
-        self.kernel.write(sync).await.inspect_err(|_| self.metrics.write_failed(self.kernel.mode, full))?;
+        let mut stale = std::mem::take(&mut *self.postponed_flows.lock());
+        stale.extend_from_slice(&sync.stale_flows);
+        if let Err(error) = self.kernel.write(sync).await {
+            self.metrics.write_failed(self.kernel.mode, full);
+            stale.truncate(MAX_POSTPONED_FLOWS);
+            *self.postponed_flows.lock() = stale;
+            return Err(error);
+        }
         // Before flows are deleted, or the other mode's rules might make them anew.
         if full && !self.is_alone.load(Ordering::Acquire) && cleanup::other_modes(self.kernel).await {
             self.is_alone.store(true, Ordering::Release);
         }
-        conntrack::delete(arguments(&sync.stale_flows)).await;
+        conntrack::delete(arguments(&stale)).await;
         if full {
             self.delete_entries_of_the_past().await;
         }

@@ -170,15 +170,16 @@ impl Model {
         }
     }
 
-    /// Writes everything, and removes what is `observed` and no longer wanted. Names no stale flows, as the past is
-    /// unknown: see [`Model::stale_entries`].
+    /// Writes everything, and removes what is `observed` and no longer wanted. Names only the flows to endpoints that are
+    /// known to have gone: a port that is new to the model may have good ones. For the rest, see [`Model::stale_entries`].
     pub fn full_sync(&mut self, observed: &Observed) -> Sync {
-        self.update();
+        let mut stale_flows = self.update();
+        stale_flows.retain(|flow| flow.endpoint.is_some());
         match &mut self.rules {
             Rules::Iptables(rules) => {
-                Sync { restore: Some(rules.everything(&self.config, observed)), ..Sync::default() }
+                Sync { prepare: None, restore: Some(rules.everything(&self.config, observed)), stale_flows }
             }
-            Rules::Nftables(rules) => rules.everything(&self.config, &observed.nft_chains),
+            Rules::Nftables(rules) => Sync { stale_flows, ..rules.everything(&self.config, &observed.nft_chains) },
         }
     }
 

@@ -309,3 +309,19 @@ fn an_emptied_chain_that_services_share_is_missed() {
         }
     });
 }
+
+#[test]
+fn a_udp_flow_ends_with_its_service_though_that_sync_fails() {
+    in_namespace(async || {
+        let case = Case::v4(Mode::Nftables);
+        let _pod = case.pod();
+        with_proxier(case, json!({}), async |proxier| {
+            let socket = udp_socket(case);
+            eventually("before", from_node(case, POD), || ask(&socket, case.vip())).await;
+            command("nft flush map kube-proxy service-ips");
+            proxier.service_changed(&ServiceKey::new("ns", "web"), None);
+            eventually("after", true, || ask(&socket, case.vip()).is_err()).await;
+        })
+        .await;
+    });
+}

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use proxyrules::{Model, Observed};
+use proxyrules::{Model, Observed, ServiceKey};
 use serde_json::json;
 
 use crate::fixture::{config, model, service, slice_of};
@@ -83,4 +83,12 @@ fn a_flow_stays_with_who_still_serves_and_leaves_a_port_that_has_changed() {
     slice.ports.as_mut().expect("one")[0].port = Some(81);
     model.apply_slice(&slice);
     assert_eq!(model.sync().stale_flows.len(), 4);
+}
+
+#[test]
+fn a_full_sync_ends_the_flows_of_a_service_that_has_just_gone() {
+    let mut model = synced(&["10.1.0.1"]);
+    model.delete_service(&ServiceKey::new("ns1", "svc1"));
+    let flows = model.full_sync(&Observed::default()).stale_flows;
+    assert_eq!(Vec::from_iter(flows.iter().map(|flow| flow.port)), [30053, 53]);
 }
