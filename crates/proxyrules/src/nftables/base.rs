@@ -10,6 +10,8 @@ use crate::names::Protocol;
 /// An empty chain that tells our table from another program's of the same name. A change of a map's type or of a hook
 /// needs a new number.
 pub(super) const LAYOUT: &str = "layout-1";
+/// What comes for one of these and is for none of its ports is refused.
+pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 const SERVICES: &str = "services";
 const NODE_PORTS: &str = "nodeports";
 const POSTROUTING: &str = "nat-postrouting";
@@ -97,6 +99,8 @@ fn maps(family: Family) -> Vec<(String, String)> {
 }
 
 fn sets(family: Family, out: &mut Transaction) {
+    out.declare("add set", &format!("{CLUSTER_IPS} {{ typeof {} daddr; }}", family.nft()));
+    out.declare("flush set", CLUSTER_IPS);
     let key = format!("{} saddr . numgen random mod 1", family.nft());
     out.declare("add set", &format!("{AFFINITY} {{ typeof {key}; flags dynamic,timeout; size {MAX_AFFINITIES}; }}"));
     out.declare("add set", &format!("{SAME_BYTE} {{ typeof @nh,0,8 . @nh,8,8; }}"));
@@ -109,11 +113,12 @@ fn chains(config: &Config) -> [(&'static str, Vec<String>); 8] {
     let invalid = (!config.conntrack_tcp_be_liberal).then(|| "ct state invalid drop".to_owned());
     // The iptables mode may have left `route_localnet` on, and its guard goes with its rules (CVE-2020-8558).
     let localnet = "ip daddr 127.0.0.0/8 ip saddr != 127.0.0.0/8 ct state new ct status & dnat == 0 drop";
+    let wrong_port = format!("{} daddr @{CLUSTER_IPS} reject", config.family.nft());
     [
         (LAYOUT, Vec::new()),
         ("nat-prerouting", vec![format!("jump {SERVICES}")]),
         ("nat-output", vec![format!("jump {SERVICES}")]),
-        (SERVICES, [lookups(config, false), node_port_jumps(config)].concat()),
+        (SERVICES, [lookups(config, false), node_port_jumps(config), vec![wrong_port]].concat()),
         (NODE_PORTS, lookups(config, true)),
         (POSTROUTING, postrouting(config)),
         ("filter-input", (config.family == Family::V4).then(|| localnet.to_owned()).into_iter().collect()),

@@ -26,7 +26,7 @@ impl Destination {
 #[derive(Debug)]
 pub(super) struct Claim {
     pub name: ServicePortName,
-    external: bool,
+    pub external: bool,
     everyone: Route,
     /// Only where `externalTrafficPolicy: Local` makes a difference between clients.
     insiders: Option<Route>,

@@ -19,6 +19,7 @@ mod claim;
 mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(crate) use base::chains_in;
@@ -41,6 +42,8 @@ pub(crate) struct Nftables {
     written: BTreeMap<Destination, Option<Arc<Claim>>>,
     /// The chains in the kernel, with the number of routes through each.
     chains: BTreeMap<Vec<Step>, usize>,
+    /// The cluster IPs in the kernel, with the number of ports of each.
+    cluster_ips: HashMap<IpAddr, usize>,
 }
 
 impl Nftables {
@@ -69,10 +72,13 @@ impl Nftables {
     pub fn changes(&mut self, config: &Config) -> Sync {
         let mut transaction = Transaction::new(config);
         let mut uses = BTreeMap::<&[Step], isize>::new();
+        let mut ports = BTreeMap::<IpAddr, isize>::new();
         let written = std::mem::take(&mut self.written);
         for (destination, old) in &written {
             let (old, new) = (old.as_deref(), self.claims.get(destination).map(|claims| &*claims[0]));
             transaction.replace(*destination, old, new);
+            count_port(&mut ports, *destination, old, -1);
+            count_port(&mut ports, *destination, new, 1);
             old.into_iter().flat_map(Claim::chains).for_each(|chain| *uses.entry(chain).or_default() -= 1);
             new.into_iter().flat_map(Claim::chains).for_each(|chain| *uses.entry(chain).or_default() += 1);
         }
@@ -87,19 +93,24 @@ impl Nftables {
                 now => drop(self.chains.insert(chain.to_vec(), now)),
             }
         }
+        self.write_cluster_ips(ports, &mut transaction);
         Sync { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
     }
 
     /// Writes the whole table over the one that has the `observed` chains.
     pub fn everything(&mut self, config: &Config, observed: &BTreeSet<String>) -> Sync {
         self.written.clear();
+        self.cluster_ips.clear();
+        let mut ports = BTreeMap::new();
         let mut transaction = Transaction::new(config);
         let mut uses = BTreeMap::<&[Step], usize>::new();
         for (destination, claims) in &self.claims {
             transaction.replace(*destination, None, Some(&claims[0]));
+            count_port(&mut ports, *destination, Some(&claims[0]), 1);
             claims[0].chains().for_each(|chain| *uses.entry(chain).or_default() += 1);
         }
         self.chains = uses.into_iter().map(|(chain, uses)| (chain.to_vec(), uses)).collect();
+        self.write_cluster_ips(ports, &mut transaction);
         let mut stale = base::render(config, observed, &mut transaction);
         let mut prepare = Transaction::new(config);
         for chain in self.chains.keys() {
@@ -120,9 +131,32 @@ impl Nftables {
         base::probe(config, shared.map(chain::name))
     }
 
+    /// Takes how many `ports` each has gained, and writes those that got their first or lost their last.
+    fn write_cluster_ips(&mut self, ports: BTreeMap<IpAddr, isize>, transaction: &mut Transaction) {
+        for (ip, more) in ports.into_iter().filter(|(_, more)| *more != 0) {
+            let before = self.cluster_ips.remove(&ip).unwrap_or(0);
+            let now = before.checked_add_signed(more).expect("only ports that were counted go");
+            if now > 0 {
+                self.cluster_ips.insert(ip, now);
+            }
+            if before == 0 || now == 0 {
+                transaction.set_cluster_ip(ip, now > 0);
+            }
+        }
+    }
+
     /// Remembers what the kernel has for a destination before its claims change, and returns that.
     fn touch(&mut self, destination: Destination) -> Option<&Claim> {
         let in_force = || self.claims.get(&destination).map(|claims| claims[0].clone());
         self.written.entry(destination).or_insert_with(in_force).as_deref()
+    }
+}
+
+/// Only cluster IPs count: the other ports of an external address are not ours to refuse.
+fn count_port(ports: &mut BTreeMap<IpAddr, isize>, destination: Destination, claim: Option<&Claim>, more: isize) {
+    if let Some(ip) = destination.ip
+        && claim.is_some_and(|claim| !claim.external)
+    {
+        *ports.entry(ip).or_default() += more;
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use super::base::table;
+use super::base::{CLUSTER_IPS, table};
 use super::chain::{self, Audience};
 use super::claim::{Claim, Destination, Route};
 use crate::config::Config;
@@ -48,6 +48,11 @@ impl Transaction {
 
     pub fn delete_chain(&mut self, name: String) {
         self.deleted_chains.push(name);
+    }
+
+    pub fn set_cluster_ip(&mut self, ip: IpAddr, exists: bool) {
+        let elements = if exists { &mut self.added } else { &mut self.deleted };
+        let _ = writeln!(elements.entry(CLUSTER_IPS.to_owned()).or_default(), "  {ip},");
     }
 
     /// Turns the elements of one claim into those of another.

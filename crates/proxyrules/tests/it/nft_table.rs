@@ -47,7 +47,7 @@ impl NftTable {
             "delete chain" => drop(self.chains.remove(name).expect(command)),
             "add rule" => self.chains.get_mut(name).expect(command).push(rest.to_owned()),
             "add map" | "add set" => drop(self.maps.entry(name.to_owned()).or_default()),
-            "flush map" => self.maps.get_mut(name).expect(command).clear(),
+            "flush map" | "flush set" => self.maps.get_mut(name).expect(command).clear(),
             "add element" => elements(rest).for_each(|element| self.add(name, element)),
             "delete element" => elements(rest).for_each(|key| {
                 self.maps.get_mut(name).and_then(|map| map.remove(key)).expect(command);

@@ -37,11 +37,15 @@ impl BothModes {
         }
     }
 
-    /// The fate under iptables. The one difference: nftables serves no node port on loopback.
+    /// The fate under iptables. nftables serves no node port on loopback, and refuses a wrong port of a cluster IP.
     fn fate(&self, packet: &Packet) -> String {
         let fate = self.iptables.fate(packet);
         assert_eq!(self.compact.fate(packet), fate, "the compact layout differs for {packet:?}");
-        let expected = if packet.destination.is_loopback() { "unchanged" } else { &fate };
+        let expected = match fate.as_str() {
+            _ if packet.destination.is_loopback() => "unchanged",
+            "unchanged" if VIP.parse() == Ok(packet.destination) => "REJECT",
+            same => same,
+        };
         let local = LOCAL.map(|ip| ip.parse().expect("an address"));
         assert_eq!(nft_trace::fate(&self.nftables, &local, packet), expected, "nftables differs for {packet:?}");
         fate
@@ -111,6 +115,7 @@ fn external_cluster_policy_masquerades() {
         &[
             (CLIENT, NODE_IP, 3001, masqueraded),
             (CLIENT, INGRESS, 80, masqueraded),
+            (CLIENT, INGRESS, 81, "unchanged"),
             (CLIENT, "192.168.99.11", 80, masqueraded),
             ("127.0.0.1", "127.0.0.1", 3001, masqueraded),
         ],
