@@ -13,7 +13,7 @@ const MASQUERADE_RULES: usize = 4;
 const FORWARD_RULES: usize = 2;
 
 /// (table, our chain, the kernel's chain that leads to it, comment)
-const JUMPS: [(&str, &str, &str, &str); 2] = [
+pub(crate) const JUMPS: [(&str, &str, &str, &str); 2] = [
     ("filter", FORWARD_CHAIN, "FORWARD", "kube-podnet: forward pod traffic"),
     ("nat", MASQUERADE_CHAIN, "POSTROUTING", "kube-podnet: masquerade pod traffic that leaves the cluster"),
 ];

@@ -174,13 +174,25 @@ impl Loop {
     /// Returns when there is something to do.
     async fn woken(&mut self, failures: u32, checks: &mut tokio::time::Interval) {
         let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MOST);
-        tokio::select! {
-            () = self.wake.notified() => return,
-            () = tokio::time::sleep(delay), if failures > 0 => return,
-            _ = checks.tick() => {}
-        }
-        if !self.network.rules_live().await {
-            tracing::warn!("the rules have been flushed by somebody else: writing them again");
+        loop {
+            tokio::select! {
+                () = self.wake.notified() => return,
+                () = tokio::time::sleep(delay), if failures > 0 => return,
+                _ = checks.tick() => {}
+            }
+            if failures > 0 {
+                // A route that cannot be made must not keep flushed rules from coming back with the next try.
+                self.network.rules_live().await;
+                return;
+            }
+            match self.network.needs_sync().await {
+                Ok(false) => {}
+                Ok(true) => return,
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "cannot check the pod network");
+                    return;
+                }
+            }
         }
     }
 }

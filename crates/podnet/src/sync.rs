@@ -6,6 +6,7 @@ use anyhow::Context;
 use netfilter::Iptables;
 use tokio::sync::Notify;
 
+use crate::changes::Changes;
 use crate::cni;
 use crate::config::Config;
 use crate::plan::Plan;
@@ -17,6 +18,9 @@ use crate::vxlan;
 pub struct Network {
     config: Config,
     netlink: Netlink,
+    changes: Changes,
+    /// Of the last plan.
+    pod_cidrs: Vec<ipnet::IpNet>,
     random_fully: bool,
     /// The rules as last written, per IP family: rewritten when the plan changes, or when they are gone.
     written: [Option<String>; 2],
@@ -27,17 +31,40 @@ impl Network {
     pub async fn new(config: Config, lost: Arc<Notify>) -> anyhow::Result<Self> {
         let random_fully =
             Iptables::V4.abilities().await.map(|able| able.random_fully).context("iptables is needed")?;
-        Ok(Self { config, netlink: Netlink::connect(lost)?, random_fully, written: [None, None] })
+        let (netlink, changes) = (Netlink::connect(lost)?, Changes::watch()?);
+        Ok(Self { config, netlink, changes, pod_cidrs: Vec::new(), random_fully, written: [None, None] })
     }
 
     pub async fn sync(&mut self, plan: &Plan) -> anyhow::Result<()> {
-        sysctl::apply(plan.pod_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()))?;
+        self.pod_cidrs.clone_from(&plan.pod_cidrs);
+        self.apply_settings()?;
         self.sync_rules(plan).await?;
         // A route that cannot be made yet, as its node is down, must not keep local pods from starting.
         let (routes, tunnelled) = vxlan::sync(&self.netlink, plan).await;
+        self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
-        cni::write(&self.config.cni_conf_dir, &cni::render(&self.config, &plan.pod_cidrs))?;
+        self.write_cni()?;
         tunnelled.and(routed.map_err(anyhow::Error::from))
+    }
+
+    /// After a sync that succeeded: is another one due? The cost grows with neither nodes nor Services. Settings and the CNI
+    /// configuration are put right at once, which is no more work than to look at them.
+    pub async fn needs_sync(&mut self) -> anyhow::Result<bool> {
+        if self.pod_cidrs.is_empty() {
+            return Ok(false);
+        }
+        let flushed = !self.rules_live().await;
+        self.apply_settings()?;
+        self.write_cni()?;
+        Ok(self.changes.take() || flushed)
+    }
+
+    fn apply_settings(&self) -> anyhow::Result<()> {
+        sysctl::apply(self.pod_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()))
+    }
+
+    fn write_cni(&self) -> anyhow::Result<()> {
+        cni::write(&self.config.cni_conf_dir, &cni::render(&self.config, &self.pod_cidrs))
     }
 
     async fn sync_rules(&mut self, plan: &Plan) -> anyhow::Result<()> {
@@ -63,9 +90,10 @@ impl Network {
     pub async fn rules_live(&mut self) -> bool {
         let mut live = true;
         for (family, written) in self.written.iter_mut().enumerate().filter(|(_, written)| written.is_some()) {
-            match iptables(family).save().await {
+            match list_ours(iptables(family)).await {
                 Ok(save) if rules::are_live(&save) => {}
                 Ok(_) => {
+                    tracing::warn!("the rules have been flushed by somebody else: writing them again");
                     live = false;
                     *written = None;
                 }
@@ -74,6 +102,16 @@ impl Network {
         }
         live
     }
+}
+
+/// Our chains and those that lead to them, in the form of `iptables-save`, which would read all of kube-proxy's as well.
+async fn list_ours(iptables: Iptables) -> Result<String, netfilter::Error> {
+    let mut text = String::new();
+    for (table, chain, from, _) in rules::JUMPS {
+        let (jumps, own) = (iptables.list(table, from).await?, iptables.list(table, chain).await?);
+        text.extend(["*", table, "\n", jumps.as_str(), own.as_str()]);
+    }
+    Ok(text)
 }
 
 pub(crate) fn iptables(family: usize) -> Iptables {

@@ -126,3 +126,27 @@ fn lost_routes_and_flushed_rules_are_noticed() {
         assert_eq!(save.lines().filter(|line| line.ends_with("-j COX-PODNET-FWD")).count(), 1, "{save}");
     });
 }
+
+async fn until_sync_is_due(network: &mut Network, expected: bool, what: &str) {
+    let looking = async { while network.needs_sync().await.expect("checked") != expected {} };
+    tokio::time::timeout(DEADLINE, looking).await.expect(what);
+}
+
+#[test]
+fn a_sync_is_due_only_after_a_change() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let config = Config::load(flags(&dir)).expect("a valid configuration");
+    in_namespace(async || {
+        link();
+        command("ip route add 172.31.0.0/24 via 192.168.7.9");
+        let mut network = Network::new(config, Arc::default()).await.expect("a network");
+        for damage in ["ip neighbour del 10.244.1.0 dev cox-vxlan4", "ip link set link0 mtu 1400", "iptables -F"] {
+            network.sync(&plan(&[("10.244.1.0/24", "172.31.0.1")])).await.expect("synced");
+            std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").expect("writable");
+            until_sync_is_due(&mut network, false, "at rest").await;
+            assert_eq!(sysctl("net/ipv4/ip_forward"), "1");
+            command(damage);
+            until_sync_is_due(&mut network, true, damage).await;
+        }
+    });
+}

@@ -1,0 +1,59 @@
+//! Whether anything has happened that routes and tunnels depend on. The kernel tells, so that a node at rest need not read them.
+//!
+//! Our own changes count too, which costs one more sync that finds nothing to do.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::StreamExt;
+use netlink_packet_route::RouteNetlinkMessage::{self, DelNeighbour, NewNeighbour};
+use rtnetlink::MulticastGroup::{Ipv4Route, Ipv4Rule, Ipv6Route, Ipv6Rule, Link, Neigh};
+use rtnetlink::new_multicast_connection;
+use rtnetlink::packet_core::NetlinkPayload;
+use tokio::sync::watch;
+
+use crate::routes::{Error, Hop, Routes};
+
+pub struct Changes {
+    seen: Arc<AtomicBool>,
+    /// The indices of our devices.
+    tunnels: watch::Sender<BTreeSet<u32>>,
+}
+
+impl Changes {
+    /// On a socket of its own, where a flood of news displaces no answer. An address shows by its local route.
+    pub fn watch() -> Result<Self, Error> {
+        let groups = [Ipv4Route, Ipv6Route, Ipv4Rule, Ipv6Rule, Link, Neigh];
+        let (connection, _, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
+        let changes = Self { seen: Arc::default(), tunnels: watch::Sender::new(BTreeSet::new()) };
+        let (seen, tunnels) = (changes.seen.clone(), changes.tunnels.subscribe());
+        tokio::spawn(connection);
+        tokio::spawn(async move {
+            while let Some((message, _)) = messages.next().await {
+                seen.fetch_or(matters(&message.payload, &tunnels.borrow()), Ordering::Relaxed);
+            }
+        });
+        Ok(changes)
+    }
+
+    pub fn follow_tunnels(&self, routes: &Routes) {
+        let tunnel = |hop: &Hop| if let Hop::Tunnel(index) = hop { Some(*index) } else { None };
+        self.tunnels.send_replace(routes.values().filter_map(tunnel).collect());
+    }
+
+    /// Were there any since the last call?
+    pub fn take(&self) -> bool {
+        self.seen.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// The neighbours on other links come and go all the time. That news was lost matters, too.
+fn matters(news: &NetlinkPayload<RouteNetlinkMessage>, tunnels: &BTreeSet<u32>) -> bool {
+    match news {
+        NetlinkPayload::InnerMessage(NewNeighbour(entry) | DelNeighbour(entry)) => {
+            tunnels.contains(&entry.header.ifindex)
+        }
+        _ => true,
+    }
+}
