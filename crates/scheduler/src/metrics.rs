@@ -261,7 +261,9 @@ impl Metrics {
     /// Pods that entered a queue because of `event`.
     pub fn woken(&self, event: &str, places: &[Place]) {
         for place in places {
-            let labels = [("queue", queue_name(*place).to_owned()), ("event", event.to_owned())];
+            // Upstream tells the gated apart only among the pending.
+            let place = if *place == Place::Gated { Place::Unschedulable } else { *place };
+            let labels = [("queue", queue_name(place).to_owned()), ("event", event.to_owned())];
             self.incoming.get_or_create(&labels).inc();
         }
     }
@@ -322,5 +324,18 @@ fn queue_name(place: Place) -> &'static str {
         Place::Backoff => "backoff",
         Place::Unschedulable => "unschedulable",
         Place::Gated => "gated",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gated_pod_comes_in_as_unschedulable() {
+        let metrics = Metrics::new(&Registry::default());
+        metrics.woken("Add", &[Place::Gated]);
+        let labels = [("queue", "unschedulable".to_owned()), ("event", "Add".to_owned())];
+        assert_eq!(metrics.incoming.get_or_create(&labels).get(), 1);
     }
 }
