@@ -313,7 +313,7 @@ impl Core {
                 Vec::new()
             }
             Nomination::Set(node) => {
-                let lower = |p: &&Arc<PodInfo>| p.priority < pod.priority;
+                let lower = |p: &&Arc<PodInfo>| p.priority < pod.priority && !self.is_tried_with(p, pod);
                 let demoted: Vec<_> = self.snapshot.nominated(node).iter().filter(lower).cloned().collect();
                 demoted.iter().for_each(|p| self.snapshot.remove_nomination(&p.uid));
                 self.give_up_node(pod, node, now);

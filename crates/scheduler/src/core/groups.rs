@@ -172,6 +172,13 @@ impl Core {
         self.group_of(pod).is_some_and(|(group, quorum)| !self.has_seat(&pod.uid) && self.lacking(group, quorum) > 0)
     }
 
+    /// Then the trial of their group says what becomes of its nomination.
+    pub(super) fn is_tried_with(&self, other: &PodInfo, pod: &PodInfo) -> bool {
+        self.goes_with_group(pod)
+            && key_of(other) == key_of(pod)
+            && self.queue.place(&other.uid) == Some(Place::InFlight)
+    }
+
     pub(super) fn try_group(&mut self, first: Taken, now: Instant) -> Effect {
         let (pod, started) = (first.pod.clone(), Instant::now());
         let (group, quorum) = self.group_of(&pod).expect("the pod goes with its group");

@@ -54,6 +54,24 @@ struct Supposed {
 impl Core {
     /// One seat for each member; who holds a node has that. Room is made for as few as it takes to seat `enough`.
     pub(super) fn trial(&mut self, members: &[Taken], enough: usize, hearing: &mut Hearing) -> Vec<Seat> {
+        // No member outranks what is promised to another, who would have to evict once more.
+        self.rank_nominations(members, members.iter().map(|taken| taken.pod.priority).max());
+        let (seats, supposed) = self.suppose_all(members, enough, hearing);
+        supposed.into_iter().rev().for_each(|supposed| self.take_back(supposed));
+        self.rank_nominations(members, None);
+        seats
+    }
+
+    /// `None`: each by the priority of its own pod.
+    fn rank_nominations(&mut self, members: &[Taken], priority: Option<i32>) {
+        for Taken { pod, .. } in members {
+            let Some(node) = self.snapshot.nomination(&pod.uid).map(str::to_owned) else { continue };
+            let ranked = priority.map(|priority| Arc::new(PodInfo { priority, ..(**pod).clone() }));
+            self.snapshot.nominate(&node, ranked.unwrap_or_else(|| pod.clone()));
+        }
+    }
+
+    fn suppose_all(&mut self, members: &[Taken], enough: usize, hearing: &mut Hearing) -> (Vec<Seat>, Vec<Supposed>) {
         let mut supposed = Vec::new();
         let mut seats = Vec::new();
         for taken @ Taken { pod, .. } in members {
@@ -78,8 +96,7 @@ impl Core {
                 seated += usize::from(!matches!(seat, Seat::None(_)));
             }
         }
-        supposed.into_iter().rev().for_each(|supposed| self.take_back(supposed));
-        seats
+        (seats, supposed)
     }
 
     fn make_room(&mut self, pod: &Arc<PodInfo>, outcome: Outcome, supposed: &mut Vec<Supposed>) -> Seat {

@@ -248,3 +248,15 @@ fn a_member_may_need_one_that_comes_after_it() {
     rig.pod(&Arc::new(PodInfo { labels: [("app", "y")].into(), ..(*member("y", 100)).clone() }));
     assert_eq!(grouping(&mut rig).0.len(), 2);
 }
+
+#[test]
+fn a_member_leaves_another_its_nomination_whatever_their_priorities() {
+    for (milli_cpu, promised) in [(600, "b"), (400, "a")] {
+        let mut rig = rig(if promised == "a" { &["a"][..] } else { &["a", "b"][..] }, 2);
+        rig.pod(&on(&pod("victim", 900, 0), "a"));
+        rig.pod(&Arc::new(PodInfo { priority: 20, ..(*member("x", milli_cpu)).clone() }));
+        rig.pod(&Arc::new(PodInfo { nominated_node: promised.into(), ..(*member("y", milli_cpu)).clone() }));
+        assert!(grouping(&mut rig).1.iter().all(|report| report.demoted.is_empty()));
+        assert_eq!(["x", "y"].map(|uid| rig.core.snapshot.nomination(uid)), [Some("a"), Some(promised)]);
+    }
+}
