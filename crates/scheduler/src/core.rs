@@ -295,6 +295,7 @@ impl Core {
         if post.attempted {
             self.metrics.preemption(post.victims.len());
         }
+        self.queue.note_victims(&pod.uid, &post.victims);
         let demoted = self.nominate(&pod, &post.nomination, now);
         // Until a claim is released the pod stays in flight: it must not be bound with devices that are being given back.
         if post.release.is_none() {
@@ -377,7 +378,12 @@ impl Core {
         // A backlog is not gone through for every pod that is bound or reports on itself.
         if !event.is_of_neighbours() || self.queue.awaits_neighbours() {
             let (profiles, mut timed) = (&self.profiles, Some(&self.metrics));
-            let places = self.queue.wake(now, |pod, plugins| {
+            let (placements, is_victim) = (&self.placements, event.freed().is_some_and(|gone| gone.preempted));
+            let places = self.queue.wake(now, |pod, plugins, victims| {
+                // That room is spoken for. Tried now, the pod would evict again whom it has not yet seen terminating.
+                if is_victim && victims.iter().any(|uid| placements.contains_key(uid)) {
+                    return false;
+                }
                 let profile = profiles.iter().find(|p| p.scheduler_name == pod.scheduler_name);
                 let hint = |plugin| profile.is_some_and(|p| p.hint([plugin], pod, event));
                 plugins.is_empty()

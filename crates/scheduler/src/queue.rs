@@ -59,6 +59,8 @@ struct Entry {
     /// The priority it was ranked by; the pod's own may have changed since.
     rank: i32,
     plugins: Vec<&'static str>,
+    /// The uids of those whom its last attempt has preempted.
+    victims: Vec<Box<str>>,
     /// Until when the last failure keeps it from being tried.
     held_until: Instant,
     failed_with_error: bool,
@@ -138,6 +140,7 @@ impl Queue {
             serial: 0,
             rank: 0,
             plugins: Vec::new(),
+            victims: Vec::new(),
             held_until: now,
             failed_with_error: false,
             is_outdated: false,
@@ -182,6 +185,7 @@ impl Queue {
         self.move_to(uid, Place::InFlight, now);
         let entry = self.entries.get_mut(uid)?;
         (entry.attempts, entry.is_outdated) = (entry.attempts + 1, false);
+        entry.victims.clear();
         let is_flushed = std::mem::take(&mut entry.is_flushed);
         Some(Taken { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since, is_flushed })
     }
@@ -212,6 +216,13 @@ impl Queue {
         if self.fail(uid, Failure::Unschedulable(vec![plugin]), now).is_some() {
             self.uncounted.pop();
             self.entries.entry(uid.into()).and_modify(|entry| entry.attempts = entry.attempts.saturating_sub(1));
+        }
+    }
+
+    /// They are remembered until the pod is tried again.
+    pub fn note_victims(&mut self, uid: &str, victims: &[Arc<PodInfo>]) {
+        if let Some(entry) = self.entries.get_mut(uid) {
+            entry.victims = victims.iter().map(|victim| victim.uid.clone()).collect();
         }
     }
 
@@ -249,11 +260,15 @@ impl Queue {
         self.sociable > 0
     }
 
-    /// Moves the pods for which `worth_it` says so; returns where each went.
-    pub fn wake(&mut self, now: Instant, mut worth_it: impl FnMut(&PodInfo, &[&'static str]) -> bool) -> Vec<Place> {
+    /// Moves the pods for which `worth_it` says so, given their plugins and victims; returns where each went.
+    pub fn wake(
+        &mut self,
+        now: Instant,
+        mut worth_it: impl FnMut(&PodInfo, &[&'static str], &[Box<str>]) -> bool,
+    ) -> Vec<Place> {
         let candidates = self.unschedulable.iter().filter(|(_, _, uid)| {
             let entry = &self.entries[uid];
-            worth_it(&entry.pod, &entry.plugins)
+            worth_it(&entry.pod, &entry.plugins, &entry.victims)
         });
         let uids: Vec<Box<str>> = candidates.map(|(_, _, uid)| uid.clone()).collect();
         uids.iter().filter_map(|uid| self.retry(uid, now)).collect()
@@ -395,13 +410,13 @@ mod tests {
         queue.put(pod("a", 0), false, now);
         queue.pop(now);
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
-        assert_eq!(queue.wake(now, |_, plugins| plugins.contains(&"NodeAffinity")), []);
-        assert_eq!(queue.wake(now, |_, plugins| plugins.contains(&"NodeResourcesFit")), [Place::Backoff]);
+        assert_eq!(queue.wake(now, |_, plugins, _| plugins.contains(&"NodeAffinity")), []);
+        assert_eq!(queue.wake(now, |_, plugins, _| plugins.contains(&"NodeResourcesFit")), [Place::Backoff]);
         // Nothing else to do: it need not wait for the end of its back-off.
         assert_eq!(pop(&mut queue, now).as_deref(), Some("a"));
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
         let later = now + SECOND * 30;
-        assert_eq!(queue.wake(later, |_, _| true), [Place::Active]);
+        assert_eq!(queue.wake(later, |_, _, _| true), [Place::Active]);
         queue.pop(later);
         queue.fail("a", Failure::Unschedulable(vec![]), later);
         assert_eq!(queue.deadline(), Some(later + UNSCHEDULABLE_FLUSH));

@@ -335,3 +335,20 @@ fn room_is_made_elsewhere_when_extenders_refuse_the_free_nodes() {
     let Some(Effect::Report(report)) = rig.core.chosen(asked, no, rig.now) else { panic!("it has no node yet") };
     assert_eq!(Vec::from_iter(report.victims.iter().map(|victim| &*victim.name)), ["low"]);
 }
+
+#[test]
+fn of_all_victims_only_its_own_last_wakes_a_preemptor() {
+    let mut rig = Rig::new(&["a", "b"]);
+    for (name, node) in [("1", "a"), ("2", "a"), ("3", "b"), ("4", "b")] {
+        rig.pod(&on(&pod(name, 500, 0), node));
+    }
+    ["x", "y"].iter().for_each(|name| rig.pod(&pod(name, 900, 9)));
+    for report in [rig.report(), rig.report()] {
+        for victim in &report.victims {
+            assert!(rig.step().is_none());
+            rig.pod(&Arc::new(PodInfo { terminating: true, preempted: true, ..(**victim).clone() }));
+            rig.core.pod_deleted(victim, rig.now);
+        }
+        assert_eq!(rig.binding().pod.uid, report.pod.uid);
+    }
+}
