@@ -142,9 +142,12 @@ impl Core {
         self.profiles.iter().find(|p| p.scheduler_name == pod.scheduler_name)
     }
 
-    /// Decides for the next pod, if one is waiting.
+    /// Decides for the next pod, if one is waiting and can be written for.
     pub fn step(&mut self, now: Instant) -> Option<Effect> {
         self.queue.tick(now);
+        if self.queue.slots.free() == 0 {
+            return None;
+        }
         if let Some(report) = self.withdraw_nomination() {
             return Some(Effect::Report(report));
         }

@@ -15,6 +15,7 @@ mod pod_resources;
 pub mod queue;
 pub mod records;
 pub mod scheduler;
+pub mod slots;
 pub mod writer;
 
 use std::sync::{Arc, OnceLock};

@@ -4,12 +4,17 @@
 //! another try, but not yet), *unschedulable* (waits for something to change), *gated*, or *in flight* (being
 //! decided or bound). No clock: `now` is an argument, and [`Queue::deadline`] says when to come back.
 
+mod active;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use scheduling::PodInfo;
 use scheduling::plugins::heeds_neighbours;
+
+use crate::slots::Slots;
+use active::{Active, ActiveKey};
 
 /// Even when nothing seems to have changed, a pod is tried again after this long.
 pub const UNSCHEDULABLE_FLUSH: Duration = Duration::from_secs(5 * 60);
@@ -85,13 +90,11 @@ pub struct Taken {
     pub is_flushed: bool,
 }
 
-type ActiveKey = (std::cmp::Reverse<i32>, Instant, u64);
-
 #[derive(Debug, Default)]
 pub struct Queue {
     backoff: Backoff,
     entries: HashMap<Box<str>, Entry>,
-    active: BTreeSet<(ActiveKey, Box<str>)>,
+    active: Active,
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
     unschedulable: BTreeSet<(Instant, u64, Box<str>)>,
     /// Of the unschedulable, how many another pod may help by coming.
@@ -100,6 +103,7 @@ pub struct Queue {
     serial: u64,
     /// Pods that moved by the queue's own rules and are not counted yet: upstream's name for why, and where to.
     pub uncounted: Vec<(&'static str, Place)>,
+    pub slots: Slots,
 }
 
 impl Queue {
@@ -166,16 +170,16 @@ impl Queue {
     }
 
     /// The next pod to try. With nothing active, one that is only backing off from being unschedulable is taken
-    /// early: there is nothing better to do.
+    /// early: there is nothing better to do. `None` also while the next has to wait for one of the [`Slots`].
     pub fn pop(&mut self, now: Instant) -> Option<Taken> {
-        let uid = match self.active.first() {
-            Some((_, uid)) => uid.clone(),
-            None => {
-                let early = self.backing_off.iter().find(|(_, _, uid)| !self.entries[uid].failed_with_error)?;
-                self.uncounted.push(("PopFromBackoffQ", Place::Active));
-                early.2.clone()
-            }
-        };
+        let early = self.backing_off.iter().map(|(_, _, uid)| &self.entries[uid]).filter(|it| !it.failed_with_error);
+        let active = self.active.heads().map(|uid| &self.entries[uid]);
+        let next = active.chain(early).find(|it| !self.slots.is_stuck(&it.pod.namespace, now));
+        let next = next.filter(|it| self.slots.admits(&it.pod.namespace))?;
+        let uid = next.pod.uid.clone();
+        if next.place == Place::Backoff {
+            self.uncounted.push(("PopFromBackoffQ", Place::Active));
+        }
         self.take(&uid, now)
     }
 
@@ -304,12 +308,16 @@ impl Queue {
 
     pub fn count(&self, place: Place) -> usize {
         match place {
-            Place::Active => self.active.len(),
+            Place::Active => self.active.count(),
             Place::Backoff => self.backing_off.len(),
             Place::Unschedulable => self.unschedulable.len(),
             Place::Gated => self.gated,
             Place::InFlight => {
-                self.entries.len() - self.active.len() - self.backing_off.len() - self.unschedulable.len() - self.gated
+                self.entries.len()
+                    - self.active.count()
+                    - self.backing_off.len()
+                    - self.unschedulable.len()
+                    - self.gated
             }
         }
     }
@@ -331,7 +339,7 @@ impl Queue {
         let entry = self.entries.get_mut(uid)?;
         (entry.place, entry.entered, entry.serial, entry.rank) = (place, now, serial, entry.pod.priority);
         match place {
-            Place::Active => drop(self.active.insert((active_key(entry), uid.into()))),
+            Place::Active => self.active.insert(&entry.pod.namespace, active_key(entry), uid),
             Place::Backoff => drop(self.backing_off.insert((entry.held_until, serial, uid.into()))),
             Place::Unschedulable => {
                 self.unschedulable.insert((now, serial, uid.into()));
@@ -346,7 +354,7 @@ impl Queue {
     fn leave(&mut self, uid: &str) {
         let Some(entry) = self.entries.get(uid) else { return };
         match entry.place {
-            Place::Active => drop(self.active.remove(&(active_key(entry), uid.into()))),
+            Place::Active => self.active.remove(&entry.pod.namespace, active_key(entry)),
             Place::Backoff => drop(self.backing_off.remove(&(entry.held_until, entry.serial, uid.into()))),
             Place::Unschedulable => {
                 self.unschedulable.remove(&(entry.entered, entry.serial, uid.into()));
@@ -422,6 +430,28 @@ mod tests {
         assert_eq!(queue.deadline(), Some(later + UNSCHEDULABLE_FLUSH));
         assert_eq!(queue.tick(later + UNSCHEDULABLE_FLUSH), 1);
         assert_eq!(queue.place("a"), Some(Place::Active));
+    }
+
+    #[test]
+    fn a_namespace_whose_writes_hang_is_passed_over() {
+        let (mut queue, mut now, mut held) = (Queue::default(), Instant::now(), Vec::new());
+        for (namespace, expected) in [("a", 200), ("b", 22), ("c", 2), ("d", 0)] {
+            for n in 0..300 {
+                let uid = format!("{namespace}{n}").into();
+                queue.put(Arc::new(PodInfo { namespace: namespace.into(), uid, ..PodInfo::default() }), false, now);
+            }
+            if let Some(deadline) = queue.slots.deadline(now) {
+                assert!(queue.pop(now).is_none(), "the order is kept until writes are slow");
+                now = deadline;
+            }
+            for _ in 0..expected {
+                assert_eq!(&*queue.pop(now).expect("a pod").pod.namespace, namespace);
+                held.push(queue.slots.take(namespace, 1, now));
+            }
+            assert!(queue.pop(now).is_none());
+        }
+        held.into_iter().for_each(|held| queue.slots.give_back(held));
+        assert_eq!(&*queue.pop(now).expect("a pod").pod.uid, "a200");
     }
 
     #[test]

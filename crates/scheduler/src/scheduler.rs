@@ -9,11 +9,13 @@ use daemon::CancellationToken;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use crate::core::{Binding, Claiming, Core, Effect, Grouping, Hearing};
-use crate::writer::{Bound, MAX_WRITES, Writer};
+use crate::slots::{Held, Slots};
+use crate::writer::{Bound, Writer};
 
 /// Pods of one group that are written for at a time.
 const MEMBERS_AT_ONCE: usize = 16;
@@ -52,48 +54,68 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
     let (tasks, mut yielded) = (TaskTracker::new(), tokio::time::Instant::now());
     let writing = shared.core.lock().metrics.tasks();
     while !token.is_cancelled() {
-        let slot = tokio::select! {
-            () = token.cancelled() => break,
-            slot = writer.slots.clone().acquire_owned() => slot.expect("the semaphore is never closed"),
-        };
         let woken = shared.wake.notified();
-        let (effect, deadline) = {
-            let mut core = shared.core.lock();
-            (core.step(now()), core.deadline())
-        };
-        match effect {
-            Some(effect) => {
-                let (shared, writer, writing) = (shared.clone(), writer.clone(), writing.clone());
-                tasks.spawn(async move {
-                    writing.inc();
-                    if AssertUnwindSafe(carry_out_boxed(&shared, &writer, effect)).catch_unwind().await.is_err() {
-                        tracing::error!("a write has panicked; its pod would stay in flight for ever");
-                        std::process::exit(1);
-                    }
-                    writing.dec();
-                    drop(slot);
-                });
-                // The Lease is renewed by this task, too.
-                if yielded.elapsed() > LONGEST_TURN {
-                    tokio::task::yield_now().await;
-                    yielded = tokio::time::Instant::now();
-                }
+        match next(&shared) {
+            Ok((effect, held)) => {
+                tasks.spawn(write(shared.clone(), writer.clone(), effect, held, writing.clone()));
             }
-            None => {
-                drop(slot);
-                let due = async {
-                    match deadline {
-                        Some(at) => tokio::time::sleep_until(at.into()).await,
-                        None => std::future::pending().await,
-                    }
-                };
-                tokio::select! { () = token.cancelled() => break, () = woken => {}, () = due => {} }
+            Err(deadline) => {
+                tokio::select! { () = token.cancelled() => break, () = woken => {}, () = due(deadline) => {} }
             }
         }
+        // The Lease is renewed by this task, too.
+        if yielded.elapsed() > LONGEST_TURN {
+            tokio::task::yield_now().await;
+            yielded = tokio::time::Instant::now();
+        }
     }
-    debug_assert!(tasks.len() <= MAX_WRITES, "a slot per write");
     tasks.close();
     tasks.wait().await;
+}
+
+/// What to write, or else when to look again.
+fn next(shared: &Shared) -> Result<(Effect, Held), Option<Instant>> {
+    let (mut core, now) = (shared.core.lock(), now());
+    let Some(effect) = core.step(now) else {
+        return Err(core.deadline().into_iter().chain(core.queue.slots.deadline(now)).min());
+    };
+    let held = take_slots(&mut core.queue.slots, &effect, now);
+    Ok((effect, held))
+}
+
+fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> Held {
+    let pod = match effect {
+        Effect::Bind(binding) => &binding.pod,
+        Effect::Report(report) => &report.pod,
+        Effect::Tell(selection) => &selection.pod,
+        Effect::Claim(claiming) => &claiming.pod,
+        Effect::Consult(asked) => &asked.pod,
+        Effect::Plead(plea) => &plea.pod,
+        Effect::Hear(hearing) => &hearing.members.first().expect("somebody is heard").pod,
+        Effect::Group(Grouping { group, effects, .. }) => {
+            let namespace = group.metadata.namespace.as_deref().unwrap_or_default();
+            return slots.take(namespace, effects.len().clamp(1, MEMBERS_AT_ONCE), now);
+        }
+    };
+    slots.take(&pod.namespace, 1, now)
+}
+
+async fn due(deadline: Option<Instant>) {
+    match deadline {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn write(shared: Arc<Shared>, writer: Arc<Writer>, effect: Effect, held: Held, writing: Gauge) {
+    writing.inc();
+    if AssertUnwindSafe(carry_out_boxed(&shared, &writer, effect)).catch_unwind().await.is_err() {
+        tracing::error!("a write has panicked; its pod would stay in flight for ever");
+        std::process::exit(1);
+    }
+    writing.dec();
+    shared.core.lock().queue.slots.give_back(held);
+    shared.wake.notify_one();
 }
 
 fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -> BoxFuture<'a, ()> {

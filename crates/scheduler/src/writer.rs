@@ -1,13 +1,9 @@
 //! Carries out what was decided: bindings, conditions, evictions, events.
-//!
-//! At most [`MAX_WRITES`] pods are written for at a time; decisions wait when that is reached, so a slow API
-//! server is never answered with a growing pile of requests.
 
 mod devices;
 mod groups;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::volumes::{BY_CONTROLLER, SELECTED_NODE, volume_name};
@@ -23,14 +19,10 @@ use scheduling::PodInfo;
 use scheduling::schedule::Nomination;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
 use crate::core::{Binding, Report, Selection};
 use crate::extender::Extenders;
 
-/// How many pods are bound or reported on at once. Many share the syncs of the store; the queues of its default priority level
-/// hold 300 of one namespace.
-pub const MAX_WRITES: usize = 256;
 /// What events.k8s.io allows in a note.
 const MAX_EVENT_NOTE: usize = 1024;
 const ASK_AGAIN: Duration = Duration::from_millis(250);
@@ -41,7 +33,6 @@ pub struct Writer {
     recorders: HashMap<Box<str>, Recorder>,
     rate: Option<Rate>,
     pub extenders: Extenders,
-    pub slots: Arc<Semaphore>,
 }
 
 /// What came of a binding.
@@ -59,7 +50,7 @@ impl Writer {
             |name| Recorder::new(client.clone(), name, Some(&format!("{name}-{}", daemon::flags::host_name())));
         let recorders = schedulers.map(|name| (name.into(), recorder(name))).collect();
         let extenders = Extenders::none(client.clone());
-        Writer { client, recorders, rate, extenders, slots: Arc::new(Semaphore::new(MAX_WRITES)) }
+        Writer { client, recorders, rate, extenders }
     }
 
     #[must_use]
@@ -344,6 +335,8 @@ fn truncated(mut note: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use scheduling::pod::Waiting;
 

@@ -24,7 +24,7 @@ pub struct Hearing {
     pub questions: Vec<Consultation>,
     pub pleas: Vec<Plea>,
     /// In flight meanwhile.
-    pub(super) members: Vec<Taken>,
+    pub members: Vec<Taken>,
     /// By the uid of the pod.
     answers: HashMap<Box<str>, (Consultation, Choice)>,
     grants: HashMap<Box<str>, (Plea, Grant)>,

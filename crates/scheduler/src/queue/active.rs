@@ -1,0 +1,50 @@
+//! The pods whose turn it is, kept so that all of one namespace are passed over in one step.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Instant;
+
+/// Priority, age, and a number that no other has.
+pub type ActiveKey = (Reverse<i32>, Instant, u64);
+
+#[derive(Debug, Default)]
+pub struct Active {
+    /// The uids of each namespace that has any.
+    lines: HashMap<Box<str>, BTreeMap<ActiveKey, Box<str>>>,
+    /// The first of each line.
+    heads: BTreeMap<ActiveKey, Box<str>>,
+    count: usize,
+}
+
+impl Active {
+    pub fn insert(&mut self, namespace: &str, key: ActiveKey, uid: &str) {
+        self.change(namespace, |line| drop(line.insert(key, uid.into())));
+    }
+
+    pub fn remove(&mut self, namespace: &str, key: ActiveKey) {
+        self.change(namespace, |line| drop(line.remove(&key)));
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The uid of each namespace's first pod, in their order.
+    pub fn heads(&self) -> impl Iterator<Item = &str> {
+        self.heads.values().map(|uid| &**uid)
+    }
+
+    fn change(&mut self, namespace: &str, change: impl FnOnce(&mut BTreeMap<ActiveKey, Box<str>>)) {
+        let line = self.lines.entry(namespace.into()).or_default();
+        if let Some((key, _)) = line.first_key_value() {
+            self.heads.remove(key);
+        }
+        self.count -= line.len();
+        change(line);
+        self.count += line.len();
+        match line.first_key_value() {
+            Some((key, uid)) => drop(self.heads.insert(*key, uid.clone())),
+            None => drop(self.lines.remove(namespace)),
+        }
+    }
+}

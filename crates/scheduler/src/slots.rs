@@ -1,0 +1,65 @@
+//! How many writes may be under way, and whose. Decisions wait for a slot, so a slow API server is never answered with a growing
+//! pile of requests.
+//!
+//! A namespace gets another slot while it has less than [`SHARE`] times as many as are free: 200 if it is alone. If those hang, the
+//! next can have 22, and a third the last 2. Pods keep their order unless a namespace without a slot has a write that is [`SLOW`].
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Many share the syncs of the store. A connection carries 250 requests, among them the watches, events and the Lease.
+const MAX_WRITES: usize = 224;
+const SHARE: usize = 8;
+const SLOW: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub struct Slots {
+    /// When each write began, the oldest first. No list is empty.
+    by_namespace: BTreeMap<Box<str>, Vec<Instant>>,
+    taken: usize,
+}
+
+/// To be given back.
+#[derive(Debug)]
+pub struct Held {
+    namespace: Box<str>,
+    count: usize,
+    since: Instant,
+}
+
+impl Slots {
+    pub fn take(&mut self, namespace: &str, count: usize, now: Instant) -> Held {
+        self.by_namespace.entry(namespace.into()).or_default().extend(std::iter::repeat_n(now, count));
+        self.taken += count;
+        Held { namespace: namespace.into(), count, since: now }
+    }
+
+    pub fn give_back(&mut self, Held { namespace, count, since }: Held) {
+        let begun = self.by_namespace.get_mut(&namespace).expect("it holds slots");
+        let first = begun.partition_point(|at| *at < since);
+        begun.drain(first..first + count);
+        if begun.is_empty() {
+            self.by_namespace.remove(&namespace);
+        }
+        self.taken -= count;
+    }
+
+    pub fn free(&self) -> usize {
+        MAX_WRITES.saturating_sub(self.taken)
+    }
+
+    pub fn admits(&self, namespace: &str) -> bool {
+        self.by_namespace.get(namespace).map_or(0, Vec::len) < SHARE * self.free()
+    }
+
+    /// Whether the pods of others go ahead of its own.
+    pub fn is_stuck(&self, namespace: &str, now: Instant) -> bool {
+        self.by_namespace.get(namespace).is_some_and(|begun| begun[0] + SLOW <= now) && !self.admits(namespace)
+    }
+
+    /// When the next namespace will be stuck, if no write ends.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let full = self.by_namespace.iter().filter(|(_, begun)| begun.len() >= SHARE * self.free());
+        full.map(|(_, begun)| begun[0] + SLOW).filter(|at| *at > now).min()
+    }
+}
