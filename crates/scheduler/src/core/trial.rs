@@ -54,20 +54,17 @@ struct Supposed {
 impl Core {
     /// One seat for each member; who holds a node has that. Room is made for as few as it takes to seat `enough`.
     pub(super) fn trial(&mut self, members: &[Taken], enough: usize, hearing: &mut Hearing) -> Vec<Seat> {
-        // No member outranks what is promised to another, who would have to evict once more.
-        self.rank_nominations(members, members.iter().map(|taken| taken.pod.priority).max());
+        self.rank_nominations(members, unyielding);
         let (seats, supposed) = self.suppose_all(members, enough, hearing);
         supposed.into_iter().rev().for_each(|supposed| self.take_back(supposed));
-        self.rank_nominations(members, None);
+        self.rank_nominations(members, Arc::clone);
         seats
     }
 
-    /// `None`: each by the priority of its own pod.
-    fn rank_nominations(&mut self, members: &[Taken], priority: Option<i32>) {
+    fn rank_nominations(&mut self, members: &[Taken], ranked: fn(&Arc<PodInfo>) -> Arc<PodInfo>) {
         for Taken { pod, .. } in members {
             let Some(node) = self.snapshot.nomination(&pod.uid).map(str::to_owned) else { continue };
-            let ranked = priority.map(|priority| Arc::new(PodInfo { priority, ..(**pod).clone() }));
-            self.snapshot.nominate(&node, ranked.unwrap_or_else(|| pod.clone()));
+            self.snapshot.nominate(&node, ranked(pod));
         }
     }
 
@@ -126,7 +123,7 @@ impl Core {
         let kept = self.snapshot.nomination(&pod.uid).map(Box::from);
         self.snapshot.remove_nomination(&pod.uid);
         let victims = victims.iter().filter_map(|victim| self.snapshot.remove_pod(node, &victim.uid)).collect();
-        self.snapshot.add_pod(node, pod.clone());
+        self.snapshot.add_pod(node, unyielding(pod));
         Supposed { pod: pod.clone(), node: node.clone(), kept, victims, steps, volumes }
     }
 
@@ -148,4 +145,9 @@ impl Core {
             }
         }
     }
+}
+
+/// A member as the others see it: whatever their priority, they neither take what is promised to it nor make it their victim.
+fn unyielding(pod: &Arc<PodInfo>) -> Arc<PodInfo> {
+    Arc::new(PodInfo { priority: i32::MAX, ..(**pod).clone() })
 }

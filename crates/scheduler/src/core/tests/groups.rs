@@ -253,7 +253,7 @@ fn a_member_may_need_one_that_comes_after_it() {
 fn a_member_leaves_another_its_nomination_whatever_their_priorities() {
     for (milli_cpu, promised) in [(600, "b"), (400, "a")] {
         let mut rig = rig(if promised == "a" { &["a"][..] } else { &["a", "b"][..] }, 2);
-        rig.pod(&on(&pod("victim", 900, 0), "a"));
+        rig.pod(&on(&pod("victim", 900, 15), "a"));
         rig.pod(&Arc::new(PodInfo { priority: 20, ..(*member("x", milli_cpu)).clone() }));
         rig.pod(&Arc::new(PodInfo { nominated_node: promised.into(), ..(*member("y", milli_cpu)).clone() }));
         assert!(grouping(&mut rig).1.iter().all(|report| report.demoted.is_empty()));
