@@ -202,9 +202,9 @@ impl Extenders {
 
     /// An extender that binds writes for the scheduler, and must not be asked by one that leads no more.
     #[must_use]
-    pub fn behind(self, fence: impl Fn(Client) -> Client) -> Self {
-        let all = self.all.into_iter().map(|(config, client)| (config, fence(client))).collect();
-        Self { client: self.client, all }
+    pub fn behind(&self, fence: impl Fn(Client) -> Client) -> Self {
+        let all = self.all.iter().map(|(config, client)| (config.clone(), fence(client.clone()))).collect();
+        Self { client: self.client.clone(), all }
     }
 
     pub fn connect(configs: &[ExtenderConfig], client: Client) -> anyhow::Result<Self> {

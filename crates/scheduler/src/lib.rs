@@ -44,15 +44,8 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let kubeconfig = kubeconfig.context("no kubeconfig: give --kubeconfig or clientConnection.kubeconfig")?;
     let client = client::connect(kubeconfig, NAME)?;
     let health = Health::new();
-    let names = config.profiles.iter().map(|p| &*p.scheduler_name);
-    let rate = flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
+    let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
     let extenders = Extenders::connect(&config.extenders, client.clone()).context("extenders")?;
-    let tenure = Tenure::default();
-    let fence = |client| {
-        let tenure = tenure.clone();
-        fenced(client, move || tenure.has_lapsed())
-    };
-    let writer = Arc::new(Writer::new(fence(client.clone()), names, rate).with_extenders(extenders.behind(fence)));
     let metrics = Metrics::new(health.metrics());
     let core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
@@ -64,20 +57,42 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     daemon::notify::ready();
 
+    let rate = move || flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
+    let writers = writers(client.clone(), names, extenders, rate);
     let elect = config.leader_election.leader_elect;
-    let worker = Arc::new(Worker { client, shared, writer, token: token.clone(), informers: OnceLock::new() });
+    let worker = Arc::new(Worker { client, shared, writers, token: token.clone(), informers: OnceLock::new() });
     if !elect || !config.delay_cache_until_active {
         worker.watch();
     }
     if elect {
-        contend(&worker, &config.leader_election, tenure, &token).await;
+        contend(&worker.client, &config.leader_election, &token, |tenure, leading| worker.take_over(tenure, leading))
+            .await;
     } else {
-        worker.work(0, token).await;
+        worker.work(0, Tenure::default(), token).await;
     }
     daemon::notify::stopping();
     // To free all that it knows would take the processors from a successor on the same host.
     std::mem::forget(worker);
     Ok(())
+}
+
+/// Makes the writer of one term.
+type Writers = Box<dyn Fn(Tenure) -> Writer + Send + Sync>;
+
+fn writers(
+    client: kube::Client,
+    names: Vec<String>,
+    extenders: Extenders,
+    rate: impl Fn() -> Option<Rate> + Send + Sync + 'static,
+) -> Writers {
+    Box::new(move |tenure: Tenure| {
+        let fence = |client| {
+            let tenure = tenure.clone();
+            fenced(client, move || tenure.has_lapsed())
+        };
+        Writer::new(fence(client.clone()), names.iter().map(String::as_str), rate())
+            .with_extenders(extenders.behind(fence))
+    })
 }
 
 /// Decisions that still wait for their turn when the lease has run out are not written: the next leader gives the same room away.
@@ -95,7 +110,12 @@ fn fenced(client: kube::Client, has_lapsed: impl Fn() -> bool + Clone + Send + '
 }
 
 /// Works whenever it holds the lease. Losing it stops the work, not the process: what the informers know stays.
-async fn contend(worker: &Arc<Worker>, config: &LeaderElection, tenure: Tenure, token: &CancellationToken) {
+async fn contend<F: Future<Output = ()> + Send>(
+    client: &kube::Client,
+    config: &LeaderElection,
+    token: &CancellationToken,
+    work: impl Fn(Tenure, CancellationToken) -> F,
+) {
     let election = Election {
         namespace: config.resource_namespace.clone(),
         name: config.resource_name.clone(),
@@ -104,14 +124,13 @@ async fn contend(worker: &Arc<Worker>, config: &LeaderElection, tenure: Tenure, 
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,
         doublings: Arc::default(),
-        tenure,
+        tenure: Tenure::default(),
     };
     while !token.is_cancelled() {
-        let (client, worker) = (worker.client.clone(), worker.clone());
-        // Else room would be given away that the last leader has filled.
-        let work =
-            |leading| async move { worker.work(client::informer::revision(&worker.client).await, leading).await };
-        leader::run(client, election.clone(), token.clone(), work).await;
+        // Each term has its own, which stays lapsed: what was decided in one is not written in the next.
+        let tenure = Tenure::default();
+        let term = Election { tenure: tenure.clone(), ..election.clone() };
+        leader::run(client.clone(), term, token.clone(), |leading| work(tenure, leading)).await;
     }
 }
 
@@ -119,15 +138,20 @@ async fn contend(worker: &Arc<Worker>, config: &LeaderElection, tenure: Tenure, 
 struct Worker {
     client: kube::Client,
     shared: Arc<Shared>,
-    writer: Arc<Writer>,
+    writers: Writers,
     token: CancellationToken,
     informers: OnceLock<Arc<Informers>>,
 }
 
 impl Worker {
-    async fn work(&self, revision: u64, leading: CancellationToken) {
+    async fn take_over(&self, tenure: Tenure, leading: CancellationToken) {
+        // Else room would be given away that the last leader has filled.
+        self.work(client::informer::revision(&self.client).await, tenure, leading).await;
+    }
+
+    async fn work(&self, revision: u64, tenure: Tenure, leading: CancellationToken) {
         if leading.run_until_cancelled(self.watch().catch_up(revision)).await.is_some() {
-            scheduler::run(self.shared.clone(), self.writer.clone(), leading).await;
+            scheduler::run(self.shared.clone(), Arc::new((self.writers)(tenure)), leading).await;
         }
     }
 
@@ -142,5 +166,35 @@ impl Worker {
             });
             informers
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_term_does_not_revive_the_last() {
+        static IS_DOWN: AtomicBool = AtomicBool::new(false);
+        let service = tower::service_fn(|_: http::Request<Body>| async {
+            let lease = if IS_DOWN.load(Ordering::Relaxed) { "" } else { r#"{"metadata": {}}"# };
+            Ok::<_, Infallible>(http::Response::new(Body::from(lease.as_bytes().to_vec())))
+        });
+        let (token, first) = (&CancellationToken::new(), &OnceLock::<Tenure>::new());
+        let work = |tenure: Tenure, leading: CancellationToken| async move {
+            if let Err(second) = first.set(tenure) {
+                assert!(first.get().is_some_and(Tenure::has_lapsed) && !second.has_lapsed());
+                return token.cancel();
+            }
+            IS_DOWN.store(true, Ordering::Relaxed);
+            leading.cancelled().await;
+            IS_DOWN.store(false, Ordering::Relaxed);
+        };
+        contend(&kube::Client::new(service, "default"), &LeaderElection::default(), token, work).await;
     }
 }
