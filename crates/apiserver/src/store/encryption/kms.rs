@@ -86,18 +86,17 @@ struct Envelope {
 pub struct Kms {
     channel: Channel,
     timeout: Duration,
-    writing: tokio::sync::Mutex<Writing>,
-    /// That of `writing`, for those who read.
-    key_id: Mutex<String>,
+    /// With the time at which the plugin last said that its key is still that one.
+    current: Mutex<Option<(Wrapped, Seed, Instant)>>,
+    /// Held while the plugin is asked. Only who has no valid seed waits for it.
+    asking: tokio::sync::Mutex<Asking>,
     /// Why nothing could be encrypted when that was last tried.
     trouble: Mutex<Option<String>>,
     /// By what the plugin has made of them.
     seeds: Mutex<HashMap<Vec<u8>, Seed>>,
 }
 
-struct Writing {
-    /// With the time at which the plugin last said that its key is still that one.
-    current: Option<(Wrapped, Seed, Instant)>,
+struct Asking {
     ask_at: Instant,
     failure: String,
 }
@@ -111,15 +110,15 @@ impl Kms {
             async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
         });
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial);
-        let writing = Writing { current: None, ask_at: Instant::now(), failure: String::new() }.into();
+        let asking = Asking { ask_at: Instant::now(), failure: String::new() }.into();
         let trouble = Mutex::new(Some("the KMS plugin has not answered yet".to_owned()));
         let this =
-            Arc::new(Self { channel, timeout, writing, trouble, key_id: Mutex::default(), seeds: Mutex::default() });
+            Arc::new(Self { channel, timeout, asking, trouble, current: Mutex::default(), seeds: Mutex::default() });
         let weak = Arc::downgrade(&this);
-        // A plugin does not tell when it has another key, and no read is to wait for the question.
+        // A plugin does not tell when it has another key, and no request is to wait for the question.
         tokio::spawn(async move {
             while let Some(kms) = weak.upgrade() {
-                let tried = kms.current().await.inspect_err(|error| tracing::warn!(error, "nothing can be encrypted"));
+                let tried = kms.ask().await.inspect_err(|error| tracing::warn!(error, "nothing can be encrypted"));
                 *kms.trouble.lock() = tried.err();
                 drop(kms);
                 tokio::time::sleep(RETRY).await;
@@ -133,8 +132,11 @@ impl Kms {
     }
 
     pub async fn seal(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {
-        let ((Wrapped { ciphertext: source, key_id, annotations }, seed), info) =
-            (self.current().await?, random(SEED)?);
+        let (Wrapped { ciphertext: source, key_id, annotations }, seed) = match self.valid() {
+            Some(valid) => valid,
+            None => self.ask().await?,
+        };
+        let info = random(SEED)?;
         let sealed = derive(&seed, &info)?.seal(store_key, plain)?;
         Ok(Envelope { data: [info, sealed].concat(), key_id, source, annotations, source_type: DERIVED }
             .encode_to_vec())
@@ -148,7 +150,7 @@ impl Kms {
             Some((info, sealed)) if envelope.source_type == DERIVED => derive(&seed, info)?.open(store_key, sealed)?,
             _ => Cipher::gcm(&seed)?.open(store_key, &envelope.data)?,
         };
-        Ok((plain, *self.key_id.lock() != envelope.key_id))
+        Ok((plain, self.current.lock().as_ref().is_none_or(|(wrapped, ..)| wrapped.key_id != envelope.key_id)))
     }
 
     async fn unwrap(&self, of: &Envelope) -> Result<Seed, String> {
@@ -169,25 +171,28 @@ impl Kms {
         seed
     }
 
-    async fn current(&self) -> Result<(Wrapped, Seed), String> {
-        let mut writing = self.writing.lock().await;
-        if Instant::now() >= writing.ask_at {
-            let refreshed = self.refresh(&mut writing.current).await;
-            writing.ask_at = Instant::now() + if refreshed.is_ok() { ASK_AGAIN } else { RETRY };
-            writing.failure = refreshed.err().unwrap_or_default();
-        }
-        match &writing.current {
-            Some((wrapped, seed, confirmed)) if confirmed.elapsed() < VALID_FOR => Ok((wrapped.clone(), seed.clone())),
-            _ => Err(writing.failure.clone()),
-        }
+    fn valid(&self) -> Option<(Wrapped, Seed)> {
+        let (wrapped, seed, confirmed) = self.current.lock().clone()?;
+        (confirmed.elapsed() < VALID_FOR).then_some((wrapped, seed))
     }
 
-    async fn refresh(&self, current: &mut Option<(Wrapped, Seed, Instant)>) -> Result<(), String> {
+    /// If that is due.
+    async fn ask(&self) -> Result<(Wrapped, Seed), String> {
+        let mut asking = self.asking.lock().await;
+        if Instant::now() >= asking.ask_at {
+            let refreshed = self.refresh().await;
+            asking.ask_at = Instant::now() + if refreshed.is_ok() { ASK_AGAIN } else { RETRY };
+            asking.failure = refreshed.err().unwrap_or_default();
+        }
+        self.valid().ok_or_else(|| asking.failure.clone())
+    }
+
+    async fn refresh(&self) -> Result<(), String> {
         let Status { version, healthz, key_id } = self.call("Status", ()).await?;
         if healthz != "ok" || !matches!(&*version, "v2" | "v2beta1") || key_id.is_empty() {
             return Err(format!("the KMS plugin says healthz {healthz:?}, version {version:?}, key {key_id:?}"));
         }
-        if let Some((_, _, confirmed)) = current.as_mut().filter(|(wrapped, ..)| wrapped.key_id == key_id) {
+        if let Some((_, _, confirmed)) = self.current.lock().as_mut().filter(|(wrapped, ..)| wrapped.key_id == key_id) {
             *confirmed = Instant::now();
             return Ok(());
         }
@@ -197,8 +202,7 @@ impl Kms {
             return Err(format!("the KMS plugin has the key {key_id:?}, but has not encrypted with it"));
         }
         let seed = self.remember(&wrapped.ciphertext, seed);
-        *self.key_id.lock() = key_id;
-        *current = Some((wrapped, seed, Instant::now()));
+        *self.current.lock() = Some((wrapped, seed, Instant::now()));
         Ok(())
     }
 
@@ -230,4 +234,20 @@ fn derive(seed: &[u8], info: &[u8]) -> Result<Cipher, String> {
         Prk::new_less_safe(HKDF_SHA256, seed).expand(&[info], HKDF_SHA256).and_then(|made| made.fill(&mut *key));
     expanded.map_err(|_| "cannot derive a key")?;
     Cipher::gcm(&*key)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_write_without_a_seed_waits_for_the_plugin() {
+        let kms = Kms::new("/nowhere", RETRY);
+        let _unanswered = kms.asking.lock().await;
+        assert_eq!(kms.seal("key", b"plain").now_or_never(), None);
+        *kms.current.lock() = Some((Wrapped::default(), kms.remember(&[], vec![0; SEED]), Instant::now()));
+        assert!(matches!(kms.seal("key", b"plain").now_or_never(), Some(Ok(_))));
+    }
 }
