@@ -17,22 +17,26 @@ const MANIFESTS: [&str; 5] = [
 ];
 
 fn objects(host: &Host, bundle: &str) -> Vec<Value> {
-    let (bundle, dns) = (BASE64_STANDARD.encode(bundle), host.service_address(10).to_string());
-    let text = MANIFESTS.join("\n---\n").replace("10.96.0.10", &dns).replace("${CA_BUNDLE}", &bundle);
+    let (encoded, dns) = (BASE64_STANDARD.encode(bundle), host.service_address(10).to_string());
+    let text = MANIFESTS.join("\n---\n").replace("10.96.0.10", &dns).replace("${CA_BUNDLE}", &encoded);
     let text = if host.is_ipv6() { text.replace("addressType: IPv4", "addressType: IPv6") } else { text };
     let text = text.replace("${VOLUMES}", "/var/lib/coxswain-volumes");
     let mut all: Vec<Value> =
         documents(&text).iter().map(|one| daemon::config::yaml(one).expect("our own YAML")).collect();
     all.retain(|object| !host.cluster.dns.is_off() || object["metadata"]["name"] != "kube-dns");
-    let server = host.server(&Servers::new());
+    all.push(cluster_info(&host.server(&Servers::new()), bundle));
+    all
+}
+
+pub fn cluster_info(server: &str, bundle: &str) -> Value {
+    let bundle = BASE64_STANDARD.encode(bundle);
     let kubeconfig = format!(
         "apiVersion: v1\nkind: Config\nclusters:\n- name: \"\"\n  cluster:\n    server: {server}\n    certificate-authority-data: {bundle}\n"
     );
-    all.push(json!({
+    json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "cluster-info", "namespace": "kube-public"},
         "data": {"kubeconfig": kubeconfig},
-    }));
-    all
+    })
 }
 
 /// The StorageClass is a beginning, which the administrator may change or remove.

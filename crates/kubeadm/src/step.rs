@@ -1,5 +1,6 @@
 //! One thing that is done to a host or its cluster. Done a second time, a step finds its work done.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -265,10 +266,15 @@ fn mark(api: &Api, host: &Host) -> anyhow::Result<()> {
 /// By another control plane's hand: this one's store may be the one that goes.
 fn remove_node(host: &Host, name: &str) -> anyhow::Result<()> {
     let servers = Shared::known()?.servers;
-    let stays =
-        |(other, at): (&String, &_)| Api::at(host, *at).ok().filter(|api| other != name && api.get("/readyz").is_ok());
-    let api = servers.iter().find_map(stays).context("no other control plane answers")?;
+    let stays = |(other, at): (&String, &SocketAddr)| {
+        Api::at(host, *at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| (api, *at))
+    };
+    let (api, at) = servers.iter().find_map(stays).context("no other control plane answers")?;
     let was_member = host.has_store() && until(PATIENCE / 4, || others(name)?.remove(name))?;
+    if servers.contains_key(name) && host.cluster.control_plane_endpoint.is_empty() {
+        let server = format!("https://{at}");
+        until(PATIENCE / 4, || api.apply(&addons::cluster_info(&server, &Shared::fetch(&api)?.bundle)))?;
+    }
     until(PATIENCE / 4, || shared::set_server(&api, name, None))?;
     let was_node = api.delete(&format!("/api/v1/nodes/{name}"))?;
     ensure!(was_member || was_node || name == host.name() || servers.contains_key(name), "there is no node {name}");

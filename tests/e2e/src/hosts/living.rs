@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 
 use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, join, well};
 use super::load;
-use super::machines::{Hosts, NAMES};
+use super::machines::{Hosts, NAMES, address};
 use crate::cluster::contains;
 
 const ETCDCTL: &str = "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \
@@ -150,6 +150,9 @@ pub fn a_backup_brings_the_cluster_back(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.refused("cp-2", "kubeadm restore /mnt/shared/backup.tar")?, &["`kubeadm reset` every control plane"])?;
     load::unharmed(&h.kubeconfig("cp-1"), || h.sh("cp-3", "kubeadm reset --force").map(drop))?;
     h.power_off("cp-3")?;
+    // It was the last to apply the addons.
+    let public = h.sh("cp-1", "kubectl get configmap -n kube-public cluster-info -o jsonpath={.data.kubeconfig}")?;
+    ensure!(NAMES[..2].iter().any(|host| public.contains(&format!("//{}:", address(host)))), "{public}");
     contains(&h.awaits("cp-1", "kubeadm doctor")?, &["2 members", "2 ready"])?;
     for host in ["cp-1", "cp-2"] {
         h.power_off(host)?;
