@@ -110,6 +110,12 @@ pub(crate) fn canonical(name: &str) -> String {
     name.parse::<IpAddr>().map_or_else(|_| name.to_ascii_lowercase(), |address| address.to_string())
 }
 
+/// Whether a certificate for `given` is good for `name`: a wildcard stands for one label.
+pub(crate) fn covers(given: &str, name: &str) -> bool {
+    let (given, name) = (canonical(given), canonical(name));
+    given == name || name.split_once('.').is_some_and(|(_, parent)| given.strip_prefix("*.") == Some(parent))
+}
+
 /// As upstream renews: a name that was added by `init phase certs` is in no configuration.
 fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
     let had = old.and_then(|old| inspect::facts(&old.cert_pem).ok()).into_iter().flat_map(|facts| facts.names);

@@ -185,8 +185,7 @@ impl Host {
     pub fn wanted(&self, servers: &Servers) -> Wanted {
         let (server, layout) = (self.server(servers), self.layout());
         let node = Leaf::client(&format!("system:node:{}", self.name()), Some("system:nodes"));
-        let names = vec![self.name().to_owned(), self.address().ip().to_string()];
-        let serving = Leaf { names, usage: pki::Usage::Server, ..node.clone() };
+        let serving = Leaf { names: self.kubelet_names(), usage: pki::Usage::Server, ..node.clone() };
         let mut kubeconfigs = vec![Kubeconfig { file: "kubelet.conf".into(), leaf: node }];
         let is_needed =
             |of: &Kubeconfig| self.is_control_plane || matches!(&*of.file, "kube-proxy.conf" | "kube-podnet.conf");
@@ -203,6 +202,13 @@ impl Host {
             kubeconfigs,
             certificates,
         }
+    }
+
+    /// A worker is given no name that the API has too, and is reached by its address.
+    fn kubelet_names(&self) -> Vec<String> {
+        let is_taken = self.cluster.api_server.cert_sans.iter().any(|given| crate::certs::covers(given, self.name()));
+        let name = (self.is_control_plane || !is_taken).then(|| self.name().to_owned());
+        name.into_iter().chain([self.address().ip().to_string()]).collect()
     }
 
     pub fn layout(&self) -> layout::Cluster {
@@ -308,6 +314,15 @@ pub(crate) mod tests {
         (host.local.node_registration.name, host.local.endpoint.advertise_address) =
             ("a".into(), [192, 0, 2, 1].into());
         host
+    }
+
+    #[test]
+    fn a_worker_below_a_wildcard_of_the_api_asks_for_its_address_only() {
+        let mut host = host(false);
+        host.local.node_registration.name = "w.example".into();
+        assert_eq!(host.kubelet_names(), ["w.example", "192.0.2.1"]);
+        host.cluster.api_server.cert_sans.push("*.example".into());
+        assert_eq!(host.kubelet_names(), ["192.0.2.1"]);
     }
 
     #[test]

@@ -123,7 +123,7 @@ impl Known<'_> {
                 .iter()
                 .flat_map(|own| &own.leaf.names)
                 .chain(&self.served)
-                .all(|own| certs::canonical(own) != certs::canonical(name))
+                .all(|own| !certs::covers(own, name))
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
         let known = Known {
             host: &host,
             servers: &servers,
-            served: vec!["API.example".into(), "fd00:0::9".into()],
+            served: vec!["API.example".into(), "fd00:0::9".into(), "*.Wild.example".into()],
             nodes,
             leases: vec![lease("w", 90), lease("x", 110), lease("gone", 90)],
         };
@@ -179,6 +179,9 @@ mod tests {
             serving("w", taken, false);
         }
         serving("w", "fd00::9", false);
+        serving("w.wild.example", "w.wild.example", false);
+        serving("w.wild.example", "192.0.2.7", true);
+        serving("w.nodes.wild.example", "w.nodes.wild.example", true);
         for name in
             ["api.example", "kubernetes", "Kubernetes", "kubernetes.default", "hook.default.svc", "*.default", "b"]
         {

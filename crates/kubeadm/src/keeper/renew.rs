@@ -76,7 +76,7 @@ fn ask(api: &Api, leaf: &Leaf) -> anyhow::Result<Pair> {
             now["status"]["certificate"].is_string() || has_condition(&now, "Denied") || has_condition(&now, "Failed");
         ensure!(
             is_over,
-            "{name} is not signed: has another Node this name or address? Do kube-certs and the controller manager run on a control plane?"
+            "{name} is not signed: has the API or another Node this name or address? Do kube-certs and the controller manager run on a control plane?"
         );
         Ok(now["status"].take())
     })?;
