@@ -237,8 +237,16 @@ async fn nobody_gains_rights_by_aggregation() {
     crate::customs::until(&joe, &roles, 200).await;
     let gather = json!({"aggregationRule": {"clusterRoleSelectors": [{}]}});
     let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
-    for (role, patch, code) in [("own", &gather, 403), ("cluster-admin", &label, 403), ("own", &label, 200)] {
-        assert_eq!(joe.patch(&format!("{roles}/{role}"), "merge", patch).await.0, code, "{role} {patch}");
+    let more = json!({"rules": [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]});
+    let unheld = "is attempting to grant RBAC permissions not currently held";
+    for (role, patch, code, words) in [
+        ("own", &gather, 403, "must have cluster-admin privileges to use the aggregationRule"),
+        ("own", &more, 403, unheld),
+        ("cluster-admin", &label, 403, unheld),
+        ("own", &label, 200, ""),
+    ] {
+        let (found, said) = joe.patch(&format!("{roles}/{role}"), "merge", patch).await;
+        assert!(found == code && said.to_string().contains(words), "{role} {patch}: {said}");
     }
 }
 
