@@ -37,6 +37,16 @@ pub enum Stage {
     Finish,
 }
 
+impl Stage {
+    fn work(self) -> &'static str {
+        match self {
+            Self::Trust => "make a new authority, and have every host trust it beside the old one",
+            Self::Sign => "have the new authority sign, and every host renew its certificates",
+            Self::Finish => "have every host trust the old authority no more",
+        }
+    }
+}
+
 fn seal() -> anyhow::Result<String> {
     files::text(paths::etc("pki/sa.key"))
 }
@@ -82,7 +92,7 @@ fn all_follow(host: &Host, bundle: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub fn run(host: &Host, stage: Stage) -> anyhow::Result<()> {
+pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
     let api = Api::own(host)?;
     let own =
         || sealed::own(host).map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect());
@@ -90,6 +100,13 @@ pub fn run(host: &Host, stage: Stage) -> anyhow::Result<()> {
     let after = next(before.clone(), stage, host.authority_validity(), Timestamp::now())?;
     if after != before {
         all_follow(host, &before[BUNDLE])?;
+    }
+    if dry_run {
+        let work = if after == before { "wait for every host to follow: this stage is reached" } else { stage.work() };
+        println!("[rotate-ca] would {work}");
+        return Ok(());
+    }
+    if after != before {
         api.delete(&format!("{SECRETS}/{}", token::CERTS))?;
         api.apply(&sealed::secret(SECRET, &after, &seal()?))?;
     }
@@ -98,7 +115,9 @@ pub fn run(host: &Host, stage: Stage) -> anyhow::Result<()> {
         addons::apply(&api, host, &after[BUNDLE], false)?;
         api.merge(shared::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
     })?;
-    system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))
+    system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))?;
+    println!("[rotate-ca] every host has followed");
+    Ok(())
 }
 
 #[cfg(test)]

@@ -28,11 +28,19 @@ pub enum Certs {
     Renew {
         /// `all`, or a name as check-expiration prints it
         name: String,
+        /// Print which, and renew none
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Renew them whenever they are due: what the unit kube-certs runs
     Keep,
     /// Replace the cluster's authority
-    RotateCa { stage: Stage },
+    RotateCa {
+        stage: Stage,
+        /// Check that it is this stage's turn, print what it does, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Print a key for --certificate-key
     CertificateKey,
 }
@@ -61,27 +69,27 @@ impl Certs {
     pub fn run(self) -> anyhow::Result<()> {
         match self {
             Self::CheckExpiration { dirs, output } => print_expirations(&dirs.dirs(), &output, Timestamp::now())?,
-            Self::Renew { name } => {
-                let (host, mut written) = (Host::current()?, Vec::new());
-                let mut wanted = host.wanted(&Shared::known()?.servers);
-                wanted.kubeconfigs.retain(|one| name == "all" || one.file == name);
-                wanted.certificates.retain(|one| name == "all" || spoken(&one.path) == spoken(&name));
-                renew::these(&host, &wanted, Renew::Always, None, &mut written)?;
-                anyhow::ensure!(
-                    !written.is_empty(),
-                    "{name} is none of this host's: see `kubeadm certs check-expiration`"
-                );
-                report(&written);
-            }
+            Self::Renew { name, dry_run } => renew_now(&Host::current()?, &name, dry_run)?,
             Self::Keep => keeper::run(Host::current()?)?,
-            Self::RotateCa { stage } => {
-                rotation::run(&Host::control_plane()?, stage)?;
-                println!("[rotate-ca] every host has followed");
-            }
+            Self::RotateCa { stage, dry_run } => rotation::run(&Host::control_plane()?, stage, dry_run)?,
             Self::CertificateKey => println!("{}", sealed::new_key()),
         }
         Ok(())
     }
+}
+
+fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
+    let (mut wanted, mut written) = (host.wanted(&Shared::known()?.servers), Vec::new());
+    wanted.kubeconfigs.retain(|one| name == "all" || one.file == name);
+    wanted.certificates.retain(|one| name == "all" || spoken(&one.path) == spoken(name));
+    let mut names = Vec::from_iter(wanted.kubeconfigs.iter().map(|one| one.file.clone()));
+    names.extend(wanted.certificates.iter().map(|one| spoken(&one.path)));
+    anyhow::ensure!(!names.is_empty(), "{name} is none of this host's: see `kubeadm certs check-expiration`");
+    if dry_run {
+        println!("[certs] would renew {}", names.join(", "));
+        return Ok(());
+    }
+    renew::these(host, &wanted, Renew::Always, None, &mut written).map(|()| report(&written))
 }
 
 /// `init phase certs|kubeconfig NAME`: what is missing or due, in any directories.

@@ -328,6 +328,13 @@ mod tests {
     }
 
     #[test]
+    fn what_changes_certificates_has_a_dry_run() {
+        for [command, what] in [["renew", "all"], ["rotate-ca", "trust"]] {
+            assert!(Cli::read(["kubeadm", "certs", command, what, "--dry-run"]).is_ok(), "{command}");
+        }
+    }
+
+    #[test]
     fn no_name_removes_all_nodes() {
         for (name, expected) in [("a.b", true), ("", false), ("/", false), ("?a", false)] {
             assert_eq!(Cli::read(["kubeadm", "remove-node", name]).is_ok(), expected, "{name:?}");

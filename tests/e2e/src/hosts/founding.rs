@@ -101,7 +101,18 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         &h.sh("node-1", "curl -s 127.0.0.1:10245/metrics")?,
         &["expiration_timestamp_seconds{name=\"kubelet.conf\"}"],
     )?;
+    dry_runs_change_no_certificate(h)?;
     well(h)
+}
+
+fn dry_runs_change_no_certificate(h: &Hosts) -> anyhow::Result<()> {
+    let sums = || h.sh("cp-1", "sha256sum /etc/kubernetes/pki/*.crt");
+    let before = sums()?;
+    let said = h.awaits("cp-1", "kubeadm certs renew all --dry-run; kubeadm certs rotate-ca trust --dry-run")?;
+    contains(&said, &["would renew kubelet.conf", "would make a new authority"])?;
+    contains(&h.refused("cp-1", "kubeadm certs rotate-ca sign --dry-run")?, &["in this order"])?;
+    ensure!(sums()? == before, "a certificate was written");
+    Ok(())
 }
 
 pub fn well(h: &Hosts) -> anyhow::Result<()> {
