@@ -15,7 +15,7 @@ use crate::config::Host;
 use crate::paths;
 use crate::system::RUNTIME;
 
-const TIMEOUT: Duration = Duration::from_secs(15);
+pub const TIMEOUT: Duration = Duration::from_secs(15);
 pub const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 pub const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 

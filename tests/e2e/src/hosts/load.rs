@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use kubeadm::rest::Api;
+use kubeadm::rest::{Api, TIMEOUT};
 use serde_json::json;
 
 use crate::cluster::{PATIENCE, eventually};
@@ -14,14 +14,16 @@ use crate::cluster::{PATIENCE, eventually};
 const MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
 /// The hosts share two processors, which must not all go into this.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Each of the three API servers may end once under the client.
+const MOST_BROKEN: usize = 3;
 
 #[derive(Debug, Default)]
 pub struct Outcome {
     acknowledged: Vec<String>,
     /// What servers have answered other than that it is done.
-    pub refusals: Vec<String>,
-    /// Requests whose connection has failed.
-    pub broken: usize,
+    refusals: Vec<String>,
+    /// Why requests had no answer.
+    broken: Vec<String>,
     /// Between two acknowledgements.
     pub longest: Duration,
 }
@@ -29,8 +31,11 @@ pub struct Outcome {
 /// While `work` is done. Nothing that was acknowledged may be missing afterwards.
 pub fn during(kubeconfig: &Path, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Outcome> {
     let is_done = AtomicBool::new(false);
+    // The work finds the client connected.
+    let (text, api) = (std::fs::read(kubeconfig)?, Api::by(kubeconfig)?);
+    eventually(PATIENCE, || api.get("/readyz"))?;
     let (done, outcome) = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write(kubeconfig, &is_done));
+        let writer = scope.spawn(|| write(kubeconfig, text, api, &is_done));
         let done = work();
         is_done.store(true, Ordering::Relaxed);
         (done, writer.join().expect("the writer does not panic"))
@@ -42,36 +47,41 @@ pub fn during(kubeconfig: &Path, work: impl FnOnce() -> anyhow::Result<()>) -> a
     ensure!(lost.is_empty() && !outcome.acknowledged.is_empty(), "lost: {lost:?}");
     let Outcome { acknowledged, refusals, broken, longest } = &outcome;
     println!(
-        "  {} writes, {} refused, {broken} connections broken, at most {longest:.1?} between two",
+        "  {} writes, {} refused, {} connections broken, at most {longest:.1?} between two",
         acknowledged.len(),
-        refusals.len()
+        refusals.len(),
+        broken.len()
     );
     Ok(outcome)
 }
 
-/// The same, and no server may have refused anything.
+/// The same, and no write is refused, or takes with all its tries as long as the client waits for one.
 pub fn unharmed(kubeconfig: &Path, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let refusals = during(kubeconfig, work)?.refusals;
-    ensure!(refusals.is_empty(), "{refusals:#?}");
+    let Outcome { refusals, broken, longest, .. } = during(kubeconfig, work)?;
+    ensure!(refusals.is_empty(), "refused: {refusals:#?}");
+    ensure!(broken.len() <= MOST_BROKEN && longest < TIMEOUT, "no write for {longest:.1?}; broken: {broken:#?}");
     Ok(())
 }
 
-fn write(kubeconfig: &Path, is_done: &AtomicBool) -> anyhow::Result<Outcome> {
+fn write(kubeconfig: &Path, mut text: Vec<u8>, mut api: Api, is_done: &AtomicBool) -> anyhow::Result<Outcome> {
     let (mut outcome, mut last) = (Outcome::default(), Instant::now());
-    let (mut text, mut api) = (Vec::new(), Api::by(kubeconfig)?);
-    while !is_done.load(Ordering::Relaxed) {
+    let mut has_failed = false;
+    // The last write is tried again, too.
+    while !is_done.load(Ordering::Relaxed) || (has_failed && last.elapsed() < TIMEOUT) {
         let now = std::fs::read(kubeconfig)?;
         if now != text {
             (text, api) = (now, Api::by(kubeconfig)?);
         }
-        match api.post(MAPS, &json!({"metadata": {"generateName": "load-"}})) {
+        let answer = api.post(MAPS, &json!({"metadata": {"generateName": "load-"}}));
+        has_failed = answer.is_err();
+        match answer {
             Ok(made) => {
                 outcome.acknowledged.extend(made["metadata"]["name"].as_str().map(str::to_owned));
                 outcome.longest = outcome.longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
             }
             // An answer has no cause behind it.
             Err(error) if error.source().is_none() => outcome.refusals.push(error.to_string()),
-            Err(_) => outcome.broken += 1,
+            Err(error) => outcome.broken.push(format!("{error:#}")),
         }
         std::thread::park_timeout(PAUSE);
     }
