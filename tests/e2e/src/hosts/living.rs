@@ -1,5 +1,7 @@
 //! What happens to a cluster of three control planes and two workers over the years.
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 
 use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, join, well};
@@ -10,6 +12,8 @@ use crate::cluster::contains;
 const ETCDCTL: &str = "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \
     --cert /etc/kubernetes/pki/etcd/healthcheck-client.crt --key /etc/kubernetes/pki/etcd/healthcheck-client.key";
 const LIFE_SECONDS: u32 = 60;
+/// The API takes writes again so soon after the store's leader is lost.
+const FAILOVER: Duration = Duration::from_secs(3);
 
 /// Every part of the cluster does its work.
 fn works(h: &Hosts, at: &str) -> anyhow::Result<()> {
@@ -22,14 +26,25 @@ fn works(h: &Hosts, at: &str) -> anyhow::Result<()> {
     .map(drop)
 }
 
+/// For how long the other host takes no write. A second client talks to the one that is lost, and must find another by itself.
+fn outage(h: &Hosts, lost: &str, other: &str) -> anyhow::Result<Duration> {
+    let cut = || {
+        h.power_off(lost)?;
+        h.awaits(other, "for i in $(seq 20); do kubectl create configmap after-$RANDOM$RANDOM; done").map(drop)
+    };
+    let mut longest = Duration::ZERO;
+    load::unharmed(&h.kubeconfig(lost), || {
+        longest = load::during(&h.kubeconfig(other), cut)?.longest;
+        Ok(())
+    })?;
+    Ok(longest)
+}
+
 pub fn the_leader_loses_power_and_joins_again_empty(h: &Hosts) -> anyhow::Result<()> {
     let leads = |host: &&str| h.sh(host, "curl -s 127.0.0.1:2381/metrics | grep -x 'etcd_server_is_leader 1'").is_ok();
     let leader = NAMES[..3].iter().copied().find(leads).context("nobody leads")?;
     let other = if leader == "cp-2" { "cp-3" } else { "cp-2" };
-    load::during(&h.kubeconfig(other), || {
-        h.power_off(leader)?;
-        h.awaits(other, "for i in $(seq 20); do kubectl create configmap after-$RANDOM$RANDOM; done").map(drop)
-    })?;
+    let pause = outage(h, leader, other)?;
     contains(&h.refused(other, "kubeadm doctor")?, &["FAIL  Store", "FAIL  APIServers"])?;
     h.awaits(
         other,
@@ -45,6 +60,7 @@ pub fn the_leader_loses_power_and_joins_again_empty(h: &Hosts) -> anyhow::Result
     h.provision(leader)?;
     load::unharmed(&h.kubeconfig(other), || join(h, leader, other))?;
     ensure!(h.sh(leader, &format!("{ETCDCTL} member list | grep -c 'started.*false'"))?.trim() == "3");
+    ensure!(pause <= FAILOVER, "{other} took no write for {pause:.1?}");
     works(h, leader)
 }
 
@@ -105,7 +121,7 @@ pub fn certificates_outlive_themselves(h: &Hosts) -> anyhow::Result<()> {
 pub fn hosts_that_were_off_for_too_long_come_back(h: &Hosts) -> anyhow::Result<()> {
     NAMES.into_iter().try_for_each(|host| h.power_off(host))?;
     // Time itself is what is waited for.
-    std::thread::sleep(std::time::Duration::from_secs((LIFE_SECONDS + 2).into()));
+    std::thread::sleep(Duration::from_secs((LIFE_SECONDS + 2).into()));
     NAMES.into_iter().rev().try_for_each(|host| h.boot(host))?;
     works(h, "cp-2")?;
     contains(&h.sh("cp-2", "kubectl get csr")?, &["coxswain:expired-node:node-1", "coxswain:expired-node:node-2"])
