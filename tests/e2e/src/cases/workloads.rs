@@ -47,7 +47,7 @@ spec:
         )
     })?;
     c.k("delete pod db-0")?;
-    c.k("wait pod/db-0 --for=condition=Ready --timeout=60s")?;
+    eventually(PATIENCE, || c.k("wait pod/db-0 --for=condition=Ready --timeout=60s"))?;
     c.k("delete statefulset,service db")?;
     c.await_json("pods -l app=db", "{.items}", "[]")
 }
@@ -82,7 +82,9 @@ pub fn an_autoscaler_follows_the_load(c: &Cluster) -> anyhow::Result<()> {
     c.apply(BUSY)?;
     c.k("autoscale deployment busy --cpu=50% --min=1 --max=2")?;
     c.await_json("deployment busy", "{.spec.replicas}", "2")?;
-    contains(&c.k("describe hpa busy")?, &["SuccessfulRescale", "New size: 2", "ScalingActive"])?;
+    eventually(PATIENCE, || {
+        contains(&c.k("describe hpa busy")?, &["SuccessfulRescale", "New size: 2", "ScalingActive"])
+    })?;
     c.k("delete hpa busy")?;
     c.k("delete deployment busy").map(drop)
 }

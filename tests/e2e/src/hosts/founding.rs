@@ -148,10 +148,7 @@ pub fn more_control_planes_join(h: &Hosts) -> anyhow::Result<()> {
             &format!("test $(kubectl get endpointslice -n {service} -o jsonpath='{{..addresses[*]}}' | wc -w) = 3"),
         )?;
     }
-    h.tour(
-        "cp-3",
-        &["replicas_answer_through", "the_same_pod_in_three", "two_containers_share", "logs_follow", "exec_has_stdin"],
-    )
+    super::walk::through(h, "cp-3")
 }
 
 pub fn two_hosts_are_reset(h: &Hosts) -> anyhow::Result<()> {

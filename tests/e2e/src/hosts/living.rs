@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, join, well};
-use super::load;
 use super::machines::{Hosts, NAMES, address};
+use super::{load, walk};
 use crate::cluster::contains;
 
 const ETCDCTL: &str = "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \
@@ -50,7 +50,7 @@ pub fn the_leader_loses_power_and_joins_again_empty(h: &Hosts) -> anyhow::Result
         other,
         "test $(kubectl get endpointslice -n kube-system kube-dns -o jsonpath='{..addresses[*]}' | wc -w) = 2",
     )?;
-    h.tour(other, &["scale_image_rollout_and_undo", "run_and_expose", "headless_services", "attach_and_copy"])?;
+    walk::through(h, other)?;
     // Without its vote there would never be a quorum again.
     contains(&h.refused(other, "kubeadm reset --force")?, &["keeps its data"])?;
     h.power_off(other)?;

@@ -9,6 +9,7 @@ mod living;
 mod load;
 mod machine;
 mod machines;
+mod walk;
 
 use std::process::ExitCode;
 use std::time::Instant;
