@@ -26,6 +26,14 @@ fn works(h: &Hosts, at: &str) -> anyhow::Result<()> {
     .map(drop)
 }
 
+pub fn the_watchdog_replaces_a_daemon_that_is_frozen(h: &Hosts) -> anyhow::Result<()> {
+    let restarts = "systemctl show -P NRestarts kube-proxy";
+    let before = h.sh("node-2", restarts)?;
+    h.sh("node-2", "systemctl kill --signal=STOP kube-proxy")?;
+    h.awaits("node-2", &format!("test $({restarts}) -gt {}; systemctl is-active kube-proxy", before.trim()))?;
+    well(h)
+}
+
 /// For how long the other host takes no write. A second client talks to the one that is lost, and must find another by itself.
 fn outage(h: &Hosts, lost: &str, other: &str) -> anyhow::Result<Duration> {
     let cut = || {
@@ -116,6 +124,16 @@ pub fn certificates_outlive_themselves(h: &Hosts) -> anyhow::Result<()> {
     works(h, "cp-3")?;
     ensure!(processes() == before, "a daemon was restarted");
     contains(&h.sh("cp-1", "kubectl get events --field-selector involvedObject.name=node-2")?, &["CertificatesUpdated"])
+}
+
+/// One whose key is gone is not renewed; one that is gone itself is made anew.
+pub fn a_certificate_that_cannot_be_renewed_is_an_event(h: &Hosts) -> anyhow::Result<()> {
+    let pair = "/etc/kubernetes/pki/scheduler";
+    let events = "kubectl get events --field-selector involvedObject.name=cp-2";
+    // Each time, for a renewal that is under way brings a key.
+    h.awaits("cp-2", &format!("rm -f {pair}.key; {events} | grep 'Warning.*CertificateExpiring.*scheduler expires'"))?;
+    h.sh("cp-2", &format!("rm {pair}.crt"))?;
+    h.awaits("cp-2", &format!("test -e {pair}.crt; kubeadm doctor")).map(drop)
 }
 
 pub fn hosts_that_were_off_for_too_long_come_back(h: &Hosts) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ mod living;
 mod load;
 mod machine;
 mod machines;
+mod secrecy;
 mod walk;
 
 use std::process::ExitCode;
@@ -28,10 +29,13 @@ pub const ALL: &[Case] = cases![
     founding::two_hosts_get_over_the_end_of_any_daemon,
     founding::two_hosts_are_told_what_is_wrong,
     founding::more_control_planes_join,
+    secrecy::no_secret_is_in_journals_metrics_or_events,
+    living::the_watchdog_replaces_a_daemon_that_is_frozen,
     living::the_leader_loses_power_and_joins_again_empty,
     living::a_release_that_does_not_start_is_rolled_back,
     living::all_are_upgraded_under_load,
     living::certificates_outlive_themselves,
+    living::a_certificate_that_cannot_be_renewed_is_an_event,
     living::hosts_that_were_off_for_too_long_come_back,
     living::all_are_rolled_back_under_load,
     living::the_authority_is_replaced_under_load,
