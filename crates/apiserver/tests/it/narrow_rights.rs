@@ -10,13 +10,18 @@ const AGENT: &str = "system:serviceaccount:default:default";
 
 /// Gives a user one rule everywhere. `resource` is `GROUP/RESOURCE`.
 async fn grant(c: &Client, user: &str, verb: &str, resource: &str, names: &[&str]) {
+    grant_by(c, ("ClusterRoleBinding", "clusterrolebindings"), user, verb, resource, names).await;
+}
+
+/// The same by a binding of this kind, at this path.
+async fn grant_by(c: &Client, (kind, path): (&str, &str), user: &str, verb: &str, resource: &str, names: &[&str]) {
     let (group, resource) = resource.split_once('/').expect("a group");
     let rule = json!({"verbs": [verb], "apiGroups": [group], "resources": [resource], "resourceNames": names});
     let role = json!({"metadata": {"generateName": "r-"}, "rules": [rule]});
     let (_, role) = c.post(&format!("{RBAC}/clusterroles"), &role).await;
     let name = role["metadata"]["name"].as_str().expect("a name");
-    let bindings = format!("{RBAC}/clusterrolebindings");
-    assert_eq!(c.post(&bindings, &binding("ClusterRoleBinding", name, name, user)).await.0, 201);
+    let bindings = format!("{RBAC}/{path}");
+    assert_eq!(c.post(&bindings, &binding(kind, name, name, user)).await.0, 201);
     // A list waits for the caches, by which rights are given.
     assert_eq!(c.get(&bindings).await.0, 200);
 }
@@ -104,4 +109,59 @@ async fn an_agent_acts_as_its_own_node() {
     check(get_as(&near, "system:node:n1", &[], "/api/v1/nodes/n1").await, 200, "");
     check(get_as(&far, "system:node:n1", &[], "/api/v1/nodes/n1").await, 403, "impersonate-on:arbitrary-node:get");
     check(get_as(&near, "system:node:n1", &[], "/api/v1/services").await, 403, "impersonate-on:associated-node:list");
+}
+
+const IN_DEFAULT: (&str, &str) = ("RoleBinding", "namespaces/default/rolebindings");
+const NOT_HELD: &str = "is attempting to grant RBAC permissions not currently held";
+
+fn almighty(name: &str) -> Value {
+    json!({"metadata": {"name": name}, "rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]})
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bind_hands_out_one_role_in_one_namespace() {
+    let h = Harness::start().await;
+    let (c, jane, roles) = (h.admin(), h.user("jane", None), format!("{RBAC}/namespaces/default/roles"));
+    let bind = async |who: &Client, path: &str, kind: &str, role: &str| {
+        let binding = json!({"metadata": {"name": "b"}, "roleRef": {"kind": kind, "name": role}});
+        who.post(&format!("{RBAC}/{path}"), &binding).await
+    };
+    check(c.post(&roles, &almighty("cluster-admin")).await, 201, "");
+    grant(&c, "jane", "create", "rbac.authorization.k8s.io/*", &[]).await;
+    check(bind(&jane, IN_DEFAULT.1, "ClusterRole", "cluster-admin").await, 403, NOT_HELD);
+    for user in ["jane", "joe"] {
+        grant_by(&c, IN_DEFAULT, user, "bind", "rbac.authorization.k8s.io/clusterroles", &["cluster-admin"]).await;
+    }
+    h.api.caches.fresh().await.expect("the store");
+    check(bind(&jane, IN_DEFAULT.1, "ClusterRole", "system:node").await, 403, NOT_HELD);
+    check(bind(&jane, IN_DEFAULT.1, "Role", "cluster-admin").await, 403, NOT_HELD);
+    check(bind(&jane, "namespaces/kube-system/rolebindings", "ClusterRole", "cluster-admin").await, 403, NOT_HELD);
+    check(bind(&jane, "clusterrolebindings", "ClusterRole", "cluster-admin").await, 403, NOT_HELD);
+    check(jane.post(&roles, &almighty("r")).await, 403, NOT_HELD);
+    check(bind(&h.user("joe", None), IN_DEFAULT.1, "ClusterRole", "cluster-admin").await, 403, "cannot create");
+    check(bind(&jane, IN_DEFAULT.1, "ClusterRole", "cluster-admin").await, 201, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn escalate_widens_roles_and_binds_none() {
+    let h = Harness::start().await;
+    let (c, jane, roles) = (h.admin(), h.user("jane", None), format!("{RBAC}/namespaces/default/roles"));
+    for verb in ["create", "patch"] {
+        grant(&c, "jane", verb, "rbac.authorization.k8s.io/*", &[]).await;
+    }
+    grant_by(&c, IN_DEFAULT, "jane", "escalate", "rbac.authorization.k8s.io/roles", &["r"]).await;
+    // A request to create has no name that a rule could match.
+    check(jane.post(&roles, &almighty("r")).await, 403, NOT_HELD);
+    for (name, code, words) in [("r", 200, ""), ("other", 403, NOT_HELD)] {
+        check(jane.post(&roles, &json!({"metadata": {"name": name}})).await, 201, "");
+        check(jane.patch(&format!("{roles}/{name}"), "merge", &almighty(name)).await, code, words);
+    }
+    grant_by(&c, IN_DEFAULT, "jane", "escalate", "rbac.authorization.k8s.io/*", &[]).await;
+    check(jane.post(&roles, &almighty("new")).await, 201, "");
+    check(jane.put(&format!("{roles}/new"), &almighty("new")).await, 403, "cannot update");
+    for beyond in ["namespaces/kube-system/roles", "clusterroles"] {
+        check(jane.post(&format!("{RBAC}/{beyond}"), &almighty("new")).await, 403, NOT_HELD);
+    }
+    let own = binding(IN_DEFAULT.0, "b", "cluster-admin", "jane");
+    check(jane.post(&format!("{RBAC}/{}", IN_DEFAULT.1), &own).await, 403, NOT_HELD);
 }
