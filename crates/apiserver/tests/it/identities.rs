@@ -210,7 +210,35 @@ async fn a_webhook_decides_in_its_place_in_the_chain() {
         201
     );
     configure("request.user != 'friend'");
-    until("what was remembered goes with the configuration", async || friend.get(MAPS).await.0 == 403).await;
+    until("the new condition holds", async || friend.get(MAPS).await.0 == 403).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_of_a_webhook_go_with_its_configuration_and_need_not_be_kept() {
+    let allows = Arc::new(Mutex::new(true));
+    let seen = allows.clone();
+    let hook = Outsider::start(move |_, _, _| json!({"status": {"allowed": *seen.lock()}})).await;
+    let configure = |keeps_yes: bool| {
+        let webhook = json!({
+            "timeout": "10s", "subjectAccessReviewVersion": "v1", "failurePolicy": "Deny",
+            "cacheAuthorizedRequests": keeps_yes, "cacheUnauthorizedRequests": false,
+            "connectionInfo": {"type": "KubeConfigFile", "kubeConfigFile": hook.kubeconfig},
+        });
+        let authorizers =
+            json!([{"type": "RBAC", "name": "rbac"}, {"type": "Webhook", "name": "hook", "webhook": webhook}]);
+        let all = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthorizationConfiguration", "authorizers": authorizers});
+        file(&hook.dir, "authz.yaml", &all.to_string())
+    };
+    let h = Harness::with_flags(&["--authorization-config", &configure(true)]).await;
+    let c = h.user("jane", None);
+    let code_if = async |is_allowed: bool| {
+        *allows.lock() = is_allowed;
+        c.get(MAPS).await.0
+    };
+    assert_eq!([code_if(false).await, code_if(true).await, code_if(false).await], [403, 200, 200]);
+    configure(false);
+    until("what was remembered is gone", async || code_if(false).await == 403).await;
+    assert_eq!([code_if(true).await, code_if(false).await], [200, 403]);
 }
 
 #[tokio::test]
