@@ -11,6 +11,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     daemon::telemetry::init(&args.log);
+    daemon::core_dump::omit_memory();
     let token = daemon::shutdown::token()?;
     Box::pin(controller_manager::run(args, token)).await?;
     // The runtime would first free what every task holds.

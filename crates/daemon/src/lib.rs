@@ -1,9 +1,11 @@
 //! What every daemon shares: flags, configuration files, tracing, the health and metrics server, signals, readiness
 //! notification and certificates that are reloaded when their files change.
 //!
-//! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process.
+//! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process, and the
+//! filter of core dumps.
 
 pub mod config;
+pub mod core_dump;
 mod direct;
 pub mod flags;
 pub mod gates;

@@ -16,6 +16,7 @@ fn main() -> ExitCode {
     let flags = Flags::parse();
     let settings = Settings::load(&flags);
     daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
+    daemon::core_dump::omit_memory();
     match settings.and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -23,6 +23,7 @@ fn main() -> anyhow::Result<()> {
     }
     let config = flags.validate()?;
     daemon::telemetry::init_to(&log, &config.log_level, config.log_output);
+    daemon::core_dump::omit_memory();
     if !used.is_empty() {
         tracing::info!(target: "store::config", variables = used.join(" "), "flags from the environment");
     }

@@ -40,6 +40,7 @@ struct Keeper {
 
 /// Ends with the process only; a file is replaced whole or not at all.
 pub fn run(host: Host) -> anyhow::Result<()> {
+    daemon::core_dump::omit_memory();
     let (keeper, health) = (Keeper { host, ends: Family::default(), complaint: String::new() }, Health::new());
     let help = "When a certificate of this host expires, in seconds since 1970.";
     health
