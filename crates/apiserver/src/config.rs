@@ -24,9 +24,7 @@ const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "Exte
 const SETTLED: &[(&str, &[&str])] = &[
     ("apiserver-count", &[]),
     ("audit-log-format", &["json"]),
-    ("audit-log-mode", &["blocking"]),
     ("audit-log-version", &["audit.k8s.io/v1"]),
-    ("audit-webhook-mode", &["batch"]),
     ("audit-webhook-version", &["audit.k8s.io/v1"]),
     ("contention-profiling", &["false"]),
     ("enable-aggregator-routing", &["true"]),

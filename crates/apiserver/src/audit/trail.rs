@@ -1,5 +1,5 @@
-//! The events of one request. The last is written when the trail is dropped, so a request leaves one also when its client
-//! has gone, or its handler panics.
+//! The events of one request. The last is written at the latest when the trail is dropped, so a request leaves one also when
+//! its client has gone, or its handler panics.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use jiff::Timestamp;
 use schema::Schemas;
 use serde_json::{Value, json};
 
-use super::Auditor;
 use super::policy::{Extent, Level, Stage};
+use super::{Auditor, Receipt};
 use crate::authn::review::user_info;
 use crate::authn::{AUTHENTICATED, User};
 use crate::authz::Decision;
@@ -34,6 +34,7 @@ pub struct Trail {
     event: Value,
     /// Bodies of anything else are not written down.
     has_objects: bool,
+    is_complete: bool,
 }
 
 fn now() -> String {
@@ -57,7 +58,7 @@ fn sources(forwarded: &str, real: &str, peer: IpAddr) -> Vec<IpAddr> {
 
 impl Trail {
     /// `user` is who has authenticated; nobody, if that has failed.
-    pub fn begin(auditor: &Arc<Auditor>, request: &Request, user: Option<&User>) -> Option<Self> {
+    pub fn begin(auditor: &Arc<Auditor>, request: &Request, user: Option<&User>) -> Option<(Self, Receipt)> {
         let (info, nobody) = (&request.info, User::default());
         let extent = auditor.policy.extent(user.unwrap_or(&nobody), info)?;
         let sources = sources(request.header("x-forwarded-for"), request.header("x-real-ip"), request.caller.address);
@@ -86,9 +87,9 @@ impl Trail {
             event["objectRef"][key] = cut(value).into();
         }
         let has_objects = info.is_resource && !info.is_long_running();
-        let mut trail = Self { auditor: auditor.clone(), extent, event, has_objects };
-        trail.write(Stage::RequestReceived);
-        Some(trail)
+        let mut trail = Self { auditor: auditor.clone(), extent, event, has_objects, is_complete: false };
+        let receipt = trail.write(Stage::RequestReceived);
+        Some((trail, receipt))
     }
 
     /// `constraint` is the mode by which that is allowed, unless it is for all requests.
@@ -164,8 +165,14 @@ impl Trail {
     }
 
     /// Of an answer that goes on: a watch, or a stream.
-    pub fn started(&mut self) {
-        self.write(Stage::ResponseStarted);
+    pub fn started(&mut self) -> Receipt {
+        self.write(Stage::ResponseStarted)
+    }
+
+    /// Of any other answer.
+    pub fn complete(mut self) -> Receipt {
+        self.is_complete = true;
+        self.write(Stage::ResponseComplete)
     }
 
     fn object(&self, content_type: &str, body: &Bytes) -> Option<Value> {
@@ -186,17 +193,21 @@ impl Trail {
         Some(object)
     }
 
-    fn write(&mut self, stage: Stage) {
-        if !self.extent.omitted.contains(&stage) {
-            self.event["stage"] = json!(stage);
-            self.event["stageTimestamp"] = now().into();
-            self.auditor.record(self.event.to_string());
+    fn write(&mut self, stage: Stage) -> Receipt {
+        if self.extent.omitted.contains(&stage) {
+            return Receipt::default();
         }
+        self.event["stage"] = json!(stage);
+        self.event["stageTimestamp"] = now().into();
+        self.auditor.record(self.event.to_string())
     }
 }
 
 impl Drop for Trail {
     fn drop(&mut self) {
+        if self.is_complete {
+            return;
+        }
         if self.event["responseStatus"].is_null() {
             let message = "the request was not answered; it may have taken effect";
             self.event["responseStatus"] =

@@ -1,5 +1,4 @@
-//! Events in batches for a webhook. No request waits for it: what finds no room, or is refused again and again, is lost, and
-//! counted.
+//! Events in batches for a webhook. What finds no room, or is refused at every try, is lost, and counted.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::webhook::Remote;
 
 /// Upstream's.
-const TRIES: u32 = 5;
+pub const TRIES: u32 = 5;
 /// A batch is sent when it has that much.
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -18,12 +17,13 @@ pub struct Sender {
     pub remote: Remote,
     pub max_size: usize,
     pub max_wait: Duration,
+    pub tries: u32,
     pub backoff: Duration,
     pub lost: Counter,
 }
 
-/// An event as JSON, with its share of the memory that waiting events may take.
-pub type Waiting = (String, tokio::sync::OwnedSemaphorePermit);
+/// An event as JSON, with its share of the memory that waiting events may take, and whom to tell that it has arrived.
+pub type Waiting = (String, tokio::sync::OwnedSemaphorePermit, tokio::sync::oneshot::Sender<()>);
 
 impl Sender {
     /// After `stop`, sends what is left at once, and ends.
@@ -33,7 +33,7 @@ impl Sender {
             if batch.is_empty() {
                 return;
             }
-            let items: Vec<&str> = batch.iter().map(|(event, _)| event.as_str()).collect();
+            let items: Vec<&str> = batch.iter().map(|(event, ..)| event.as_str()).collect();
             let list = format!(
                 r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{{}},"items":[{}]}}"#,
                 items.join(",")
@@ -41,6 +41,11 @@ impl Sender {
             if let Err(error) = self.send(list.into(), &stop).await {
                 tracing::error!(error, events = batch.len(), "audit events are lost");
                 self.lost.inc_by(batch.len() as u64);
+                continue;
+            }
+            for (.., delivered) in batch {
+                // It may be that nobody waits.
+                let _ = delivered.send(());
             }
         }
     }
@@ -64,7 +69,7 @@ impl Sender {
     }
 
     async fn send(&self, list: bytes::Bytes, stop: &CancellationToken) -> Result<(), String> {
-        for nth in 1..TRIES {
+        for nth in 1..self.tries {
             match self.remote.post(list.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(_) => drop(stop.run_until_cancelled(tokio::time::sleep(self.backoff * nth)).await),

@@ -22,6 +22,7 @@ use super::request::Request;
 use super::rope::Rope;
 use super::stall::{self, Due};
 use super::websocket;
+use crate::audit::{Receipt, Trail};
 use crate::authn::request_header::FrontProxies;
 use crate::authn::{self, Certified, impersonation};
 use crate::authz::Attributes;
@@ -70,6 +71,18 @@ fn holding(body: Sent, held: impl Send + 'static) -> Sent {
     body.map_err(carry).boxed_unsync()
 }
 
+/// Writes the event of an answer. The last event of one that goes on is written when it ends.
+fn audited(response: Response<Sent>, trail: Option<Box<Trail>>, goes_on: bool) -> (Response<Sent>, Receipt) {
+    match trail {
+        Some(mut trail) if goes_on => {
+            let receipt = trail.started();
+            (response.map(|stream| holding(stream, trail)), receipt)
+        }
+        Some(trail) => (response, trail.complete()),
+        None => (response, Receipt::default()),
+    }
+}
+
 impl Chain {
     /// Answers a request of a connection whose client showed this certificate.
     pub async fn serve(
@@ -105,11 +118,10 @@ impl Chain {
             let left = self.timeout(&request).saturating_sub(started.elapsed()).max(LAST_WORDS);
             response = response.map(|body| in_time(body, seat, left));
         }
-        if let Some(mut trail) = request.take_trail().filter(|_| request.info.is_long_running() && !is_refused) {
-            // The last event of a watch is written when it ends.
-            trail.started();
-            response = response.map(|stream| holding(stream, trail));
-        }
+        let (response, receipt) =
+            audited(response, request.take_trail(), request.info.is_long_running() && !is_refused);
+        // What is done is answered, whatever becomes of its event.
+        receipt.wait().await;
         self.counted(request, response, started)
     }
 
@@ -223,12 +235,15 @@ impl Chain {
         }
         websocket::authorize(&mut request.headers)?;
         let user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
-        request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
+        let receipt = request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
         let user = user?;
         if user.in_group(authn::AUTHENTICATED) {
             request.caller.note_authenticated();
         }
         request.user = user;
+        if !receipt.wait().await {
+            return Err(ApiError::internal("failed to store audit event"));
+        }
         if let Some((user, constraint)) = impersonation::apply(api, request).await? {
             request.audit(|trail| trail.impersonates(&user, constraint));
             request.user = user;

@@ -17,7 +17,7 @@ use super::body;
 use super::callers::Caller;
 use super::info::RequestInfo;
 use super::query::Query;
-use crate::audit::{Auditor, Trail};
+use crate::audit::{Auditor, Receipt, Trail};
 use crate::authn::User;
 use crate::flow::{Classified, Seat};
 use crate::metrics::Counted;
@@ -105,8 +105,10 @@ impl Request {
         Ok(body)
     }
 
-    pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) {
-        *self.trail.lock() = auditor.and_then(|auditor| Trail::begin(auditor, self, user)).map(Box::new);
+    pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) -> Receipt {
+        let (trail, receipt) = auditor.and_then(|auditor| Trail::begin(auditor, self, user)).unzip();
+        *self.trail.lock() = trail.map(Box::new);
+        receipt.unwrap_or_default()
     }
 
     /// Does nothing for a request that is not audited.

@@ -136,3 +136,34 @@ async fn admission_leaves_its_annotations() {
     }
     assert!(event["annotations"]["p/none"].is_null());
 }
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+#[tokio::test]
+async fn a_blocking_webhook_has_the_events_before_the_client_has_its_answer() {
+    let hook = Outsider::start(|_, _, _| json!({})).await;
+    let policy = file(&hook.dir, "policy.yaml", POLICY);
+    for mode in ["--audit-webhook-mode=blocking", "--audit-webhook-mode=blocking-strict"] {
+        let flags = ["--audit-policy-file", &policy, "--audit-webhook-config-file", &hook.kubeconfig, mode];
+        let h = Harness::with_flags(&flags).await;
+        assert_eq!(h.admin().get(SECRETS).await.0, 200);
+        let stages = Vec::from_iter(hook.asked.lock().drain(..).map(|list| list["items"][0]["stage"].clone()));
+        assert_eq!(json!(stages), json!(["RequestReceived", "ResponseComplete"]), "{mode}");
+    }
+}
+
+#[tokio::test]
+async fn what_a_strict_backend_loses_is_not_done() {
+    let h = Harness::start().await;
+    let nowhere = pki::kubeconfig::render("c", "https://127.0.0.1:1", &h.ca.cert_pem, "u", &h.identity("api", None));
+    let (policy, nowhere) = (file(&h.dir, "policy.yaml", POLICY), file(&h.dir, "nowhere.conf", &nowhere));
+    for (backend, key, broken) in [("log", "path", "/dev/full"), ("webhook", "config-file", nowhere.as_str())] {
+        // Had the first made the Secret, the second would be in conflict with it.
+        for (mode, code) in [("blocking-strict", 500), ("blocking", 201)] {
+            let (to, mode) = (format!("--audit-{backend}-{key}={broken}"), format!("--audit-{backend}-mode={mode}"));
+            let audited = h.beside(&["--audit-policy-file", &policy, &to, &mode]).await;
+            audited.wait_ready().await;
+            assert_eq!(audited.admin().post(SECRETS, &json!({"metadata": {"name": backend}})).await.0, code, "{mode}");
+        }
+    }
+}
