@@ -46,6 +46,7 @@ use authorizer::{Question, Stage};
 use budget::Budget;
 use lazy::{Lazy, Visible};
 pub use models::{Misfit, Models, Wanted};
+pub(crate) use overloads::is_declared;
 use shapes::Shapes;
 pub(crate) use types::is_typed;
 

@@ -22,7 +22,8 @@ static DEVICE: LazyLock<JSONSchemaProps> = LazyLock::new(|| {
     // By domain, then by name; a device has so many attributes and capacities together.
     let map = |of: Value| json!({"type": "object", "maxProperties": 32, "additionalProperties": of});
     let device = json!({"type": "object", "properties": {
-        "driver": {"type": "string", "maxLength": 63},
+        // For the estimate, which counts four bytes a letter: a driver's name has at most 63 bytes.
+        "driver": {"type": "string", "maxLength": 15},
         "allowMultipleAllocations": {"type": "boolean"},
         "attributes": map(map(json!({"x-kubernetes-int-or-string": true}))),
         "capacity": map(map(json!({"type": QUANTITY}))),

@@ -35,7 +35,7 @@ static OVERLOADS: LazyLock<HashMap<&str, Vec<Overload>>> = LazyLock::new(|| {
     found
 });
 
-pub(super) fn is_declared(name: &str) -> bool {
+pub(crate) fn is_declared(name: &str) -> bool {
     OVERLOADS.contains_key(name)
 }
 

@@ -12,7 +12,10 @@ use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, Expr, IdedExpr, Li
 
 use super::bounds;
 use crate::cel::standard::KEYS;
-use crate::cel::{macros, unescaped};
+use crate::cel::{is_declared, macros, unescaped};
+
+/// Of reading a text once with the longest pattern that a named format may have.
+const FORMAT_PRICE: u64 = 32;
 
 /// What is known of a value.
 #[derive(Clone, Copy)]
@@ -20,8 +23,10 @@ enum Type<'a> {
     Of(&'a JSONSchemaProps),
     /// The object that every resource has: only its names can be read.
     Metadata,
-    /// A text or a list that the rule makes, of at most this size.
-    Sized(u64),
+    /// A text that the rule makes, of at most this size.
+    Text(u64),
+    /// Likewise a list.
+    List(u64),
     Unknown,
 }
 
@@ -66,13 +71,14 @@ impl<'a> Walk<'a> {
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
             Expr::List(list) => {
                 let cost = list.elements.iter().map(|item| self.visit(item).1).fold(own(10), u64::saturating_add);
-                (Type::Sized(list.elements.len() as u64), cost)
+                (Type::List(list.elements.len() as u64), cost)
             }
-            Expr::Literal(LiteralValue::String(text)) => (Type::Sized(text.inner().chars().count() as u64), 0),
+            Expr::Literal(LiteralValue::String(text)) => (Type::Text(text.inner().chars().count() as u64), 0),
             Expr::Struct(made) => {
                 (self.refuse(format!("undeclared reference to '{}' (in container '')", made.type_name)), 1)
             }
-            Expr::Map(_) | Expr::Literal(_) | Expr::Unspecified => (Type::Unknown, 0),
+            Expr::Map(_) => (Type::Unknown, own(30)),
+            Expr::Literal(_) | Expr::Unspecified => (Type::Unknown, 0),
         }
     }
 
@@ -102,7 +108,7 @@ impl<'a> Walk<'a> {
                     None => self.refuse(format!("undefined field '{field}'")),
                 }
             }
-            Type::Sized(_) | Type::Unknown => Type::Unknown,
+            Type::Text(_) | Type::List(_) | Type::Unknown => Type::Unknown,
         }
     }
 
@@ -110,9 +116,10 @@ impl<'a> Walk<'a> {
         if let Ok(Some(expanded)) = macros::expand(call) {
             return self.visit(&expanded);
         }
-        let operands = call.target.as_deref().into_iter().chain(&call.args);
+        let qualified = qualified(call);
+        let operands = call.target.as_deref().filter(|_| qualified.is_none()).into_iter().chain(&call.args);
         let (of, costs): (Vec<Type<'a>>, Vec<u64>) = operands.map(|operand| self.visit(operand)).unzip();
-        let name = call.func_name.as_str();
+        let name = qualified.as_deref().unwrap_or(call.func_name.as_str());
         if let ("_?._", [operand, IdedExpr { expr: Expr::Literal(LiteralValue::String(field)), .. }]) =
             (name, &call.args[..])
         {
@@ -138,7 +145,11 @@ impl<'a> Walk<'a> {
         let result = self.visit(&comprehension.result).1;
         self.names = outer;
         let all = size(range).saturating_mul(step);
-        (Type::Unknown, [first_cost, all, result].into_iter().fold(cost, u64::saturating_add))
+        let made = match (first, &comprehension.result.expr) {
+            (Type::List(_), Expr::Ident(name)) if *name == comprehension.accu_var => Type::List(size(range)),
+            _ => Type::Unknown,
+        };
+        (made, [first_cost, all, result].into_iter().fold(cost, u64::saturating_add))
     }
 }
 
@@ -171,34 +182,90 @@ fn declares_meta(resource: &JSONSchemaProps) -> bool {
     has(resource, ["apiVersion", "kind"]) && metadata.is_some_and(|of| has(of, ["name", "generateName"]))
 }
 
+/// `sets.contains`: what stands before the dot is a part of the name, and no operand.
+fn qualified(call: &CallExpr) -> Option<String> {
+    let Expr::Ident(family) = &call.target.as_ref()?.expr else { return None };
+    Some(format!("{family}.{}", call.func_name)).filter(|name| is_declared(name))
+}
+
 /// Of a call, without its operands.
 fn price(name: &str, of: &[Type<'_>], step: u64) -> u64 {
-    let read = |of: Type<'_>| size(of).div_ceil(10);
     match (name, of) {
-        ("_==_" | "_!=_", &[a, b]) => read(a).min(read(b)),
+        ("_&&_" | "_||_", _) => 0,
         ("_<_" | "_<=_" | "_>_" | "_>=_" | "_+_", &[a, _]) if is_a(a, "integer") || is_a(a, "number") => step,
-        ("@in", &[_, list]) if is_a(list, "array") || matches!(list, Type::Sized(_)) => size(list),
+        ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", &[a, b]) => read(a).min(read(b)),
+        ("_+_", &[a, b]) if is_a(a, "array") || is_a(b, "array") => step,
+        ("_+_" | "join", _) => read(made(name, of)),
+        ("@in", &[_, map]) if is_a(map, "object") => step,
+        ("@in", &[_, list]) => size(list),
+        ("indexOf" | "lastIndexOf", &[text, ..]) if is_a(text, "string") => read(text),
+        ("indexOf" | "lastIndexOf" | "isSorted" | "min" | "max" | "sum", &[list, ..]) => {
+            let item = items(list);
+            size(list).saturating_mul(if is_a(item, "string") { read(item) + 1 } else { 1 })
+        }
+        ("sets.contains" | "sets.intersects", &[a, b]) => size(a).saturating_mul(size(b)).saturating_add(1),
+        ("sets.equivalent", &[a, b]) => size(a).saturating_mul(size(b)).saturating_mul(2).saturating_add(1),
+        _ => reading_price(name, of).unwrap_or(step),
+    }
+}
+
+/// Of the functions that pay for reading a text. `isURL`, `charAt` and conversions to numbers do not, upstream.
+fn reading_price(name: &str, of: &[Type<'_>]) -> Option<u64> {
+    Some(match (name, of) {
         ("startsWith" | "endsWith", &[_, part]) => read(part),
         ("contains", &[text, part]) => read(text).saturating_mul(read(part)),
-        ("matches" | "find" | "findAll", &[text, pattern, ..]) => read(text).saturating_mul(size(pattern).div_ceil(4)),
-        ("lowerAscii" | "upperAscii" | "trim" | "substring" | "indexOf" | "lastIndexOf", &[text, ..]) => read(text),
-        ("replace" | "split", &[text, ..]) => size(text).div_ceil(5),
-        ("!_" | "-_" | "_-_" | "_*_" | "_/_" | "_%_" | "_[_]" | "size" | "@not_strictly_false", _) => step,
-        _ => 0,
-    }
+        ("matches" | "find" | "findAll", &[text, pattern, ..]) => {
+            (size(text) / 10 + 1).saturating_mul(size(pattern).div_ceil(4))
+        }
+        ("lowerAscii" | "upperAscii" | "trim" | "substring" | "format" | "strings.quote" | "url", &[text, ..])
+        | ("ip" | "isIP" | "cidr" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver", &[text, ..]) => {
+            read(text)
+        }
+        ("bytes", &[text]) if !is_bytes(text) => read(text),
+        ("string", &[bytes]) if is_bytes(bytes) => read(bytes),
+        ("replace" | "split" | "ip.isCanonical", &[text, ..]) => size(text).div_ceil(5),
+        // Two addresses are compared; a range is masked before.
+        ("containsIP", &[_, text]) => read(text) + 4,
+        ("containsCIDR", &[_, text]) => read(text) + 7,
+        ("validate", &[_, text]) => read(text).saturating_mul(FORMAT_PRICE),
+        _ => return None,
+    })
 }
 
 fn made<'a>(name: &str, of: &[Type<'a>]) -> Type<'a> {
     match (name, of) {
         ("_[_]", &[list, _]) => items(list),
-        (KEYS | "lowerAscii" | "upperAscii" | "trim", &[of]) | ("split", &[of, _]) => Type::Sized(size(of)),
-        ("replace", &[text, from, to]) => Type::Sized((size(text) / size(from).max(1)).saturating_mul(size(to))),
+        ("_+_", &[a, b]) if is_a(a, "array") || is_a(b, "array") => Type::List(size(a).saturating_add(size(b))),
+        ("_+_", &[a, b]) if is_bytes(a) || is_bytes(b) => Type::Unknown,
+        ("_+_", &[a, b]) if is_a(a, "string") || is_a(b, "string") => Type::Text(size(a).saturating_add(size(b))),
+        (KEYS | "findAll", &[of, ..]) | ("split", &[of, _]) => Type::List(size(of)),
+        ("lowerAscii" | "upperAscii" | "trim" | "substring" | "find", &[text, ..]) => Type::Text(size(text)),
+        ("replace", &[text, from, to, ..]) if is_a(from, "string") => {
+            Type::Text((size(text) / size(from).max(1)).saturating_mul(size(to)))
+        }
+        ("join", &[list, ..]) => {
+            let between = of.get(1).copied().map_or(0, size).saturating_mul(size(list).saturating_sub(1));
+            Type::Text(size(list).saturating_mul(size(items(list))).saturating_add(between))
+        }
         _ => Type::Unknown,
     }
 }
 
+fn read(of: Type<'_>) -> u64 {
+    size(of).div_ceil(10)
+}
+
 fn is_a(of: Type<'_>, name: &str) -> bool {
-    matches!(of, Type::Of(schema) if schema.type_.as_deref() == Some(name))
+    match of {
+        Type::Of(schema) => schema.type_.as_deref() == Some(name),
+        Type::Text(_) => name == "string",
+        Type::List(_) => name == "array",
+        Type::Metadata | Type::Unknown => false,
+    }
+}
+
+fn is_bytes(of: Type<'_>) -> bool {
+    matches!(of, Type::Of(schema) if schema.format.as_deref() == Some("byte"))
 }
 
 fn items(of: Type<'_>) -> Type<'_> {
@@ -209,7 +276,7 @@ fn items(of: Type<'_>) -> Type<'_> {
 fn size(of: Type<'_>) -> u64 {
     match of {
         Type::Of(schema) => bounds::size(schema),
-        Type::Sized(size) => size,
+        Type::Text(size) | Type::List(size) => size,
         Type::Metadata | Type::Unknown => 0,
     }
 }
@@ -234,6 +301,49 @@ mod tests {
         let found = look(program.expression(), &schema, true);
         assert_eq!(found.error.as_deref(), error, "{rule}");
         assert_eq!(found.cost <= super::super::costs::LIMIT, affordable, "{rule} costs {}", found.cost);
+    }
+
+    /// As upstream 1.34 estimates them.
+    const COSTS: &[(&str, u64)] = &[
+        ("isIP(self.s)", 102),
+        ("ip.isCanonical(self.s)", 202),
+        ("cidr(self.s).containsIP(self.s)", 208),
+        ("cidr(self.s).containsCIDR(cidr(self.s))", 211),
+        ("isURL(self.s)", 3),
+        ("url(self.s).getHost()", 103),
+        ("format.uuid().validate(self.s)", 3203),
+        ("self.l.isSorted()", 222),
+        ("self.l.indexOf('a')", 222),
+        ("self.s.indexOf('abc')", 102),
+        ("self.k.sum()", 32),
+        ("self.l.join(',').trim()", 406),
+        ("self.s.findAll('a').all(x, true)", 3104),
+        ("(self.s + self.s).trim()", 404),
+        ("(self.l + self.l).all(x, true)", 126),
+        ("self.s < self.s", 104),
+        ("sets.equivalent(self.l, self.l)", 805),
+        ("self.k.filter(x, true).all(x, true)", 494),
+    ];
+
+    #[test]
+    fn functions_cost_what_they_do_upstream() {
+        let schema = json!({"type": "object", "properties": {
+            "s": {"type": "string", "maxLength": 250},
+            "l": {"type": "array", "maxItems": 20, "items": {"type": "string", "maxLength": 25}},
+            "k": {"type": "array", "maxItems": 30, "items": {"type": "integer"}},
+        }});
+        let schema = serde_json::from_value(schema).expect("a schema");
+        for &(rule, expected) in COSTS {
+            assert_eq!(cost(Program::compile(rule).expect("parses").expression(), "self", &schema), expected, "{rule}");
+        }
+    }
+
+    #[test]
+    fn what_is_unbounded_counts_and_what_is_unknown_does_not() {
+        check("self.spec.names.all(x, isIP(x))", None, false);
+        check("self.spec.names.isSorted()", None, false);
+        check("self.spec.names.join(',') != ''", None, false);
+        check("string(self.spec.n) + 'a' == self.spec.names[0]", None, true);
     }
 
     #[test]
