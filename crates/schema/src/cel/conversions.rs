@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use kube_cel::cel::{ResolveResult, Value};
+use kube_cel::cel::{ExecutionError, ResolveResult, Value};
 
-use super::standard::evaluators_own;
+use super::standard::{TIMESTAMP, evaluators_own};
 use super::values::fault;
 
 /// `None`: the library's answer is right.
@@ -19,8 +19,14 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
         ("string", [Value::Bytes(bytes)]) if std::str::from_utf8(bytes).is_err() => {
             Err(fault("invalid UTF-8 in bytes, cannot convert to string"))
         }
+        ("int", [Value::String(text)]) => text.parse().map(Value::Int).map_err(|_| unconvertible(name)),
+        ("uint", [Value::String(text)]) => text.parse().map(Value::UInt).map_err(|_| unconvertible(name)),
+        ("double", [Value::String(text)]) => text.parse().map(Value::Float).map_err(|_| unconvertible(name)),
         ("timestamp", [Value::String(text)]) if text.contains(['t', 'z', ' ']) || text.get(17..19) == Some("60") => {
-            Err(fault("type conversion error from 'string' to 'google.protobuf.Timestamp'"))
+            Err(unconvertible(TIMESTAMP))
+        }
+        ("timestamp", [text @ Value::String(_)]) => {
+            evaluators_own(name, text.clone()).map_err(|_| unconvertible(TIMESTAMP))
         }
         ("isCIDR", [Value::String(text)]) if !is_plain_cidr(text) => Ok(Value::Bool(false)),
         ("cidr", [Value::String(text)]) | ("containsCIDR", [_, Value::String(text)]) if !is_plain_cidr(text) => {
@@ -30,6 +36,10 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
         ("isSemver", _) => Ok(Value::Bool(version(operands)?.is_ok())),
         _ => return None,
     })
+}
+
+pub(super) fn unconvertible(to: &str) -> ExecutionError {
+    fault(format!("type conversion error from 'string' to '{to}'"))
 }
 
 fn exceeds(number: f64, bits: i32) -> bool {

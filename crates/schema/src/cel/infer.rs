@@ -148,8 +148,8 @@ impl<'n, 'v> Walk<'n, 'v> {
             // It gives what its argument gives, which need not be known as an optional.
             return if name == "optFlatMap" && !found.is_known() { Type::Unknown } else { found };
         }
-        if literals::has_bad_argument(call) {
-            return self.refuse(format!("invalid {name} argument"));
+        if let Some(why) = literals::bad_argument(call) {
+            return self.refuse(why);
         }
         match (family, call.target.as_deref(), &call.args[..]) {
             (None, Some(template), [with]) if name == "format" => self.format(template, with),

@@ -5,7 +5,7 @@ use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue};
 
 use super::budget::Budget;
 use super::types::{BOOL, INT, OPTIONAL, STRING, Type};
-use super::{calls, functions, printing};
+use super::{calls, functions, printing, words};
 use crate::re2::Pattern;
 
 pub(super) fn type_of(literal: &LiteralValue) -> Type<'static> {
@@ -27,20 +27,25 @@ pub(super) fn text(node: &IdedExpr) -> Option<&str> {
     }
 }
 
-/// A pattern that is none, or a constant that cannot be converted.
-pub(super) fn has_bad_argument(call: &CallExpr) -> bool {
+/// What is said of a pattern that is none, or of a constant that cannot be converted.
+pub(super) fn bad_argument(call: &CallExpr) -> Option<String> {
     let name = call.func_name.as_str();
+    let invalid = || format!("invalid {name} argument");
     match (name, &call.target, &call.args[..]) {
         ("matches" | "find" | "findAll", Some(_), [pattern, ..]) | ("matches", None, [_, pattern]) => text(pattern)
-            .is_some_and(|pattern| !Pattern::is_well_formed(pattern) || Pattern::check_dialect(pattern).is_err()),
-        ("bool" | "int" | "uint" | "double" | "duration" | "timestamp", None, [given])
-            if matches!(given.expr, Expr::Literal(_)) =>
-        {
-            let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0));
-            !std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).is_ok()).unwrap_or(false)
-        }
-        _ => false,
+            .is_some_and(|pattern| !Pattern::is_well_formed(pattern) || Pattern::check_dialect(pattern).is_err())
+            .then(invalid),
+        ("duration" | "timestamp", None, [given]) => failed_conversion(name, given).map(|_| invalid()),
+        ("bool" | "int" | "uint" | "double", None, [given]) => failed_conversion(name, given),
+        _ => None,
     }
+}
+
+fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
+    let Expr::Literal(_) = &given.expr else { return None };
+    let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0));
+    std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).err().as_ref().map(words))
+        .unwrap_or_else(|_| Some("type conversion error".to_owned()))
 }
 
 /// The clauses of `'%s has %d'.format([a, b])` against its arguments.

@@ -11,11 +11,11 @@ use kube_cel::cel::extractors::{Arguments, This};
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use super::values::fault;
+use super::conversions::unconvertible;
 use super::{duration, printing};
 
 const DURATION: &str = "google.protobuf.Duration";
-const TIMESTAMP: &str = "google.protobuf.Timestamp";
+pub(super) const TIMESTAMP: &str = "google.protobuf.Timestamp";
 /// What `type()` can be compared with.
 const TYPES: [&str; 15] = [
     "bool",
@@ -146,7 +146,7 @@ fn to_duration(value: Value) -> ResolveResult {
         Value::Duration(_) => Ok(value),
         Value::String(text) => match duration::strict(text) {
             Some(nanoseconds) => duration::value(nanoseconds),
-            None => Err(fault(format!("type conversion error from 'string' to '{DURATION}'"))),
+            None => Err(unconvertible(DURATION)),
         },
         _ => Err(ExecutionError::NoSuchOverload),
     }
@@ -158,7 +158,7 @@ fn to_bool(value: &Value) -> ResolveResult {
         Value::String(text) => match text.as_str() {
             "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(Value::Bool(true)),
             "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(Value::Bool(false)),
-            _ => Err(ExecutionError::function_error("bool", "type conversion error from 'string' to 'bool'")),
+            _ => Err(unconvertible("bool")),
         },
         _ => Err(ExecutionError::NoSuchOverload),
     }

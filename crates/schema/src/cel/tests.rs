@@ -65,6 +65,15 @@ fn the_standard_library() {
 }
 
 #[test]
+fn a_failed_conversion_names_both_types() {
+    for to in ["int", "uint", "double", "bool"] {
+        check(&format!("{to}('abc')"), Err(format!("type conversion error from 'string' to '{to}'").as_str()));
+    }
+    check("timestamp('abc')", Err("type conversion error from 'string' to 'google.protobuf.Timestamp'"));
+    check("int('-1') == -1 && uint('1') == 1u && double('1.5') == 1.5", Ok(true));
+}
+
+#[test]
 fn macros_with_two_variables() {
     check("{'a': 1, 'b': 2}.all(k, v, k != '' && v > 0) && !{'a': 1}.all(k, v, v > 1)", Ok(true));
     check("[5, 6].exists(i, v, i == 1 && v == 6) && [5, 6].existsOne(i, v, v > 5)", Ok(true));

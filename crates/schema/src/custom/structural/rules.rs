@@ -226,7 +226,7 @@ mod tests {
             ("math.abs(self.n) > 1", "undeclared reference to 'math'"),
             ("cel.bind(a, true, a)", "undeclared reference to 'cel'"),
             ("self.refs.all(i, i, true)", "duplicate variable name: i"),
-            ("int('a') == 1", "invalid int argument"),
+            ("int('a') == 1", "type conversion error from 'string' to 'int'"),
             ("'a'.matches('a++')", "invalid matches argument"),
             ("'%d'.format(['a']) == ''", "decimal clause can only be used on integers, was given string"),
             ("'%d'.format([1, 2]) == ''", "(expected 1, got 2)"),
