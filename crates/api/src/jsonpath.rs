@@ -2,9 +2,13 @@
 //! `.status.conditions[?(@.type=="Ready")].status`.
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
 use std::fmt;
 
 use serde_json::Value;
+
+/// Each member of a union may go through a whole list.
+const MAX_UNION: usize = 64;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath(Vec<Step>);
@@ -17,6 +21,8 @@ enum Step {
     /// `[from:to]`, each counted as an index is.
     Slice(i64, i64),
     All,
+    /// `[0,2]`: what any member leads to, but once, or unions in a row would multiply what is found.
+    Union(Vec<Step>),
     /// `..`: the value and everything in it.
     Descendants,
     /// The items of a list that a comparison holds for.
@@ -27,7 +33,13 @@ enum Step {
 struct Condition {
     path: JsonPath,
     /// Without one, that the path leads to something is enough.
-    compared: Option<(Operator, Value)>,
+    compared: Option<(Operator, Operand)>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Operand {
+    Literal(Value),
+    Path(JsonPath),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,9 +109,8 @@ impl Step {
         match self {
             Self::Field(name) => value.get(name).into_iter().collect(),
             Self::Index(at) => {
-                let from_end = || items.len().checked_sub(usize::try_from(at.unsigned_abs()).ok()?);
-                let at = if *at < 0 { from_end() } else { usize::try_from(*at).ok() };
-                at.and_then(|at| items.get(at)).into_iter().collect()
+                let at = if *at < 0 { at.saturating_add_unsigned(items.len() as u64) } else { *at };
+                usize::try_from(at).ok().and_then(|at| items.get(at)).into_iter().collect()
             }
             Self::Slice(from, to) => {
                 let place = |at: i64| {
@@ -116,6 +127,11 @@ impl Step {
                 Value::Object(members) => members.values().collect(),
                 _ => items.iter().collect(),
             },
+            Self::Union(members) => {
+                let mut seen = HashSet::new();
+                let found = members.iter().flat_map(|member| member.follow(value));
+                found.filter(|one| seen.insert(std::ptr::from_ref::<Value>(one))).collect()
+            }
             Self::Where(condition) => items.iter().filter(|item| condition.holds(item)).collect(),
         }
     }
@@ -125,6 +141,11 @@ impl Condition {
     fn holds(&self, item: &Value) -> bool {
         let Some(found) = self.path.first(item) else { return false };
         let Some((operator, wanted)) = &self.compared else { return true };
+        let wanted = match wanted {
+            Operand::Literal(value) => Some(value),
+            Operand::Path(path) => path.first(item),
+        };
+        let Some(wanted) = wanted else { return false };
         let order = match (found, wanted) {
             (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
             (Value::Number(a), Value::Number(b)) => a.as_f64().partial_cmp(&b.as_f64()),
@@ -189,18 +210,30 @@ fn field(text: &str) -> Result<(Step, &str), BadPath> {
 /// What stands in brackets, from behind the opening one.
 fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
     let bad = || BadPath(text.to_owned());
-    let close = |rest: &'_ str| rest.trim_start().strip_prefix(']').map(str::len).ok_or_else(bad);
-    let after = |length: usize| &text[text.len() - length..];
     if let Some(filter) = text.strip_prefix("?(") {
         let (condition, rest) = condition(filter)?;
         let rest = rest.trim_start().strip_prefix(')').ok_or_else(bad)?;
-        return Ok((Step::Where(condition), after(close(rest)?)));
+        return Ok((Step::Where(condition), rest.trim_start().strip_prefix(']').ok_or_else(bad)?));
     }
+    let (mut members, mut rest) = (Vec::new(), text);
+    while members.len() < MAX_UNION {
+        let (step, after) = member(rest.trim_start())?;
+        members.push(step);
+        if let Some(after) = after.trim_start().strip_prefix(']') {
+            return Ok((if members.len() == 1 { members.remove(0) } else { Step::Union(members) }, after));
+        }
+        rest = after.trim_start().strip_prefix(',').ok_or_else(bad)?;
+    }
+    Err(bad())
+}
+
+/// A name in quotes, an index, a slice or `*`, and what follows.
+fn member(text: &str) -> Result<(Step, &str), BadPath> {
+    let bad = || BadPath(text.to_owned());
     if text.starts_with(['\'', '"']) {
-        let (name, rest) = quoted(text)?;
-        return Ok((Step::Field(name), after(close(rest)?)));
+        return quoted(text).map(|(name, rest)| (Step::Field(name), rest));
     }
-    let (inner, rest) = text.split_once(']').ok_or_else(bad)?;
+    let (inner, rest) = text.split_at(text.find([',', ']']).ok_or_else(bad)?);
     let number = |text: &str, absent: i64| if text.is_empty() { Ok(absent) } else { text.parse().map_err(|_| bad()) };
     let step = match (inner.trim(), inner.trim().split_once(':')) {
         ("*", _) => Step::All,
@@ -212,20 +245,30 @@ fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
 
 fn condition(text: &str) -> Result<(Condition, &str), BadPath> {
     let text = text.trim_start();
-    let path = text.strip_prefix('@').or(text.starts_with('.').then_some(text));
-    let path = path.ok_or_else(|| BadPath(text.to_owned()))?;
+    let path = relative(text).ok_or_else(|| BadPath(text.to_owned()))?;
     let (path, rest) = parse(path, false)?;
     let rest = rest.trim_start();
     let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
     let Some((operator, rest)) = found else { return Ok((Condition { path, compared: None }, rest)) };
-    let rest = rest.trim_start();
-    if rest.starts_with(['\'', '"']) {
-        let (value, rest) = quoted(rest)?;
-        return Ok((Condition { path, compared: Some((operator, value.into())) }, rest));
+    let (operand, rest) = operand(rest.trim_start())?;
+    Ok((Condition { path, compared: Some((operator, operand)) }, rest))
+}
+
+fn operand(text: &str) -> Result<(Operand, &str), BadPath> {
+    if text.starts_with(['\'', '"']) {
+        return quoted(text).map(|(value, rest)| (Operand::Literal(value.into()), rest));
     }
-    let end = rest.find(')').ok_or_else(|| BadPath(rest.to_owned()))?;
-    let value = serde_json::from_str(rest[..end].trim()).map_err(|_| BadPath(rest.to_owned()))?;
-    Ok((Condition { path, compared: Some((operator, value)) }, &rest[end..]))
+    if let Some(path) = relative(text) {
+        return parse(path, false).map(|(path, rest)| (Operand::Path(path), rest));
+    }
+    let end = text.find(')').ok_or_else(|| BadPath(text.to_owned()))?;
+    let value = serde_json::from_str(text[..end].trim()).map_err(|_| BadPath(text.to_owned()))?;
+    Ok((Operand::Literal(value), &text[end..]))
+}
+
+/// A path from the item that a filter looks at, without its `@`.
+fn relative(text: &str) -> Option<&str> {
+    text.strip_prefix('@').or(text.starts_with('.').then_some(text))
 }
 
 /// A text in quotes of either sort, and what follows.
@@ -284,6 +327,17 @@ mod tests {
         check(".status.conditions[?(@.type != 'Ready')].status", json!(["False"]));
         check(".status.conditions[?(@.reason)].status", json!([]));
         check(".", json!([object]));
+    }
+
+    #[test]
+    fn unions_and_comparisons_of_two_paths() {
+        let list = json!([{"a": 1, "b": 2}, {"a": 3, "b": 3}, {"a": 4}]);
+        let found = |path: &str| json!(path.parse::<JsonPath>().expect("a path").find(&list));
+        assert_eq!(found("[2, 0].a"), json!([4, 1]));
+        assert_eq!(found("[0,:2].a"), json!([1, 3]));
+        assert_eq!(found("[0]['b','a']"), json!([2, 1]));
+        assert_eq!(found("[?(@.a==@.b)].a"), json!([3]));
+        assert_eq!(found("[?(@.a != @.b)].a"), json!([1]));
     }
 
     #[test]
