@@ -34,9 +34,9 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
         };
         let key = if of_objects(&merged, &[])? { key } else { None };
         if let Some(key) = key
-            && let Some(item) = wanted.iter().filter_map(Value::as_object).find(|item| !item.contains_key(key))
+            && let Some(item) = wanted.iter().find(|item| item.get(key).is_none())
         {
-            return Err(no_key(item, key));
+            return Err(item.as_object().map_or(MergeError::SetElementOrder, |item| no_key(item, key)));
         }
         let arranged = arrange(merged, &wanted, &before, key);
         original.insert(name.to_owned(), Value::Array(arranged));

@@ -180,6 +180,7 @@ fn refusals() {
     check(json!({"spec": {"$retainKeys": "x"}}), 400, "invalid patch format of retainKeys");
     check(json!({"spec": {"$retainKeys": ["x"], "nodeName": "n"}}), 400, "invalid patch format of retainKeys");
     check(json!({"spec": {"$setElementOrder/containers": 1}}), 400, "invalid patch format of setElementOrder list");
+    check(json!({"spec": {"$setElementOrder/containers": [1]}}), 400, "invalid patch format of setElementOrder list");
     check(
         json!({"spec": {"$setElementOrder/containers": [{"name": "b"}], "containers": [{"name": "a"}]}}),
         400,
