@@ -95,9 +95,7 @@ fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldV
     let (json, repeated) = yaml_to_json(bytes)?;
     match (repeated, validation) {
         (Some(why), FieldValidation::Strict) => return Err(misfit(form.row, &format!("strict decoding error: {why}"))),
-        (Some(why), FieldValidation::Warn) => {
-            request.warn(why.trim_start_matches("yaml: unmarshal errors:").trim_start())
-        }
+        (Some(why), FieldValidation::Warn) => request.warn(yaml::warning(&why)),
         _ => {}
     }
     from_json(request, form, json.as_bytes(), validation)

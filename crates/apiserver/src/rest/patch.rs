@@ -313,10 +313,10 @@ pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
     let is_yaml = media_type == APPLY && !bytes.starts_with(b"{\"");
     let patch = Patch::parse(media_type, &if is_yaml { bytes } else { decode::as_text(bytes) })?;
     if patch.config().is_some() && !patch.repeats.is_empty() {
-        let words = format!("error strict decoding YAML: {}", patch.repeats.join(", "));
+        let words = format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.repeats.join(", "));
         match WriteOptions::of_apply(&call.request.query)?.field_validation {
             FieldValidation::Strict => return Err(ApiError::bad_request(words)),
-            FieldValidation::Warn => patch.repeats.iter().for_each(|repeat| call.request.warn(repeat)),
+            FieldValidation::Warn => patch.repeats.iter().for_each(|repeat| call.request.warn(yaml::warning(repeat))),
             FieldValidation::Ignore => {}
         }
     }

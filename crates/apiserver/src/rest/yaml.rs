@@ -21,6 +21,11 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     Ok((value, repeated))
 }
 
+/// What is said of a repeated key, without the heading that it has in a refusal.
+pub fn warning(repeated: &str) -> &str {
+    repeated.trim_start_matches("yaml: unmarshal errors:").trim_start()
+}
+
 /// Upstream reads no further. YAML allows a line that begins with the marker nowhere else.
 fn first_document(text: &str) -> &str {
     let (mut length, mut begun) = (0, false);

@@ -40,6 +40,20 @@ async fn patches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_apply_with_a_key_twice() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let send = async |validation: &str| {
+        let path = format!("{MAPS}/a?fieldManager=m&fieldValidation={validation}");
+        let body = b"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {k: u, k: v}".to_vec();
+        c.exchange(Method::PATCH, &path, &[("content-type", "application/apply-patch+yaml")], body).await
+    };
+    let refusal = send("Strict").await.2.to_string();
+    assert!(refusal.contains("error strict decoding YAML: error converting YAML to JSON: yaml: "), "{refusal}");
+    assert_eq!(send("Warn").await.1["warning"], r#"299 - "line 4: key \"k\" already set in map""#);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bodies() {
     let h = Harness::start().await;
     let c = h.admin();
