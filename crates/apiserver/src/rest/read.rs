@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use api::ApiError;
-use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use base64::{DecodeError, Engine as _};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -82,7 +82,13 @@ impl Continue {
     fn decode(token: &str) -> Result<Self, ApiError> {
         let invalid =
             |why: String| ApiError::bad_request(format!("invalid continue token: continue key is not valid: {why}"));
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|e| invalid(e.to_string()))?;
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|error| {
+            let at = match error {
+                DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,
+                DecodeError::InvalidLength(_) | DecodeError::InvalidPadding => token.len().saturating_sub(1),
+            };
+            invalid(format!("illegal base64 data at input byte {at}"))
+        })?;
         let token: Self = serde_json::from_slice(&bytes).map_err(|e| invalid(e.to_string()))?;
         match token.v.as_str() {
             "meta.k8s.io/v1" if token.rv == 0 => {
@@ -311,6 +317,10 @@ mod tests {
         let newest = Continue { rv: -1, ..token };
         assert!(Continue::decode(&newest.encode()).is_ok());
         assert!(Continue::decode(&Continue { rv: 0, ..newest }.encode()).is_err());
+        for (bad, at) in [("x", 0), ("abcde", 4), ("ab!d", 2)] {
+            let words = Continue::decode(bad).expect_err("refused").to_string();
+            assert!(words.contains(&format!("illegal base64 data at input byte {at}")), "{words}");
+        }
         for bad in ["", "!!", "e30"] {
             assert_eq!(Continue::decode(bad).expect_err("refused").code(), 400, "{bad}");
         }
