@@ -69,12 +69,15 @@ impl Accept {
         let agent = headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
         let pretty = if query.get("pretty").is_some() { query.truthy("pretty") } else { by_hand };
-        let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let is_refused = |weight: &str| weight.trim().strip_prefix("q=").and_then(|q| q.parse().ok()) == Some(0.0);
-        let mut encodings = encodings.split(',').map(|one| one.split_once(';').unwrap_or((one, "")));
-        let gzip = encodings.any(|(name, weight)| name.trim() == "gzip" && !is_refused(weight));
-        Ok(Self { shape, encoding, pretty, gzip })
+        Ok(Self { shape, encoding, pretty, gzip: takes_gzip(headers) })
     }
+}
+
+pub fn takes_gzip(headers: &HeaderMap) -> bool {
+    let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or_default();
+    let is_refused = |weight: &str| weight.trim().strip_prefix("q=").and_then(|q| q.parse().ok()) == Some(0.0);
+    let mut encodings = encodings.split(',').map(|one| one.split_once(';').unwrap_or((one, "")));
+    encodings.any(|(name, weight)| name.trim() == "gzip" && !is_refused(weight))
 }
 
 fn refusal(accept: &str) -> ApiError {

@@ -12,7 +12,7 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-use super::accept::{Accept, Encoding, Offer};
+use super::accept::{Accept, Encoding, Offer, takes_gzip};
 use super::body;
 use super::callers::Caller;
 use super::info::RequestInfo;
@@ -191,7 +191,7 @@ impl Chain {
             return Box::pin(aggregation::forward(api, &remote, request)).await;
         }
         if !request.info.is_resource {
-            request.accept.gzip = accept.as_ref().is_ok_and(|a| a.gzip);
+            request.accept.gzip = takes_gzip(&request.headers);
             let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));
             if is_discovery && accept?.encoding == Encoding::Yaml {
                 request.accept.encoding = Encoding::Yaml;

@@ -192,10 +192,12 @@ async fn routes(c: &Client) {
 
 /// What kubectl falls back to for kinds it does not know, and a HEAD that must stay without a body on HTTP/2.
 async fn documents(c: &Client) {
-    let accept = [("accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf")];
+    let accept =
+        [("accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"), ("accept-encoding", "gzip")];
     let (code, headers, _) = c.exchange(Method::GET, "/openapi/v2", &accept, Vec::new()).await;
     assert_eq!(code, 200);
     assert_eq!(headers["content-type"], "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
+    assert_eq!(headers["content-encoding"], "gzip");
     let (code, headers, body) = c.exchange(Method::HEAD, "/version", &[], Vec::new()).await;
     assert_eq!((code, body), (200, json!("")));
     assert_ne!(headers["content-length"], "0");
