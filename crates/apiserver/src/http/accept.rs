@@ -37,6 +37,7 @@ pub enum Shape {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offer {
     pub is_custom: bool,
+    pub is_list: bool,
     pub is_watch: bool,
 }
 
@@ -62,7 +63,7 @@ pub struct Accept {
 impl Accept {
     pub fn parse(headers: &HeaderMap, query: &Query, offer: Offer) -> Result<Self, ApiError> {
         let accept = headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let (shape, encoding) = choose(accept, offer).ok_or_else(|| refusal(accept))?;
+        let (shape, encoding) = choose(accept, offer).ok_or_else(|| refusal(accept, offer))?;
         if offer.is_watch && encoding == Encoding::Yaml {
             return Err(ApiError::no_such_form(STREAM_TYPES));
         }
@@ -80,10 +81,14 @@ pub fn takes_gzip(headers: &HeaderMap) -> bool {
     encodings.any(|(name, weight)| name.trim() == "gzip" && !is_refused(weight))
 }
 
-fn refusal(accept: &str) -> ApiError {
+fn refusal(accept: &str, offer: Offer) -> ApiError {
     let media = |clause: &str| clause.split(';').next().unwrap_or_default().trim().to_owned();
     let known = accept.split(',').any(|clause| MEDIA_TYPES.contains(&media(clause).as_str()));
-    if known { ApiError::no_such_form(MEDIA_TYPES) } else { ApiError::not_acceptable(MEDIA_TYPES) }
+    if known || offer.is_custom {
+        return ApiError::no_such_form(MEDIA_TYPES);
+    }
+    let streams = if offer.is_list || offer.is_watch { STREAM_TYPES } else { &[] };
+    ApiError::not_acceptable(&[MEDIA_TYPES, streams].concat())
 }
 
 /// The first acceptable clause wins among those of the highest quality; a type that is named comes before a wildcard.
@@ -136,6 +141,15 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_names_what_the_path_has() {
+        let words =
+            |is_list, is_custom| refusal("text/html", Offer { is_custom, is_list, is_watch: false }).to_string();
+        assert!(words(true, false).contains("protobuf, application/json;stream=watch"));
+        assert!(!words(false, false).contains("stream=watch"));
+        assert!(words(true, true).contains("only the following media types"));
+    }
+
+    #[test]
     fn clauses() {
         check("", Some((Shape::Object, Encoding::Json)));
         check("application/vnd.kubernetes.protobuf,application/json", Some((Shape::Object, Encoding::Protobuf)));
@@ -155,7 +169,7 @@ mod tests {
         check("*/*, application/yaml", Some((Shape::Object, Encoding::Yaml)));
         check("text/html", None);
         check("application/json;as=Table;v=v1", None);
-        let custom = Offer { is_custom: true, is_watch: false };
+        let custom = Offer { is_custom: true, ..Offer::default() };
         assert!(choose(protobuf::MEDIA_TYPE, custom).is_none() && choose(metadata, custom).is_some());
     }
 }

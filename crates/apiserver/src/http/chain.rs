@@ -262,7 +262,7 @@ impl Chain {
         let kind = catalog.find(&info.group, &info.version, &info.resource);
         // A Scale is built in, whatever it is the scale of.
         let is_custom = kind.is_some_and(|kind| kind.custom.is_some()) && info.subresource != "scale";
-        Offer { is_custom, is_watch: info.verb == "watch" }
+        Offer { is_custom, is_list: info.verb == "list", is_watch: info.verb == "watch" }
     }
 
     /// How many objects a list may have to go through.
