@@ -5,16 +5,16 @@ use serde_json::Value;
 use super::{NONE, UNKNOWN, UNSET, age, age_column, column, either, list, number, printer, text};
 use crate::conversion::autoscaling::to_kept;
 use crate::meta;
-use crate::table::{Cells, Printer};
+use crate::table::{Cells, Column, Printer};
 
 /// How many metrics are shown.
 const METRICS_SHOWN: usize = 2;
 
-pub fn scale() -> Printer {
+pub fn scale(of_custom: bool) -> Printer {
     let columns = vec![
         column("Desired", "integer", "How many replicas are asked for."),
         column("Available", "integer", "How many there are."),
-        age_column(),
+        Column { kind: if of_custom { "date" } else { "string" }.into(), ..age_column() },
     ];
     printer(columns, |scale| {
         vec![

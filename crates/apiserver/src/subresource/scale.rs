@@ -80,7 +80,7 @@ fn scale_row(call: &Call<'_>) -> Result<Resource, ApiError> {
         group,
         version,
         kind,
-        printer: Some(api::printers::autoscaling::scale()),
+        printer: Some(api::printers::autoscaling::scale(row.custom.is_some())),
         selectable: Vec::new(),
         custom: None,
         ..(**row).clone()

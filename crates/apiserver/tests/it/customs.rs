@@ -108,6 +108,9 @@ async fn a_defined_kind_is_served_like_any_other() {
     let status = json!({"spec": {"replicas": 5}, "status": {"replicas": 2, "selector": "a=b"}});
     let (code, patched) = c.patch(&format!("{a}/status"), "merge", &status).await;
     assert_eq!((code, &patched["spec"]["replicas"], &patched["status"]["replicas"]), (200, &json!(3), &json!(2)));
+    let as_table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+    let (_, _, printed) = c.exchange(http::Method::GET, &format!("{a}/scale"), &as_table, Vec::new()).await;
+    assert_eq!(printed["columnDefinitions"][3]["type"], "date");
     let (_, scale) = c.get(&format!("{a}/scale")).await;
     assert_eq!((&scale["spec"]["replicas"], &scale["status"]), (&json!(3), &json!({"replicas": 2, "selector": "a=b"})));
     let (code, _) = c.patch(&format!("{a}/scale"), "merge", &json!({"spec": {"replicas": 4}})).await;
