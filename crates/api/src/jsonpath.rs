@@ -162,13 +162,13 @@ impl Condition {
     }
 }
 
-/// As much of a path as there is, and what follows. `descends`: it may have one `..`.
-fn parse(mut rest: &str, descends: bool) -> Result<(JsonPath, &str), BadPath> {
+/// As much of a path as there is, and what follows. `is_outer`: it is in no filter, so it may have filters, and one `..`.
+fn parse(mut rest: &str, is_outer: bool) -> Result<(JsonPath, &str), BadPath> {
     let mut steps = Vec::new();
     loop {
         let step;
         // Each further one would multiply what is found.
-        if rest.starts_with("..") && descends && !steps.contains(&Step::Descendants) {
+        if rest.starts_with("..") && is_outer && !steps.contains(&Step::Descendants) {
             (step, rest) = (Step::Descendants, &rest[1..]);
         } else if let Some(after) = rest.strip_prefix('.') {
             // A dot alone is the object itself.
@@ -177,6 +177,8 @@ fn parse(mut rest: &str, descends: bool) -> Result<(JsonPath, &str), BadPath> {
                 continue;
             }
             (step, rest) = field(after)?;
+        } else if rest.starts_with("[?(") && !is_outer {
+            return Err(BadPath(rest.to_owned()));
         } else if let Some(after) = rest.strip_prefix('[') {
             (step, rest) = bracket(after)?;
         } else {
@@ -342,7 +344,9 @@ mod tests {
 
     #[test]
     fn what_is_no_path() {
-        for text in ["spec", ".a[", ".a[x]", ".a[?(@.b==1", ".a[?(b)]", ".a['b]", ".a...b", ".a b"] {
+        for text in
+            ["spec", ".a[", ".a[x]", ".a[?(@.b==1", ".a[?(b)]", ".a['b]", ".a...b", ".a b", ".a[?(@.b[?(@.c)])]"]
+        {
             assert!(text.parse::<JsonPath>().is_err(), "{text}");
         }
     }
