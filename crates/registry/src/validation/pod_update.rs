@@ -232,8 +232,7 @@ fn may_restart(pod: &PodSpec, specs: Option<&[Container]>, name: &str, code: i32
     let rules = |of: &Container| of.restart_policy_rules.clone().unwrap_or_default();
     let all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
     let own = specs.iter().find(|spec| spec.name == name);
-    restarts(text(&pod.restart_policy))
-        || own.and_then(|own| own.restart_policy.as_deref()).is_some_and(restarts)
+    restarts(own.and_then(|own| own.restart_policy.as_deref()).unwrap_or(text(&pod.restart_policy)))
         || own
             .is_some_and(|own| rules(own).iter().any(|rule| rule.exit_codes.as_ref().is_some_and(|on| meets(on, code))))
         || all.flat_map(rules).any(|rule| rule.action == "RestartAllContainers")

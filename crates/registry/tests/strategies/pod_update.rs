@@ -70,7 +70,11 @@ fn each_half_keeps_the_other() {
 
 #[test]
 fn the_dead_stay_dead() {
-    let never = with(old(), "/spec/restartPolicy", json!("Never"));
+    stays_dead(with(old(), "/spec/restartPolicy", json!("Never")));
+    stays_dead(with(old(), "/spec/containers", json!([{"name": "c", "image": "i:1", "restartPolicy": "Never"}])));
+}
+
+fn stays_dead(never: Value) {
     let statuses = |state: Value| json!([{"name": "c", "state": state, "image": "", "imageID": "", "ready": false, "restartCount": 0}]);
     let ended = json!({"terminated": {"exitCode": 0}});
     let mut stored = prepared("Pod", never.clone());
