@@ -35,6 +35,9 @@ const MAX_CONNECTIONS: usize = 16_384;
 /// Requests that a client has given up before they were looked at; one that gives up more at once loses its connection,
 /// with all its watches.
 const MAX_GIVEN_UP: usize = 4_096;
+/// Bytes that wait in a socket. Left alone, Linux holds megabytes and takes more only when a third of them has gone, so that
+/// a slow reader looks like one that has stopped.
+const MAX_UNSENT: u32 = 128 << 10;
 const MAX_HEADERS: u32 = 1 << 20;
 /// Of HTTP/1.1, which every `exec` speaks: a front proxy, or who impersonates, sends one for each group.
 const MAX_HEADER_LINES: usize = 1024;
@@ -113,7 +116,9 @@ async fn handshake(
     peer: SocketAddr,
 ) -> Option<TlsStream<Socket>> {
     // Small frames of a watch must not wait for each other.
-    let _ = stream.set_nodelay(true);
+    let tuned =
+        stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT));
+    tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "setting the options of a socket"));
     let socket = porch.socket(stream, peer.ip().to_canonical());
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()?;
     shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
