@@ -151,30 +151,34 @@ build() {
         cargo rustc --profile "$profile" -p pause --bin pause -- -C target-feature=+crt-static
         cargo rustc --profile "$profile" -p images --bin web -- -C target-feature=+crt-static
     )
-    [ "$profile" = dev ] || build_store
+    [ "$profile" = dev ] || build_whole store
     # A store that starts while the disk still takes in what was built is slow enough to cost leaders their leases.
     sync
 }
 
 # build_only BIN...: those, and kube-store. Chosen from the whole workspace as build does, so that libraries come
-# out the same and nothing is built twice.
+# out the same and nothing is built twice. For packages and benchmarks: the API server is built as it is released.
 build_only() {
     need_build
-    local profile="${PROFILE:-release}" targets=("${apart[@]}") one
+    local profile="${PROFILE:-release}" targets=("${apart[@]}") whole=(store) one
     [ "$profile" != dev ] || targets=(--features "$test_features" --bin kube-store)
     say "building $* (profile $profile)"
-    for one in "$@"; do targets+=(--bin "$one"); done
+    for one in "$@"; do
+        if [ "$profile" != dev ] && [ "$one" = kube-apiserver ]; then whole+=(apiserver); else targets+=(--bin "$one"); fi
+    done
     (cd "$root" && cargo build --profile "$profile" --workspace "${targets[@]}")
-    [ "$profile" = dev ] || build_store
+    [ "$profile" = dev ] || build_whole "${whole[@]}"
 }
 
-# build_store: kube-store, optimized as a whole (docs/decisions/0197), and put beside the others.
-build_store() {
-    say "building kube-store (profile store)"
-    (cd "$root" && cargo build --profile store -p store)
-    local built
-    built="$(PROFILE=store bin)/kube-store"
-    [ "$built" -ef "$(bin)/kube-store" ] || ln -f "$built" "$(bin)/kube-store"
+# build_whole CRATE...: their daemons, optimized as a whole (docs/decisions/0197, 0217), and put beside the others.
+build_whole() {
+    local crate built
+    for crate in "$@"; do
+        say "building kube-$crate (profile whole)"
+        (cd "$root" && cargo build --profile whole -p "$crate")
+        built="$(PROFILE=whole bin)/kube-$crate"
+        [ "$built" -ef "$(bin)/kube-$crate" ] || ln -f "$built" "$(bin)/kube-$crate"
+    done
 }
 
 # bin: where they are.
