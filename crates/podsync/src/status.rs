@@ -101,14 +101,14 @@ fn one_returns(input: &Input) -> bool {
     specs.filter_map(|spec| input.runtime.latest(&spec.name)).any(|latest| is_restarting(input, latest))
 }
 
-/// Init containers run again in a new sandbox. Unless its policy restarts it, the API server does not let one that
+/// Init containers run again in a new sandbox. Unless the pod restarts everything, the API server does not let one that
 /// was through be anything else, and would refuse the whole report.
 fn once_through(pod: &Pod, now: ContainerStatus, old: &PodStatus) -> ContainerStatus {
     let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
     let spec = pod::init_containers(pod).iter().find(|spec| spec.name == now.name);
     let may_return = |code: i32| {
         let by_itself = |spec| restart::policy(pod, spec).restarts(code) || restart::follows(pod, spec, code);
-        restart::may_restart_all(pod) || spec.is_some_and(by_itself)
+        pod::restart_policy(pod).restarts(code) || restart::may_restart_all(pod) || spec.is_some_and(by_itself)
     };
     let before = old.init_container_statuses.iter().flatten().find(|before| before.name == now.name);
     let through = before.filter(|before| code(before).is_some_and(|code| !may_return(code)));

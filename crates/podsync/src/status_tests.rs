@@ -167,15 +167,6 @@ fn an_init_container_that_runs_again_is_reported_so_only_where_the_api_takes_it(
 }
 
 #[test]
-fn an_init_container_stays_through_by_its_own_policy() {
-    let mut spec = one("Always");
-    spec["initContainers"] = json!([{"name": "i", "image": "i", "restartPolicy": "Never"}]);
-    let through = case(spec.clone(), vec![exited("i", 0, 0, 50)]).status();
-    let again = case(spec, vec![running("i", 1)]).status_after(Some(through.clone()));
-    assert_eq!(again.init_container_statuses, through.init_container_statuses);
-}
-
-#[test]
 fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
     let phase = |case: &Case| case.status().phase.unwrap_or_default();
     let mut spec = one("OnFailure");

@@ -232,7 +232,10 @@ fn may_restart(pod: &PodSpec, specs: Option<&[Container]>, name: &str, code: i32
     let rules = |of: &Container| of.restart_policy_rules.clone().unwrap_or_default();
     let all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
     let own = specs.iter().find(|spec| spec.name == name);
+    // In a new sandbox an init container runs again, whatever its own policy.
+    let is_init = pod.init_containers.iter().flatten().any(|spec| spec.name == name);
     restarts(own.and_then(|own| own.restart_policy.as_deref()).unwrap_or(text(&pod.restart_policy)))
+        || (is_init && restarts(text(&pod.restart_policy)))
         || own
             .is_some_and(|own| rules(own).iter().any(|rule| rule.exit_codes.as_ref().is_some_and(|on| meets(on, code))))
         || all.flat_map(rules).any(|rule| rule.action == "RestartAllContainers")

@@ -74,6 +74,18 @@ fn the_dead_stay_dead() {
     stays_dead(with(old(), "/spec/containers", json!([{"name": "c", "image": "i:1", "restartPolicy": "Never"}])));
 }
 
+#[test]
+fn an_init_container_runs_again_by_the_policy_of_its_pod() {
+    let statuses = |state: Value| json!([{"name": "i", "state": state, "image": "", "imageID": "", "ready": false, "restartCount": 0}]);
+    let init = json!([{"name": "i", "image": "i:1", "restartPolicy": "Never"}]);
+    let mut stored = prepared("Pod", with(old(), "/spec/initContainers", init));
+    stored["status"]["initContainerStatuses"] = statuses(json!({"terminated": {"exitCode": 0}}));
+    let alive = with(stored.clone(), "/status/initContainerStatuses", statuses(json!({"running": {}})));
+    let ctx = registry::Context { status: true, ..crate::support::context() };
+    let errors = crate::support::rules("Pod").validate_update(&alive, &stored, &ctx).expect("decodes");
+    assert!(errors.is_empty(), "{errors}");
+}
+
 fn stays_dead(never: Value) {
     let statuses = |state: Value| json!([{"name": "c", "state": state, "image": "", "imageID": "", "ready": false, "restartCount": 0}]);
     let ended = json!({"terminated": {"exitCode": 0}});
