@@ -94,6 +94,9 @@ impl Continue {
             "meta.k8s.io/v1" if token.rv == 0 => {
                 Err(invalid("incorrect encoded start resourceVersion (version meta.k8s.io/v1)".to_owned()))
             }
+            "meta.k8s.io/v1" if token.start.split('/').any(|part| matches!(part, "." | "..")) => {
+                Err(invalid(token.start))
+            }
             "meta.k8s.io/v1" if !token.start.is_empty() => Ok(token),
             "meta.k8s.io/v1" => Err(invalid("encoded start key is empty".to_owned())),
             other => Err(invalid(format!("server does not recognize this encoded version {other:?}"))),
@@ -150,6 +153,7 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
             }
             let token = Continue::decode(token)?;
             let at = if token.rv < 0 { api.caches.fresh().await? } else { token.rv.unsigned_abs() };
+            api.caches.wait_for(at).await?;
             at_revision(call, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
         }
         None => match Wanted::parse(query, limit)? {
@@ -321,7 +325,8 @@ mod tests {
             let words = Continue::decode(bad).expect_err("refused").to_string();
             assert!(words.contains(&format!("illegal base64 data at input byte {at}")), "{words}");
         }
-        for bad in ["", "!!", "e30"] {
+        let upwards = BASE64_URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":1,"start":"../x"}"#);
+        for bad in ["", "!!", "e30", &upwards] {
             assert_eq!(Continue::decode(bad).expect_err("refused").code(), 400, "{bad}");
         }
     }

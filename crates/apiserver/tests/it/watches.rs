@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use futures::AsyncBufReadExt as _;
 use futures::io::Lines;
 use futures::{AsyncBufRead, StreamExt as _};
@@ -159,6 +160,14 @@ async fn an_expired_page_says_how_to_go_on() {
     let (code, rest) = c.get(&format!("{MAPS}?continue={again}")).await;
     let names: Vec<_> = rest["items"].as_array().into_iter().flatten().map(|i| i["metadata"]["name"].clone()).collect();
     assert_eq!((code, names), (200, vec![json!("b"), json!("c")]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_of_the_future_is_waited_for() {
+    let h = Harness::start().await;
+    let token = BASE64_URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":99999999,"start":"a"}"#);
+    let (code, late) = h.admin().get(&format!("{MAPS}?continue={token}")).await;
+    assert_eq!((code, &late["details"]["causes"][0]["reason"]), (504, &json!("ResourceVersionTooLarge")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
