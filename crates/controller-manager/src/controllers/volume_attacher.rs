@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::volumes::volume_name;
 use client::Key;
 use controllers::meta::Meta;
-use controllers::volume::attach::{self, Cluster, Observed, Unneeded, unique_name, volumes_of};
+use controllers::volume::attach::{self, AtNode, Cluster, Observed, Unneeded, unique_name, volumes_of};
 use controllers::volume::tally;
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
@@ -88,7 +88,10 @@ impl Known {
             for volume in volumes(&known, change.object()).iter().filter(|name| !name.is_empty()) {
                 let name = known.volume(volume).and_then(|volume| unique_name(&volume));
                 name.iter().for_each(|name| known.work.add(Key::new(VOLUMES, name)));
-                known.by_volume.get(volume).iter().for_each(|of| known.work.add(Key::new(NODES, &of.spec.node_name)));
+                let twins = name.iter().flat_map(|name| known.twins.get(name)).filter(|twin| twin.name() != volume);
+                let attached =
+                    twins.flat_map(|twin| known.by_volume.get(twin.name())).chain(known.by_volume.get(volume));
+                attached.for_each(|of| known.work.add(Key::new(NODES, &of.spec.node_name)));
             }
         });
     }
@@ -118,13 +121,12 @@ impl Cluster for Known {
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let (known, mut unneeded) = (&self.known, self.unneeded.lock().remove(key).unwrap_or_default());
-        let plan = match (&*key.namespace, known.node(&key.name)) {
-            (NODES, Some(node)) => return attach::node(&node, &known.by_node.get(&key.name), known),
-            (NODES, None) if !self.may_force => return Plan::default(),
-            (NODES, None) => attach::abandoned(&known.by_node.get(&key.name), known, &mut unneeded, now),
-            _ => self.volume(&key.name, &mut unneeded, now),
-        };
+        if &*key.namespace == VOLUMES {
+            return self.volume(&key.name);
+        }
+        let mut unneeded = self.unneeded.lock().remove(key).unwrap_or_default();
+        let at = AtNode { name: &key.name, attachments: &self.known.by_node.get(&key.name), may_force: self.may_force };
+        let plan = attach::node(&at, &self.known, &mut unneeded, now);
         if !unneeded.is_empty() {
             self.unneeded.lock().insert(key.clone(), unneeded);
         }
@@ -133,11 +135,10 @@ impl Controller for Shell {
 }
 
 impl Shell {
-    fn volume(&self, name: &str, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
+    fn volume(&self, name: &str) -> Plan {
         let known = &self.known;
         let twins = known.twins.get(name);
         let Some(volume) = twins.first() else {
-            unneeded.clear();
             return Plan::default();
         };
         let (mut users, mut attachments) = (Vec::new(), Vec::new());
@@ -150,7 +151,6 @@ impl Shell {
             attachments.extend(known.by_volume.get(twin.name()));
         }
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
-        let observed = Observed { volume, attachments: &attachments, users: &users, may_force: self.may_force };
-        attach::volume(&observed, known, unneeded, now)
+        attach::volume(&Observed { volume, attachments: &attachments, users: &users }, known)
     }
 }

@@ -2,7 +2,8 @@
 //! https://kubernetes-csi.github.io/docs/external-attacher.html
 //!
 //! A kubelet mounts only what its node's `volumesAttached` lists, and says so in `volumesInUse` before. So a volume leaves
-//! that list first, by a write that holds only if it is still not in use, and is detached after that.
+//! that list first, by a write that holds only if it is still not in use, and is detached after that. Both are decided by the
+//! node's plan: one that ran beside it could list a volume again while it is being detached.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -69,8 +70,10 @@ pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
 }
 
 /// The volumes that the pods of a node need attached, by their unique names, with these pods.
-fn needed(node: &str, cluster: &impl Cluster) -> BTreeMap<String, Vec<Arc<Pod>>> {
-    let mut needed: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
+type Needed = BTreeMap<String, Vec<Arc<Pod>>>;
+
+fn needed(node: &str, cluster: &impl Cluster) -> Needed {
+    let mut needed = Needed::new();
     let pods = cluster.pods_on(node);
     let is_attached = |volume: &Arc<PersistentVolume>| {
         let driver = csi(volume).and_then(|csi| cluster.driver(&csi.driver));
@@ -97,19 +100,65 @@ fn listed(node: &Node) -> impl Iterator<Item = &str> {
     node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).map(|volume| &*volume.name)
 }
 
-/// Keeps `volumesAttached` of a node, given its attachments. What other plugins have there stays.
-pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl Cluster) -> Plan {
+/// A node, which may have gone, and what is attached to it.
+pub struct AtNode<'a> {
+    pub name: &'a str,
+    pub attachments: &'a [Arc<VolumeAttachment>],
+    /// Whether a volume is taken in the end from a node that does not say that it has unmounted.
+    pub may_force: bool,
+}
+
+/// Detaches what a node does not need, and tells it what it has.
+pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
+    let (node, known) = (cluster.node(at.name), std::mem::take(unneeded));
+    let node = node.as_deref();
+    let needed = if at.attachments.is_empty() { Needed::new() } else { needed(at.name, cluster) };
     let mut plan = Plan::default();
-    if node.annotation(MANAGED).is_none() || (attachments.is_empty() && listed(node).next().is_none()) {
-        return plan;
+    for attachment in at.attachments.iter().filter(|of| !of.deleting()) {
+        let name = source(attachment, cluster).and_then(|volume| unique_name(&volume));
+        let is_abandoned = node.is_none() && has_lost_its_volume(attachment, cluster);
+        if name.as_ref().map_or(is_abandoned, |name| !needed.contains_key(name)) {
+            let since = known.get(attachment.name()).copied().unwrap_or(now);
+            unneeded.insert(attachment.name().to_owned(), since);
+            let forced = at.may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
+            // A Node may be deleted while its kubelet runs on.
+            let place = node.zip(name.as_deref());
+            match place.map_or(forced, |(node, name)| detached_at(node, name, forced, now)) {
+                Some(due) if due <= now => plan.push(detachment(attachment, place)),
+                Some(due) => plan.requeue_at(due, now),
+                None => {}
+            }
+        }
     }
-    let needed = needed(node.name(), cluster);
+    // Last, because it changes the version of the node that the others count on.
+    if let Some(node) = node.filter(|node| node.annotation(MANAGED).is_some()) {
+        list(node, at.attachments, &needed, cluster, &mut plan);
+    }
+    plan
+}
+
+fn has_lost_its_volume(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {
+    of.name().starts_with("csi-") && of.spec.source.persistent_volume_name.is_some() && source(of, cluster).is_none()
+}
+
+/// `place` is the node, if it is there, and its name for the volume.
+fn detachment(attachment: &VolumeAttachment, place: Option<(&Node, &str)>) -> Op {
+    let node = place.map(|(node, _)| node);
+    let as_seen = node.map_or_else(|| Guard::no::<Node>(&attachment.spec.node_name), Guard::unchanged);
+    let reason = if node.is_some_and(is_off) { "out-of-service" } else { "timeout" };
+    let is_forced = place.is_none_or(|(node, name)| is_in_use(node, name));
+    let counted = is_forced.then(|| FORCED_DETACHES.of(1).with("reason", reason));
+    Op::delete(attachment).aside().guarded(as_seen).counted(counted)
+}
+
+/// Keeps `volumesAttached` of a node, given its attachments. What other plugins have there stays.
+fn list(node: &Node, attachments: &[Arc<VolumeAttachment>], needed: &Needed, cluster: &impl Cluster, plan: &mut Plan) {
     let mut wanted: Vec<_> = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).collect();
     // A PersistentVolume may have been deleted by force. What is mounted of it stays until it no longer is.
     let strays = Vec::from_iter(attachments.iter().filter(|of| source(of, cluster).is_none()));
     let is_stray = |name: &str| strays.iter().any(|stray| attaches(stray, name));
     wanted.retain(|of| !of.name.starts_with(CSI) || (is_stray(&of.name) && is_in_use(node, &of.name)));
-    let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, &needed, cluster));
+    let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, needed, cluster));
     plan.ops.extend(idle.map(|stray| Op::delete(&***stray).aside().guarded(Guard::unchanged(node))));
     let mut wanted: BTreeMap<String, &str> =
         wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
@@ -129,29 +178,6 @@ pub fn node(node: &Node, attachments: &[Arc<VolumeAttachment>], cluster: &impl C
         let patch = json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "status": {"volumesAttached": list}});
         plan.push(Op::patch_status(Target::of(node), PatchType::Merge, patch));
     }
-    plan
-}
-
-/// Attachments to a node that has gone, of PersistentVolumes that have gone: no other plan comes across them.
-pub fn abandoned(
-    attachments: &[Arc<VolumeAttachment>],
-    cluster: &impl Cluster,
-    unneeded: &mut Unneeded,
-    now: Timestamp,
-) -> Plan {
-    let (mut plan, known) = (Plan::default(), std::mem::take(unneeded));
-    let has_no_volume = |of: &VolumeAttachment| {
-        of.spec.source.persistent_volume_name.as_ref().is_some_and(|name| cluster.volume(name).is_none())
-    };
-    for stray in attachments.iter().filter(|of| !of.deleting() && of.name().starts_with("csi-") && has_no_volume(of)) {
-        let since = known.get(stray.name()).copied().unwrap_or(now);
-        unneeded.insert(stray.name().to_owned(), since);
-        match after_seconds(since, UNMOUNT_SECONDS) {
-            due if due > now => plan.requeue_at(due, now),
-            _ => plan.push(Op::delete(&**stray).guarded(Guard::no::<Node>(&stray.spec.node_name))),
-        }
-    }
-    plan
 }
 
 /// Whether it is for the volume of this unique name.
@@ -163,12 +189,7 @@ fn attaches(attachment: &VolumeAttachment, unique_name: &str) -> bool {
 }
 
 /// Whether nobody has a use for an attachment of ours whose PersistentVolume has gone, or is about to have one.
-fn is_idle(
-    stray: &VolumeAttachment,
-    node: &Node,
-    needed: &BTreeMap<String, Vec<Arc<Pod>>>,
-    cluster: &impl Cluster,
-) -> bool {
+fn is_idle(stray: &VolumeAttachment, node: &Node, needed: &Needed, cluster: &impl Cluster) -> bool {
     let Some(volume) = stray.spec.source.persistent_volume_name.as_ref() else { return false };
     let in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
     let mounted = in_use.map(String::as_str).chain(listed(node)).filter(|_| !is_off(node));
@@ -185,34 +206,12 @@ pub struct Observed<'a> {
     pub volume: &'a PersistentVolume,
     pub attachments: &'a [Arc<VolumeAttachment>],
     pub users: &'a [Arc<Pod>],
-    /// Whether it is taken in the end from a node that does not say that it has unmounted.
-    pub may_force: bool,
 }
 
-pub fn volume(observed: &Observed, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
-    let (mut plan, Observed { volume, attachments, may_force, .. }) = (Plan::default(), observed);
-    let Some(name) = unique_name(volume) else { return plan };
-    let is_needed_on = |node: &str| needed(node, cluster).contains_key(&name);
-    let mut waiting = Unneeded::new();
-    for attachment in attachments.iter().filter(|of| !of.deleting() && !is_needed_on(&of.spec.node_name)) {
-        let since = unneeded.get(attachment.name()).copied().unwrap_or(now);
-        waiting.insert(attachment.name().to_owned(), since);
-        // A Node may be deleted while its kubelet runs on.
-        let node = cluster.node(&attachment.spec.node_name);
-        let as_seen = node.as_deref().map_or_else(|| Guard::no::<Node>(&attachment.spec.node_name), Guard::unchanged);
-        let reason = if node.as_deref().is_some_and(is_off) { "out-of-service" } else { "timeout" };
-        let by_force = node
-            .as_ref()
-            .is_none_or(|node| is_in_use(node, &name))
-            .then(|| FORCED_DETACHES.of(1).with("reason", reason));
-        let forced = may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
-        match node.map_or(forced, |node| detached_at(&node, &name, forced, now)) {
-            Some(at) if at <= now => plan.push(Op::delete(&**attachment).guarded(as_seen).counted(by_force)),
-            Some(at) => plan.requeue_at(at, now),
-            None => {}
-        }
-    }
-    *unneeded = waiting;
+/// Attaches a volume where it is needed.
+pub fn volume(observed: &Observed, cluster: &impl Cluster) -> Plan {
+    let mut plan = Plan::default();
+    let Some(name) = unique_name(observed.volume) else { return plan };
     attach(&name, observed, cluster, &mut plan);
     plan.each_aside()
 }

@@ -68,23 +68,23 @@ impl World {
         Arc::new(VolumeAttachment { status, ..attachment(&volume, csi(&volume).expect("it is"), node) })
     }
 
-    /// At second 400, with what is attached unneeded since `since`.
-    fn plan(&self, attached_to: &[&str], since: i64) -> Plan {
+    /// Of the volume.
+    fn plan(&self, attached_to: &[&str]) -> Plan {
         let attachments = Vec::from_iter(attached_to.iter().map(|node| self.attached(node, true)));
         let users = Vec::from_iter(self.pods.iter().flat_map(|node| self.pods_on(node)));
-        let mut unneeded = attachments.iter().map(|of| (of.name().to_owned(), at(since))).collect();
-        let observed = Observed {
-            may_force: self.may_force,
-            volume: &self.volume("v").expect("there"),
-            attachments: &attachments,
-            users: &users,
-        };
-        volume(&observed, self, &mut unneeded, at(400))
+        volume(&Observed { volume: &self.volume("v").expect("there"), attachments: &attachments, users: &users }, self)
+    }
+
+    /// Of the attachment's node at second 400; if it is unneeded, then since `since`.
+    fn plan_node(&self, attachment: &Arc<VolumeAttachment>, since: i64) -> Plan {
+        let (name, attachments) = (&attachment.spec.node_name, std::slice::from_ref(attachment));
+        let mut unneeded = Unneeded::from([(attachment.name().to_owned(), at(since))]);
+        node(&AtNode { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
     }
 
     /// The list that node `a` gets, if another.
     fn list(&self, attached: bool) -> Option<usize> {
-        let plan = node(&self.node("a").expect("there"), &[self.attached("a", attached)], self);
+        let plan = self.plan_node(&self.attached("a", attached), 400);
         let Verb::Patch { patch, .. } = &plan.ops.first()?.verb else { panic!("it is a patch") };
         patch["status"]["volumesAttached"].as_array().map(Vec::len)
     }
@@ -93,13 +93,13 @@ impl World {
 #[test]
 fn a_volume_goes_to_as_many_nodes_as_its_modes_allow() {
     let once = world(&["a", "b"], json!({}));
-    let first = once.plan(&[], 0);
+    let first = once.plan(&[]);
     assert_eq!(writes(&first), [format!("create volumeattachments/{ON_A}")]);
     assert!(said(&first)[0].starts_with("FailedAttachVolume: Multi-Attach error for volume \"v\""));
-    assert!(once.plan(&["a"], 0).ops.is_empty());
-    assert_eq!(World { mode: "ReadWriteMany", ..world(once.pods, json!({})) }.plan(&[], 0).ops.len(), 2);
-    assert!(World { attach_required: false, ..world(once.pods, json!({})) }.plan(&[], 0).is_empty());
-    assert!(World { node: json!({}), ..once }.plan(&[], 0).is_empty());
+    assert!(once.plan(&["a"]).ops.is_empty());
+    assert_eq!(World { mode: "ReadWriteMany", ..world(once.pods, json!({})) }.plan(&[]).ops.len(), 2);
+    assert!(World { attach_required: false, ..world(once.pods, json!({})) }.plan(&[]).is_empty());
+    assert!(World { node: json!({}), ..once }.plan(&[]).is_empty());
 }
 
 #[test]
@@ -114,15 +114,17 @@ fn a_node_lists_what_is_attached_while_it_is_needed_or_mounted() {
 
 #[test]
 fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
-    let goes = |world: &World, since: i64| world.plan(&["a"], since).ops.iter().any(Op::is_delete);
+    let goes =
+        |world: &World, since: i64| world.plan_node(&world.attached("a", true), since).ops.iter().any(Op::is_delete);
     assert!(!goes(&world(&["a"], status(false, false, "True")), 0));
     assert!(!goes(&world(&[], status(true, false, "True")), 0), "the kubelet could still mount it");
     assert!(goes(&world(&[], status(false, false, "True")), 400));
     assert!(!goes(&world(&[], status(true, true, "True")), 0));
     let mut silent = world(&[], status(true, true, "Unknown"));
     assert!(goes(&silent, 40) && !goes(&silent, 41));
-    assert_eq!(silent.plan(&["a"], 41).requeue_after.map(|after| after.as_secs()), Some(1));
-    let leaves_gone = |world: &World, since: i64| world.plan(&["gone"], since).ops.iter().any(Op::is_delete);
+    assert_eq!(silent.plan_node(&silent.attached("a", true), 41).requeue_after.map(|after| after.as_secs()), Some(1));
+    let leaves_gone =
+        |world: &World, since: i64| world.plan_node(&world.attached("gone", true), since).ops.iter().any(Op::is_delete);
     assert!(leaves_gone(&silent, 40) && !leaves_gone(&silent, 41) && !leaves_gone(&world(&["gone"], json!({})), 0));
     silent.may_force = false;
     assert!(!goes(&silent, 0) && !leaves_gone(&silent, 0));
@@ -135,7 +137,7 @@ fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
     let after = |world: World| {
         let mut stray = (*world.attached("a", true)).clone();
         stray.spec.source.persistent_volume_name = Some("gone".into());
-        let plan = node(&world.node("a").expect("there"), &[Arc::new(stray)], &world);
+        let plan = world.plan_node(&Arc::new(stray), 400);
         Vec::from_iter(plan.ops.iter().map(crate::testing::line))
     };
     assert_eq!(after(world(&[], status(true, true, "True"))), [""; 0]);
@@ -150,9 +152,17 @@ fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
 #[test]
 fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
     let (world, mut unneeded) = (world(&[], json!({})), Unneeded::new());
-    let mut both = [world.attached("gone", true), world.attached("gone", true)];
-    Arc::make_mut(&mut both[0]).spec.source.persistent_volume_name = Some("gone".into());
-    assert_eq!([0, 359, 360].map(|second| abandoned(&both, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
+    let mut stray = world.attached("gone", true);
+    Arc::make_mut(&mut stray).spec.source.persistent_volume_name = Some("gone".into());
+    let gone = AtNode { name: "gone", attachments: &[stray], may_force: true };
+    assert_eq!([0, 359, 360].map(|second| node(&gone, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
+}
+
+#[test]
+fn only_the_plan_that_lists_a_volume_detaches_it() {
+    let idle = world(&[], status(false, false, "True"));
+    assert!(idle.plan(&["a"]).is_empty());
+    assert_eq!(writes(&idle.plan_node(&idle.attached("a", true), 400)), [format!("delete volumeattachments/{ON_A}")]);
 }
 
 #[test]
@@ -160,8 +170,8 @@ fn a_twin_that_nobody_uses_has_no_say() {
     let twin = World { mode: "ReadOnlyMany", ..world(&[], json!({})) }.volume("twin").expect("there");
     let once = world(&["a", "b"], json!({}));
     let users = [once.pods_on("a"), once.pods_on("b")].concat();
-    let observed = Observed { volume: &twin, attachments: &[], users: &users, may_force: true };
-    let plan = volume(&observed, &once, &mut Unneeded::new(), at(0));
+    let observed = Observed { volume: &twin, attachments: &[], users: &users };
+    let plan = volume(&observed, &once);
     let made: VolumeAttachment = crate::testing::written(&plan.ops[0]);
     assert_eq!((plan.ops.len(), made.spec.source.persistent_volume_name.as_deref()), (1, Some("v")));
 }
@@ -177,6 +187,6 @@ fn a_deleted_pod_needs_its_volumes_only_while_it_runs() {
 
 #[test]
 fn the_nodes_of_a_shared_volume_do_not_wait_for_each_other() {
-    let plan = World { mode: "ReadWriteMany", ..world(&["b", "c"], json!({})) }.plan(&["a"], 0);
-    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.is_aside)), [true; 3]);
+    let plan = World { mode: "ReadWriteMany", ..world(&["b", "c"], json!({})) }.plan(&["a"]);
+    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.is_aside)), [true; 2]);
 }
