@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::volumes::volume_name;
+use api::volumes::{claim_of, volume_name};
 use client::Key;
 use controllers::meta::Meta;
 use controllers::volume::attach::{self, AtNode, Cluster, Observed, Unneeded, unique_name, volumes_of};
@@ -54,7 +54,15 @@ pub fn build(setup: &mut Setup) -> Built {
         work: work.clone(),
     };
     let named = |name: &str| vec![name.to_owned()];
-    known.follow(&mut feeds.pods, |known, pod| volumes_of(pod, known));
+    known.follow(&mut feeds.pods, |known, pod| {
+        // Its claim or volume may be gone already.
+        let has_claims =
+            pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|of| claim_of(pod, of).is_some());
+        if has_claims && known.by_node.count(pods::node_name(pod)) > 0 {
+            known.work.add(Key::new(NODES, pods::node_name(pod)));
+        }
+        volumes_of(pod, known)
+    });
     known.follow(&mut feeds.claims, move |_, claim| named(volume_name(claim)));
     known.follow(&mut feeds.volumes, move |_, volume| named(volume.name()));
     known.follow(&mut feeds.drivers, |known, _| {
@@ -66,9 +74,7 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     known.follow(&mut feeds.nodes, |known, node| {
         known.work.add(Key::new(NODES, node.name()));
-        let attached = known.by_node.get(node.name());
-        let attached = attached.iter().filter_map(|of| of.spec.source.persistent_volume_name.clone());
-        attached.chain(known.pods_on(node.name()).iter().flat_map(|pod| volumes_of(pod, known))).collect()
+        known.pods_on(node.name()).iter().flat_map(|pod| volumes_of(pod, known)).collect()
     });
     setup.samples.time(&mut feeds.attachments, tally::attaching, |now| now.is_some());
     setup.samples.time(&mut feeds.attachments, tally::detaching, |now| now.is_none());

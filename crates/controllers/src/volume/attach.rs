@@ -5,7 +5,7 @@
 //! that list first, by a write that holds only if it is still not in use, and is detached after that. Both are decided by the
 //! node's plan: one that ran beside it could list a volume again while it is being detached.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use api::volumes::{claim_of, is_bound, volume_name};
@@ -39,8 +39,20 @@ pub trait Cluster {
     fn driver(&self, name: &str) -> Option<Arc<CSIDriver>>;
 }
 
-/// By the name of an attachment: since when no pod needs it. Kept by the caller.
-pub type Unneeded = HashMap<String, Timestamp>;
+/// What is remembered of a node's attachments, by their uids. Kept by the caller.
+#[derive(Default)]
+pub struct Unneeded {
+    /// Since when no pod needs it.
+    since: HashMap<String, Timestamp>,
+    /// Its deletion was asked for, and may come true even after an error. Who needs it again gets a new one.
+    leaving: HashSet<String>,
+}
+
+impl Unneeded {
+    pub fn is_empty(&self) -> bool {
+        self.since.is_empty()
+    }
+}
 
 /// The names of the volumes that a pod needs on its node.
 pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
@@ -117,22 +129,27 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
     for attachment in at.attachments.iter().filter(|of| !of.deleting()) {
         let name = source(attachment, cluster).and_then(|volume| unique_name(&volume));
         let is_abandoned = node.is_none() && has_lost_its_volume(attachment, cluster);
-        if name.as_ref().map_or(is_abandoned, |name| !needed.contains_key(name)) {
-            let since = known.get(attachment.name()).copied().unwrap_or(now);
-            unneeded.insert(attachment.name().to_owned(), since);
-            let forced = at.may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
-            // A Node may be deleted while its kubelet runs on.
-            let place = node.zip(name.as_deref());
-            match place.map_or(forced, |(node, name)| detached_at(node, name, forced, now)) {
-                Some(due) if due <= now => plan.push(detachment(attachment, place)),
-                Some(due) => plan.requeue_at(due, now),
-                None => {}
-            }
+        // A Node may be deleted while its kubelet runs on.
+        let (uid, place) = (attachment.uid(), node.zip(name.as_deref()));
+        let is_unlisted = place.is_some_and(|(node, name)| listed(node).all(|listed| listed != name));
+        let is_leaving = is_unlisted && known.leaving.contains(uid);
+        if !is_leaving && name.as_ref().map_or(!is_abandoned, |name| needed.contains_key(name)) {
+            continue;
+        }
+        let since = *unneeded.since.entry(uid.to_owned()).or_insert(known.since.get(uid).copied().unwrap_or(now));
+        let forced = at.may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
+        let due = place.map_or(forced, |(node, name)| detached_at(node, name, forced, now));
+        if is_leaving || due.is_some_and(|due| due <= now) {
+            unneeded.leaving.extend(is_unlisted.then(|| uid.to_owned()));
+            plan.push(detachment(attachment, place));
+        } else if let Some(due) = due {
+            plan.requeue_at(due, now);
         }
     }
     // Last, because it changes the version of the node that the others count on.
     if let Some(node) = node.filter(|node| node.annotation(MANAGED).is_some()) {
-        list(node, at.attachments, &needed, cluster, &mut plan);
+        let staying = Vec::from_iter(at.attachments.iter().filter(|of| !unneeded.leaving.contains(of.uid())).cloned());
+        list(node, &staying, &needed, cluster, &mut plan);
     }
     plan
 }
@@ -146,7 +163,7 @@ fn detachment(attachment: &VolumeAttachment, place: Option<(&Node, &str)>) -> Op
     let node = place.map(|(node, _)| node);
     let as_seen = node.map_or_else(|| Guard::no::<Node>(&attachment.spec.node_name), Guard::unchanged);
     let reason = if node.is_some_and(is_off) { "out-of-service" } else { "timeout" };
-    let is_forced = place.is_none_or(|(node, name)| is_in_use(node, name));
+    let is_forced = place.is_none_or(|(node, name)| is_in_use(node, name) && listed(node).any(|listed| listed == name));
     let counted = is_forced.then(|| FORCED_DETACHES.of(1).with("reason", reason));
     Op::delete(attachment).aside().guarded(as_seen).counted(counted)
 }
@@ -176,7 +193,8 @@ fn list(node: &Node, attachments: &[Arc<VolumeAttachment>], needed: &Needed, clu
     if listed(node).count() != wanted.len() || !listed(node).all(|name| wanted.contains_key(name)) {
         let list = Vec::from_iter(wanted.iter().map(|(name, path)| json!({"name": name, "devicePath": path})));
         let patch = json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "status": {"volumesAttached": list}});
-        plan.push(Op::patch_status(Target::of(node), PatchType::Merge, patch));
+        // Whatever becomes of the detachments.
+        plan.push(Op { strand: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) });
     }
 }
 

@@ -78,7 +78,7 @@ impl World {
     /// Of the attachment's node at second 400; if it is unneeded, then since `since`.
     fn plan_node(&self, attachment: &Arc<VolumeAttachment>, since: i64) -> Plan {
         let (name, attachments) = (&attachment.spec.node_name, std::slice::from_ref(attachment));
-        let mut unneeded = Unneeded::from([(attachment.name().to_owned(), at(since))]);
+        let mut unneeded = Unneeded { since: [(attachment.uid().to_owned(), at(since))].into(), ..Unneeded::default() };
         node(&AtNode { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
     }
 
@@ -151,7 +151,7 @@ fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
 
 #[test]
 fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
-    let (world, mut unneeded) = (world(&[], json!({})), Unneeded::new());
+    let (world, mut unneeded) = (world(&[], json!({})), Unneeded::default());
     let mut stray = world.attached("gone", true);
     Arc::make_mut(&mut stray).spec.source.persistent_volume_name = Some("gone".into());
     let gone = AtNode { name: "gone", attachments: &[stray], may_force: true };
@@ -163,6 +163,23 @@ fn only_the_plan_that_lists_a_volume_detaches_it() {
     let idle = world(&[], status(false, false, "True"));
     assert!(idle.plan(&["a"]).is_empty());
     assert_eq!(writes(&idle.plan_node(&idle.attached("a", true), 400)), [format!("delete volumeattachments/{ON_A}")]);
+}
+
+#[test]
+fn a_detachment_that_has_begun_is_finished_unless_the_node_turns_out_to_have_the_volume() {
+    let (idle, mut unneeded) = (world(&[], status(false, false, "True")), Unneeded::default());
+    let a = AtNode { name: "a", attachments: &[idle.attached("a", true)], may_force: true };
+    let mut next = |world: &World| Vec::from_iter(node(&a, world, &mut unneeded, at(0)).ops.iter().map(Op::is_delete));
+    assert_eq!(next(&idle), [true]);
+    assert_eq!(next(&world(&["a"], status(false, true, "True"))), [true]);
+    assert!(next(&world(&["a"], status(true, true, "True"))).is_empty());
+}
+
+#[test]
+fn a_failed_detachment_does_not_hold_up_the_list() {
+    let other = world(&[], json!({"volumesAttached": [{"name": format!("{UNIQUE}2"), "devicePath": ""}]}));
+    let plan = other.plan_node(&other.attached("a", true), 0);
+    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.is_delete(), op.strand))), [(true, 0), (false, 1)]);
 }
 
 #[test]
