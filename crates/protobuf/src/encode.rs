@@ -1,18 +1,18 @@
 //! From the text of a JSON object to the message of its kind, with no tree of values in between.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
+use jiff::fmt::temporal::DateTimeParser;
 use schema::{Node, Object, Scalar, Shape};
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Number;
 
-use crate::form::{Form, Place};
+use crate::form::Form;
+use crate::skim::{Skim, Token};
 use crate::union::{self, Union};
-use crate::wire::Writer;
+use crate::wire::{Error, Writer};
 
 /// Whether there is a message for what the node models.
 pub fn has_form(node: &Node) -> bool {
@@ -20,250 +20,193 @@ pub fn has_form(node: &Node) -> bool {
 }
 
 /// The object as the message of its kind, without `apiVersion` and `kind`. What does not fit its type is left out.
-pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, serde_json::Error> {
+/// `json` is what a decoder has accepted or an encoder has written; not all that is wrong with another text is noticed.
+pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, Error> {
     let mut out = Writer(Vec::with_capacity(json.len()));
     if let Some(object) = node.object() {
-        let members = Members { form: Form::of(node), object, out: &mut out };
-        serde_json::Deserializer::from_slice(json).deserialize_map(members)?;
+        members(&mut Skim::new(json), Form::of(node), object, &mut out)?;
     }
     Ok(out.0)
 }
 
 /// The members of an object, each written as its field.
-struct Members<'a> {
-    form: &'a Form,
-    object: &'a Object,
-    out: &'a mut Writer,
+fn members(json: &mut Skim<'_>, form: &Form, object: &Object, out: &mut Writer) -> Result<(), Error> {
+    let (mut embedded, mut next) = (Embedded::default(), 0);
+    json.members(|json, name| {
+        let Some((at, place)) = find(object, name, next).and_then(|at| Some((at, form.place(at)?))) else {
+            return json.skip().map(drop);
+        };
+        next = at + 1;
+        let node = &object.fields[at].node;
+        let field = Field { number: place.number, node, form: place.form(node), is_item: false };
+        field.write(json, if place.within.is_empty() { out } else { embedded.writer(&place.within) })
+    })?;
+    embedded.finish(out);
+    Ok(())
 }
 
-impl<'de> Visitor<'de> for Members<'_> {
-    type Value = ();
+/// The place of a field. Members mostly come in the order of the fields, so it is looked for from the likely one on.
+fn find(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
+    let (before, behind) = object.fields.split_at(likely);
+    let among = |fields: &[schema::Field]| fields.iter().position(|field| field.name.as_bytes() == name);
+    among(behind).map(|at| likely + at).or_else(|| among(before))
+}
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+/// The structs that Go embeds in another: their messages are gathered from members of its object.
+#[derive(Default)]
+struct Embedded<'a>(Vec<(&'a [u32], Writer)>);
+
+impl<'a> Embedded<'a> {
+    fn writer(&mut self, within: &'a [u32]) -> &mut Writer {
+        let at = self.0.iter().position(|(path, _)| *path == within).unwrap_or_else(|| {
+            self.0.push((within, Writer(Vec::with_capacity(128))));
+            self.0.len() - 1
+        });
+        &mut self.0[at].1
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        // Go embeds these structs: their messages are gathered from members of this object.
-        let mut embedded: Vec<(&[u32], Writer)> = Vec::new();
-        while let Some(at) = members.next_key_seed(Known(self.object))? {
-            let Some((at, Place { within, number })) = at.and_then(|at| Some((at, self.form.place(at)?))) else {
-                members.next_value::<IgnoredAny>()?;
-                continue;
-            };
-            let out = if within.is_empty() {
-                &mut *self.out
-            } else {
-                let known = embedded.iter().position(|(path, _)| *path == &**within);
-                let index = known.unwrap_or_else(|| {
-                    embedded.push((within, Writer::default()));
-                    embedded.len() - 1
-                });
-                &mut embedded[index].1
-            };
-            let node = &self.object.fields[at].node;
-            members.next_value_seed(Field { number: *number, node, out, is_item: false })?;
-        }
-        // Innermost first, each into the one around it.
-        embedded.sort_by_key(|(path, _)| path.len());
-        while let Some((path, inner)) = embedded.pop() {
-            let around = embedded.iter_mut().rfind(|(outer, _)| path.starts_with(outer));
-            let (depth, out) = around.map_or((0, &mut *self.out), |(outer, out)| (outer.len(), out));
+    /// Innermost first, each into the one around it.
+    fn finish(mut self, out: &mut Writer) {
+        self.0.sort_by_key(|(path, _)| path.len());
+        while let Some((path, inner)) = self.0.pop() {
+            let around = self.0.iter_mut().rfind(|(outer, _)| path.starts_with(outer));
+            let (depth, out) = around.map_or((0, &mut *out), |(outer, out)| (outer.len(), out));
             if !inner.0.is_empty() {
-                out.0.extend(
-                    path[depth..].iter().rev().fold(inner.0, |message, number| crate::frame::field(*number, &message)),
-                );
+                nest(&path[depth..], &inner.0, out);
             }
         }
-        Ok(())
     }
 }
 
-/// The name of a member, as the place of its field; nothing for one that the object does not have.
-struct Known<'a>(&'a Object);
-
-impl<'de> DeserializeSeed<'de> for Known<'_> {
-    type Value = Option<usize>;
-
-    fn deserialize<D: Deserializer<'de>>(self, name: D) -> Result<Self::Value, D::Error> {
-        name.deserialize_str(self)
-    }
-}
-
-impl Visitor<'_> for Known<'_> {
-    type Value = Option<usize>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name")
-    }
-
-    fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-        Ok(self.0.fields.binary_search_by(|field| (*field.name).cmp(name)).ok())
+fn nest(path: &[u32], message: &[u8], out: &mut Writer) {
+    match path {
+        [] => out.0.extend_from_slice(message),
+        [number, inner @ ..] => out.message(*number, |out| nest(inner, message, out)),
     }
 }
 
 /// One value in one field.
+#[derive(Clone, Copy)]
 struct Field<'a> {
     number: u32,
     node: &'a Node,
-    out: &'a mut Writer,
+    /// Of the value, or of those that it is a list or a map of.
+    form: &'a Form,
     /// In a list or a map, not a member of an object.
     is_item: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for Field<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        if !matches!(self.node.resolve().shape, Shape::Any) {
-            return json.deserialize_any(self);
+impl Field<'_> {
+    fn write(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+        let shape = &self.node.resolve().shape;
+        if matches!(shape, Shape::Any) {
+            return self.anything(json, out);
         }
-        let mut text = Vec::with_capacity(512);
-        serde_transcode::transcode(json, &mut serde_json::Serializer::new(&mut text)).map_err(Error::custom)?;
-        let raw = std::str::from_utf8(&text).map_err(Error::custom)?;
-        match Union::of(self.node) {
-            _ if raw == "null" && !self.is_item => {}
-            Some(union) => self.out.message(self.number, |out| alternative(&union, raw, out)).map_err(Error::custom)?,
-            None if union::is_empty_struct(self.node) => self.out.length(self.number, 0),
-            None => self.out.message(self.number, |out| out.bytes(1, escaped(raw).as_bytes())),
-        }
-        Ok(())
-    }
-}
-
-fn alternative(union: &Union, json: &str, out: &mut Writer) -> Result<(), serde_json::Error> {
-    let is_schema = json.starts_with('{');
-    // Additional properties that have a schema are allowed.
-    if is_schema && matches!(union.other.1.shape, Shape::Scalar(Scalar::Boolean)) {
-        out.varint_field(union.other.0, 1);
-    }
-    let (number, node) = if is_schema { &union.schema } else { &union.other };
-    Field { number: *number, node, out, is_item: false }.deserialize(&mut serde_json::Deserializer::from_str(json))
-}
-
-/// As Go writes JSON. Upstream's controllers find their ControllerRevisions again by comparing these bytes.
-pub fn escaped(json: &str) -> Cow<'_, str> {
-    let mut json = Cow::from(json);
-    for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
-        if json.contains(special) {
-            json = json.replace(special, &format!("\\u{:04x}", u32::from(special))).into();
-        }
-    }
-    json
-}
-
-impl<'de> Visitor<'de> for Field<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value")
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_bool<E: Error>(self, yes: bool) -> Result<(), E> {
-        if matches!(self.node.resolve().shape, Shape::Scalar(Scalar::Boolean)) {
-            self.out.varint_field(self.number, u64::from(yes));
+        match (json.token()?, shape) {
+            (Token::Text(text), Shape::Scalar(kind)) => self.text(*kind, &text, out),
+            (Token::Number(number), Shape::Scalar(kind)) => self.number(*kind, &number, out),
+            (Token::Bool(yes), Shape::Scalar(Scalar::Boolean)) => out.varint_field(self.number, u64::from(yes)),
+            (Token::List, Shape::List(of)) => self.list(of, json, out)?,
+            (Token::Object, Shape::Map(of)) => self.map(of, json, out)?,
+            (Token::Object, Shape::Object(object)) => {
+                out.message(self.number, |out| members(json, self.form, object, out))?;
+            }
+            (Token::List | Token::Object, _) => drop(json.skip()?),
+            _ => {}
         }
         Ok(())
     }
 
-    fn visit_i64<E: Error>(self, n: i64) -> Result<(), E> {
-        self.write_number(&n.into());
-        Ok(())
-    }
-
-    fn visit_u64<E: Error>(self, n: u64) -> Result<(), E> {
-        self.write_number(&n.into());
-        Ok(())
-    }
-
-    fn visit_f64<E: Error>(self, n: f64) -> Result<(), E> {
-        if let Some(n) = Number::from_f64(n) {
-            self.write_number(&n);
-        }
-        Ok(())
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        self.write_text(text);
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let Shape::List(of) = &self.node.resolve().shape else {
-            while items.next_element::<IgnoredAny>()?.is_some() {}
-            return Ok(());
-        };
+    fn list(self, of: &Node, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let mut all = |number: u32, out: &mut Writer| {
-            while items.next_element_seed(Field { number, node: of, out, is_item: true })?.is_some() {}
-            Ok(())
+            json.items(|json| Field { number, node: of, is_item: true, ..self }.write(json, out))
         };
         // A list in a map or a list is wrapped.
-        if self.is_item { self.out.message(self.number, |out| all(1, out)) } else { all(self.number, self.out) }
+        if self.is_item { out.message(self.number, |out| all(1, out)) } else { all(self.number, out) }
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        match &self.node.resolve().shape {
-            Shape::Object(object) => {
-                let form = Form::of(self.node);
-                self.out.message(self.number, |out| Members { form, object, out }.visit_map(members))
-            }
-            Shape::Map(of) => {
-                while let Some(key) = members.next_key::<String>()? {
-                    self.out.message(self.number, |out| {
-                        out.bytes(1, key.as_bytes());
-                        members.next_value_seed(Field { number: 2, node: of, out, is_item: true })
-                    })?;
-                }
-                Ok(())
-            }
-            _ => {
-                while members.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-                Ok(())
+    fn map(self, of: &Node, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+        json.members(|json, key| {
+            out.message(self.number, |out| {
+                out.bytes(1, key);
+                Field { number: 2, node: of, is_item: true, ..self }.write(json, out)
+            })
+        })
+    }
+
+    /// JSON that stays JSON, or one of two types.
+    fn anything(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+        let before = json.clone();
+        let raw = json.skip()?;
+        match Union::of(self.node) {
+            _ if raw == b"null" && !self.is_item => {}
+            Some(union) => out.message(self.number, |out| alternative(&union, raw.starts_with(b"{"), before, out))?,
+            None if union::is_empty_struct(self.node) => out.length(self.number, 0),
+            None => {
+                let raw = escaped(std::str::from_utf8(raw).map_err(|_| Error::Utf8)?);
+                out.message(self.number, |out| out.bytes(1, raw.as_bytes()));
             }
         }
+        Ok(())
     }
-}
 
-impl Field<'_> {
-    fn write_text(self, text: &str) {
-        let Shape::Scalar(kind) = self.node.resolve().shape else { return };
+    fn text(self, kind: Scalar, text: &[u8], out: &mut Writer) {
         match kind {
-            Scalar::String => self.out.bytes(self.number, text.as_bytes()),
-            Scalar::Bytes => self.out.bytes(self.number, &BASE64_STANDARD.decode(text).unwrap_or_default()),
-            Scalar::IntOrString => self.out.message(self.number, |out| {
+            Scalar::String => out.bytes(self.number, text),
+            Scalar::Bytes => out.bytes(self.number, &BASE64_STANDARD.decode(text).unwrap_or_default()),
+            Scalar::IntOrString => out.message(self.number, |out| {
                 out.varint_field(1, 1);
-                out.bytes(3, text.as_bytes());
+                out.bytes(3, text);
             }),
-            Scalar::Quantity => self.out.message(self.number, |out| out.bytes(1, text.as_bytes())),
+            Scalar::Quantity => out.message(self.number, |out| out.bytes(1, text)),
             Scalar::Time | Scalar::MicroTime => {
-                if let Ok(time) = text.parse::<Timestamp>() {
-                    self.out.message(self.number, |out| write_time(time, kind == Scalar::MicroTime, out));
+                if let Ok(time) = DateTimeParser::new().parse_timestamp(text) {
+                    out.message(self.number, |out| write_time(time, kind == Scalar::MicroTime, out));
                 }
             }
             Scalar::Boolean | Scalar::Int32 | Scalar::Int64 | Scalar::Double => {}
         }
     }
 
-    fn write_number(self, n: &Number) {
-        let Shape::Scalar(kind) = self.node.resolve().shape else { return };
+    fn number(self, kind: Scalar, n: &Number, out: &mut Writer) {
         match kind {
             Scalar::Int32 | Scalar::Int64 => {
                 let n = n.as_i64().or_else(|| n.as_u64().map(u64::cast_signed)).unwrap_or_default();
-                self.out.varint_field(self.number, n.cast_unsigned());
+                out.varint_field(self.number, n.cast_unsigned());
             }
-            Scalar::Double => self.out.fixed64(self.number, n.as_f64().unwrap_or_default().to_bits()),
-            Scalar::IntOrString => self.out.message(self.number, |out| {
+            Scalar::Double => out.fixed64(self.number, n.as_f64().unwrap_or_default().to_bits()),
+            Scalar::IntOrString => out.message(self.number, |out| {
                 out.varint_field(1, 0);
                 out.varint_field(2, n.as_i64().unwrap_or_default().cast_unsigned());
             }),
-            Scalar::Quantity => self.out.message(self.number, |out| out.bytes(1, n.to_string().as_bytes())),
+            Scalar::Quantity => out.message(self.number, |out| out.bytes(1, n.to_string().as_bytes())),
             Scalar::String | Scalar::Bytes | Scalar::Boolean | Scalar::Time | Scalar::MicroTime => {}
         }
     }
+}
+
+fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+    // Additional properties that have a schema are allowed.
+    if is_schema && matches!(union.other.1.shape, Shape::Scalar(Scalar::Boolean)) {
+        out.varint_field(union.other.0, 1);
+    }
+    let (number, node) = if is_schema { &union.schema } else { &union.other };
+    Field { number: *number, node, form: Form::within(node), is_item: false }.write(&mut json, out)
+}
+
+/// As Go writes JSON. Upstream's controllers find their ControllerRevisions again by comparing these bytes.
+pub fn escaped(json: &str) -> Cow<'_, str> {
+    let mut json = Cow::from(json);
+    // Without an early end this is one pass of vector instructions.
+    if !json.bytes().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)) {
+        return json;
+    }
+    for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        if json.contains(special) {
+            json = json.replace(special, &format!("\\u{:04x}", u32::from(special))).into();
+        }
+    }
+    json
 }
 
 fn write_time(time: Timestamp, micro: bool, out: &mut Writer) {

@@ -15,11 +15,23 @@ pub struct Form {
     places: Vec<Option<Place>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Place {
     /// The numbers of the embedded structs that it is in, the outermost first.
     pub within: Vec<u32>,
     pub number: u32,
+    form: OnceLock<&'static Form>,
+}
+
+impl Place {
+    fn new(within: Vec<u32>, number: u32) -> Self {
+        Self { within, number, form: OnceLock::new() }
+    }
+
+    /// [`Form::within`] the type of the member that is written here.
+    pub fn form(&self, node: &Node) -> &'static Form {
+        self.form.get_or_init(|| Form::within(node))
+    }
 }
 
 pub enum Part {
@@ -40,13 +52,13 @@ impl Form {
         let mut places = vec![None; object.fields.len()];
         for (number, part) in &parts {
             match part {
-                Part::Member(at) => places[*at] = Some(Place { within: Vec::new(), number: *number }),
+                Part::Member(at) => places[*at] = Some(Place::new(Vec::new(), *number)),
                 Part::Embedded(form) => {
                     for (at, place) in
                         form.places.iter().enumerate().filter_map(|(at, place)| Some((at, place.as_ref()?)))
                     {
                         let within = std::iter::once(*number).chain(place.within.iter().copied()).collect();
-                        places[at].get_or_insert(Place { within, number: place.number });
+                        places[at].get_or_insert(Place::new(within, place.number));
                     }
                 }
             }
@@ -69,6 +81,11 @@ impl Form {
             node = definition.node();
         }
         name.and_then(|name| forms().get(&**name)).unwrap_or(&NONE)
+    }
+
+    /// The same of what it is a list or a map of, if it is one.
+    pub fn within(node: &Node) -> &'static Self {
+        node.element().map_or_else(|| Self::of(node), Self::within)
     }
 
     pub fn part(&self, number: u32) -> Option<&Part> {

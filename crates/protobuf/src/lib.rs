@@ -8,6 +8,7 @@ mod decode;
 mod encode;
 mod form;
 mod frame;
+mod skim;
 mod tags;
 mod union;
 mod wire;

@@ -136,9 +136,11 @@ impl Writer {
         if let Ok(short @ 0..0x80) = u8::try_from(length) {
             self.0[begin - 1] = short;
         } else {
-            let mut head = Self::default();
-            head.varint(length as u64);
-            self.0.splice(begin - 1..begin, head.0);
+            // The first byte of the length has its place; the others are written behind the message and moved before it.
+            self.0[begin - 1] = length as u8 | 0x80;
+            self.varint(length as u64 >> 7);
+            let more = self.0.len() - begin - length;
+            self.0[begin..].rotate_right(more);
         }
         written
     }
@@ -163,6 +165,17 @@ mod tests {
 
     fn check(bytes: &[u8], expected: Result<Vec<(u32, Wire<'_>)>, Error>) {
         assert_eq!(Fields(bytes).collect::<Result<Vec<_>, _>>(), expected, "{bytes:?}");
+    }
+
+    #[test]
+    fn a_message_that_is_written_in_place_has_its_length_before_it() {
+        for length in [0, 127, 128, 16_383, 16_384, 3 << 20] {
+            let bytes: Vec<u8> = (0..length).map(|n| n as u8).collect();
+            let (mut in_place, mut whole) = (Writer(vec![1]), Writer(vec![1]));
+            in_place.message(20, |out| out.0.extend(&bytes));
+            whole.bytes(20, &bytes);
+            assert!(in_place.0 == whole.0, "{length}");
+        }
     }
 
     #[test]
