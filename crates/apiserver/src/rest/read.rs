@@ -153,7 +153,10 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
             }
             let token = Continue::decode(token)?;
             let at = if token.rv < 0 { api.caches.fresh().await? } else { token.rv.unsigned_abs() };
-            api.caches.wait_for(at).await?;
+            // The first page may be from a server that is further on; then the store has the next.
+            if api.caches.revision() < at && api.store.revision().await? < at {
+                api.caches.wait_for(at).await?;
+            }
             at_revision(call, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
         }
         None => match Wanted::parse(query, limit)? {

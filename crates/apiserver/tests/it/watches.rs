@@ -9,7 +9,7 @@ use futures::{AsyncBufRead, StreamExt as _};
 use http::Request;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Harness, config_map};
+use crate::harness::{Client, Harness, config_map, until};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const WAIT: Duration = Duration::from_secs(10);
@@ -168,6 +168,24 @@ async fn a_page_of_the_future_is_waited_for() {
     let token = BASE64_URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":99999999,"start":"a"}"#);
     let (code, late) = h.admin().get(&format!("{MAPS}?continue={token}")).await;
     assert_eq!((code, &late["details"]["causes"][0]["reason"]), (504, &json!("ResourceVersionTooLarge")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_lags_has_the_next_page_from_the_store() {
+    let h = Harness::start().await;
+    for name in ["a", "b"] {
+        h.admin().post(MAPS, &config_map(name, json!({}))).await;
+    }
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    // The caches hear nothing of a write outside their prefix, unless somebody waits for them; now and then the server itself does.
+    until("a page comes before its revision", async || {
+        let ahead = store.put("/elsewhere", "", None).await.expect("written").header().expect("a header").revision();
+        let token = json!({"v": "meta.k8s.io/v1", "rv": ahead, "start": "a\0"}).to_string();
+        let (code, page) = h.admin().get(&format!("{MAPS}?continue={}", BASE64_URL_SAFE_NO_PAD.encode(token))).await;
+        assert_eq!((code, &page["items"][0]["metadata"]["name"]), (200, &json!("b")));
+        h.api.caches.revision() < ahead.unsigned_abs()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
