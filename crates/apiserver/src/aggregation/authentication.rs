@@ -21,21 +21,21 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Keeps it as it should be while authorities change, and when somebody takes it away.
 pub async fn keep(api: &Api, stop: CancellationToken) {
-    let mut changed = api.cached("configmaps").subscribe();
+    let (maps, key) = (api.cached("configmaps"), format!("{NAMESPACE}/{NAME}"));
     let rules = api.config.front_proxies.as_ref();
     let files = [Some(api.config.client_ca.as_path()), rules.map(|rules| rules.ca.as_path())];
     let mut files = Watch::new(files.into_iter().flatten())
         .inspect_err(|error| tracing::warn!(%error, "cannot watch the files of authorities"))
         .ok();
     loop {
-        changed.borrow_and_update();
-        let published = publish(api).await;
+        let there = maps.get(&key);
+        let published = publish(api, there.as_ref().map(|entry| entry.value())).await;
         if let Err(error) = &published {
             tracing::warn!(%error, "publishing how clients are authenticated");
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            seen = changed.changed() => if seen.is_err() { return },
+            () = maps.until_changed(&key, there.map(|entry| entry.revision)) => {}
             () = renewed(&mut files) => {}
             () = tokio::time::sleep(RETRY), if published.is_err() => {}
         }
@@ -52,8 +52,7 @@ async fn renewed(files: &mut Option<Watch>) {
     }
 }
 
-async fn publish(api: &Api) -> Result<(), ApiError> {
-    let there = api.cached("configmaps").get(&format!("{NAMESPACE}/{NAME}")).map(|entry| entry.value());
+async fn publish(api: &Api, there: Option<Value>) -> Result<(), ApiError> {
     let ours = ours(&api.config.client_ca, api.config.front_proxies.as_ref()).map_err(ApiError::internal)?;
     if there.is_some_and(|there| merged(&there["data"], &ours) == there["data"]) {
         return Ok(());

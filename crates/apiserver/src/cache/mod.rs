@@ -119,6 +119,14 @@ impl Cache {
         self.changed.subscribe()
     }
 
+    /// Ends when an object is no longer of that revision; with `None`, when it is there.
+    pub async fn until_changed(&self, key: &str, revision: Option<u64>) {
+        let mut changed = self.subscribe();
+        while self.get(key).map(|entry| entry.revision) == revision {
+            changed.changed().await.expect("the sender is this cache's");
+        }
+    }
+
     pub fn all(&self) -> Vec<Arc<Entry>> {
         self.state.read().objects.iter().map(|o| o.0.clone()).collect()
     }

@@ -180,3 +180,15 @@ fn many_terms_over_many_labels_select_page_by_page() {
     check("!c", None, ("a/p", Some("a/p")));
     check("!c", Some("a/p"), ("a/q", None));
 }
+
+#[test]
+fn who_waits_for_one_object_sleeps_through_the_others() {
+    let cache = pods();
+    for node in [Some("made"), Some("moved"), None] {
+        let mut waiting = Box::pin(cache.until_changed("n/a", cache.get("n/a").map(|entry| entry.revision)));
+        write(&cache, "n/b", Some("other"));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        write(&cache, "n/a", node);
+        assert!(waiting.now_or_never().is_some(), "{node:?}");
+    }
+}
