@@ -58,6 +58,10 @@ impl http_body::Body for Parts {
         Poll::Ready(Rope::gather(&mut *self).map(|rope| Ok(Frame::data(rope))))
     }
 
+    fn is_end_stream(&self) -> bool {
+        self.left == Some(0)
+    }
+
     fn size_hint(&self) -> SizeHint {
         self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
     }

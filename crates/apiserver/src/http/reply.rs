@@ -121,7 +121,7 @@ pub fn respond(
         }
         Encoding::Yaml => recode(&mut reply, YAML, |value| Some(yaml::write(value))),
         Encoding::Protobuf => recode(&mut reply, protobuf::MEDIA_TYPE, wire::object),
-        Encoding::Json => {}
+        Encoding::Json => reply.payload = as_line(reply.payload),
     }
     let (body, gzipped) = body(reply.payload, accept.gzip);
     let mut response = Response::new(body);
@@ -153,6 +153,16 @@ pub fn respond(
         headers.remove(header::CONTENT_LENGTH);
     }
     response
+}
+
+/// With the line break that Go's encoder puts behind a value. Lists have theirs.
+fn as_line(payload: Payload) -> Payload {
+    match payload {
+        Payload::Bytes(json) if json.ends_with(b"}") => {
+            Payload::Parts(Parts::sized(json.len() + 1, [json, Bytes::from_static(b"\n")].into_iter()))
+        }
+        other => other,
+    }
 }
 
 fn indented(payload: Payload) -> Payload {

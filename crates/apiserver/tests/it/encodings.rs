@@ -167,3 +167,12 @@ async fn documents_are_negotiated() {
     assert_eq!(raw(&c, "/api", "text/html").await.0, 406);
     assert_eq!(raw(&c, "/openapi/v3/apis/apps/v1?hash=OLD", "*/*").await.0, 301);
 }
+
+#[tokio::test]
+async fn json_ends_its_line() {
+    let h = Harness::start().await;
+    for path in ["/api/v1/namespaces/default", "/api/v1/namespaces", "/api/v1/namespaces/none", "/api"] {
+        let (_, _, text) = raw(&h.admin(), path, "application/json").await;
+        assert!(text.ends_with(b"}\n"), "{path}");
+    }
+}
