@@ -31,7 +31,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// Whether fields of it have fractions.
     const FRACTIONS: bool = false;
 
-    /// Whether its status has its defaults whatever the spec is. In a write of the status `prepare_update` is then given no specs,
+    /// Whether its spec has its defaults whatever the rest is, and the reverse. In a write of the status `prepare_update` is then given no specs,
     /// and `validate_update` only the old one, which stays (docs/decisions/0216).
     const STATUS_APART: bool = false;
 

@@ -142,8 +142,8 @@ impl Patch {
         }
     }
 
-    /// Whether it has nothing but a status and metadata, as those of kubelets.
-    fn is_only_status(&self) -> bool {
+    /// Whether it has nothing but a status and metadata, as those of kubelets, and those about labels and finalizers.
+    fn leaves_spec(&self) -> bool {
         let (Content::Merge(patch) | Content::Strategic(patch)) = &self.content else { return false };
         patch.as_object().is_some_and(|parts| parts.keys().all(|part| part == "status" || part == "metadata"))
     }
@@ -262,7 +262,7 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         kind.strategy.default(&mut new).map_err(|e| decode::misfit(&kind.row, &e))?;
         Ok(new)
     };
-    let spares_spec = status && kind.strategy.is_status_apart() && patch.is_only_status();
+    let spares_spec = kind.strategy.is_status_apart() && patch.leaves_spec();
     let change = |old: &Value| if spares_spec { around_spec(old, &whole) } else { whole(old) };
     for _ in 0..MAX_TURNS {
         let updated = update::update_served(api, &writer, &target, &change).await;
@@ -405,7 +405,7 @@ mod tests {
             (JSON_PATCH, r#"[{"op":"copy","from":"/spec/nodeName","path":"/status/message"}]"#, false),
             (APPLY, r#"{"status":{}}"#, false),
         ] {
-            assert_eq!(Patch::parse(media_type, &body.into()).expect("a patch").is_only_status(), expected, "{body}");
+            assert_eq!(Patch::parse(media_type, &body.into()).expect("a patch").leaves_spec(), expected, "{body}");
         }
     }
 }
