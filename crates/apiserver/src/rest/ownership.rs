@@ -171,12 +171,14 @@ fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new
     let managed = given(old, new, subresource);
     let metadata = meta::metadata_mut(new);
     metadata.remove("managedFields");
-    // Without owners an object stays so until somebody applies to it.
-    if managed.0.is_empty() && !meta::uid(old).is_empty() {
-        return;
+    // Without owners an object stays so until somebody applies to it. A Scale has only those of its number.
+    let is_scale = subresource == Sub::Scale.name();
+    let has_owners = managed.0.iter().any(|owner| !is_scale || scale::is_owned_by(kind, owner));
+    if !has_owners && !meta::uid(old).is_empty() {
+        return managed.write(new);
     }
     let Some(writing) = Writing::new(kind, writer, subresource) else { return };
-    let scaled = (subresource == Sub::Scale.name()).then(|| scale::without_zero(&kind.row, old, new)).flatten();
+    let scaled = is_scale.then(|| scale::without_zero(&kind.row, old, new)).flatten();
     apply::update(old, scaled.as_ref().unwrap_or(new), managed, writing.request()).write(new);
 }
 
@@ -258,7 +260,8 @@ pub fn applied(
         managed
     };
     let mut outcome = apply::apply(live, config, managed.clone(), request, force);
-    let migrates = &*writing.manager == "kubectl";
+    // What is applied to a scale is no manifest of its object.
+    let migrates = &*writing.manager == "kubectl" && subresource != Sub::Scale.name();
     if let (Err(apply::ApplyError::Conflicts(conflicts)), true) = (&outcome, migrates) {
         outcome = match unsettled(live, conflicts, request) {
             Some(conflicts) if conflicts.is_empty() => apply::apply(live, config, managed, request, true),

@@ -6,8 +6,10 @@ use api::table::Resource;
 use api::{ApiError, meta};
 use http::StatusCode;
 use schema::FieldValidation;
+use schema::apply::{Element, Entry};
 use serde_json::{Map, Value, json};
 
+use crate::catalog::Kind;
 use crate::form::Form;
 use crate::http::reply::Reply;
 use crate::rest::options::WriteOptions;
@@ -144,6 +146,13 @@ pub fn without_zero(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
     let (last, above) = fields.split_last()?;
     above.iter().try_fold(&mut seen, |at, field| at.get_mut(field))?.as_object_mut()?.remove(*last);
     Some(seen)
+}
+
+/// Whether that manager has the number of replicas, wherever its version has that.
+pub fn is_owned_by(kind: &Kind, owner: &Entry) -> bool {
+    let sibling = kind.sibling(&owner.api_version);
+    let path = replicas_path(sibling.as_ref().map_or(&kind.row, |sibling| &sibling.row));
+    owner.fields.has(&path.into_iter().map(Element::field).collect::<Vec<_>>())
 }
 
 fn replicas_path(row: &Resource) -> Vec<&str> {

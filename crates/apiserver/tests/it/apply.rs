@@ -165,6 +165,28 @@ async fn the_last_applied_configuration_goes_when_it_does_not_fit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_scales_a_number_that_nobody_owns_does_not_come_to_own_it() {
+    let h = Harness::start().await;
+    let (c, path, mut manifest) = (h.admin(), format!("{DEPLOYMENTS}/d"), deployment("d"));
+    assert_eq!(apply(&c, &path, "fieldManager=helm", &manifest).await.0, 201);
+    assert_eq!(c.patch(&format!("{path}/scale"), "merge", &json!({"spec": {"replicas": 4}})).await.0, 200);
+    assert!(owned(&c.get(&path).await.1, "helm", "").is_object(), "the others stay");
+    manifest["spec"]["replicas"] = 2.into();
+    assert_eq!(apply(&c, &path, "fieldManager=helm", &manifest).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scale_is_not_noted_as_what_was_last_applied() {
+    let h = Harness::start().await;
+    let (c, path, mut made) = (h.admin(), format!("{DEPLOYMENTS}/d"), deployment("d"));
+    made["metadata"]["annotations"] = json!({"kubectl.kubernetes.io/last-applied-configuration": made.to_string()});
+    assert_eq!(c.post(DEPLOYMENTS, &made).await.0, 201);
+    let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "spec": {"replicas": 3}});
+    assert_eq!(apply(&c, &format!("{path}/scale"), "fieldManager=kubectl&force=true", &scale).await.0, 200);
+    assert_eq!(c.get(&path).await.1["metadata"]["annotations"], made["metadata"]["annotations"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_scaled_to_zero_can_be_applied_again() {
     let h = Harness::start().await;
     let (c, path, mut config) = (h.admin(), format!("{DEPLOYMENTS}/d"), deployment("d"));
