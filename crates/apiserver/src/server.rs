@@ -199,6 +199,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     let caches = api.caches.clone();
     api.health.ready("informer-sync", move || {
         caches.check_following()?;
+        caches.check_moving()?;
         if caches.is_loaded() { Ok(()) } else { Err("not loaded".to_owned()) }
     });
     if api.config.store.encryption.is_some() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::Cache;
 use super::customs::Customs;
@@ -17,6 +18,8 @@ use crate::store::{self, Store};
 const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two questions to the store how far the stream has come; the events themselves mostly answer first.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+/// Caches that stand still for this long make their server unready. Reading a large kind anew takes some seconds, too.
+const LONGEST_STALL: Duration = Duration::from_secs(15);
 /// Readers waiting for one read of the store's revision.
 const MAX_WAITERS: usize = 10_000;
 
@@ -28,6 +31,8 @@ pub struct Caches {
     pub(super) progress_wanted: Notify,
     /// By an object that cannot be decrypted, or one of a vital kind that cannot be read.
     held_up: AtomicBool,
+    /// Since when they are known to be behind the store, and have not moved.
+    stalled: watch::Sender<Option<Instant>>,
     ask: mpsc::Sender<oneshot::Sender<Result<u64, Arc<store::Error>>>>,
 }
 
@@ -42,6 +47,7 @@ impl Caches {
             progress: watch::Sender::new(0),
             progress_wanted: Notify::new(),
             held_up: AtomicBool::new(false),
+            stalled: watch::Sender::new(None),
             ask,
         };
         (Arc::new(caches), answer_revisions(store, asked))
@@ -101,6 +107,25 @@ impl Caches {
         if self.held_up.load(Ordering::Acquire) { Err(why) } else { Ok(()) }
     }
 
+    /// For readiness: clients are better off with another server.
+    pub fn check_moving(&self) -> Result<(), &'static str> {
+        let is_long = self.stalled.borrow().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
+        if is_long { Err("the store's watch brings nothing") } else { Ok(()) }
+    }
+
+    /// Ends when the caches are stalled, and a watch has had its time to change that.
+    pub(super) async fn stay_stalled(&self) {
+        let mut stalled = self.stalled.subscribe();
+        loop {
+            // The sender lives as long as this future.
+            drop(stalled.wait_for(Option::is_some).await);
+            self.progress_wanted.notify_one();
+            if tokio::time::timeout(FRESH_TIMEOUT, stalled.wait_for(Option::is_none)).await.is_err() {
+                return;
+            }
+        }
+    }
+
     pub fn note_written(&self, kind: &Kind, revision: u64) {
         let custom = || self.custom(&kind.storage_path);
         if let Some(cache) = self.get(&kind.storage_path).cloned().or_else(custom) {
@@ -111,38 +136,65 @@ impl Caches {
     /// Waits until a cache holds what this server itself has written of its resource: a client that was told of a
     /// change must not be answered as if it had not happened. Costs nothing while nothing is on its way.
     pub async fn own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
-        let written = cache.written();
-        if self.revision() >= written {
-            return Ok(());
-        }
-        self.wait_for(written).await
+        self.reach(cache.written()).await
     }
 
     pub(super) fn advance(&self, revision: u64) {
         self.held_up.store(false, Ordering::Release);
-        self.progress.send_if_modified(|current| {
+        let grows = self.progress.send_if_modified(|current| {
             let grows = revision > *current;
             *current = (*current).max(revision);
             grows
         });
+        if grows {
+            self.stalled.send_if_modified(|since| since.take().is_some());
+        }
     }
 
     /// Waits until everything committed before this call is in the caches.
     pub async fn fresh(&self) -> Result<u64, ApiError> {
+        let revision = self.latest().await?;
+        self.reach(revision).await.map(|()| revision)
+    }
+
+    /// The store's revision.
+    pub async fn latest(&self) -> Result<u64, ApiError> {
         let (tx, rx) = oneshot::channel();
         self.ask
             .try_send(tx)
             .map_err(|_| ApiError::too_many_requests("too many requests, please try again later", 1))?;
         let revision = rx.await.map_err(|_| ApiError::service_unavailable("the server is shutting down"))?;
-        let revision = revision.map_err(|error| ApiError::from(&*error))?;
-        self.wait_for(revision).await?;
-        Ok(revision)
+        revision.map_err(|error| ApiError::from(&*error))
+    }
+
+    /// [`Caches::wait_for`] a revision that the store is known to have, so that waiting in vain says something about the caches.
+    pub async fn reach(&self, revision: u64) -> Result<(), ApiError> {
+        let before = self.revision();
+        if before >= revision {
+            return Ok(());
+        }
+        self.wait_for(revision).await.inspect_err(|_| {
+            // Asked under the lock that `advance` takes after it has moved on.
+            self.stalled.send_if_modified(|since| {
+                let begins = since.is_none() && before > 0 && self.revision() == before;
+                *since = since.or(begins.then(Instant::now));
+                begins
+            });
+        })
+    }
+
+    /// The same for who can ask the store instead, and does not wait where others have waited in vain.
+    pub async fn reach_soon(&self, revision: u64) -> Result<(), ApiError> {
+        if self.revision() < revision && self.stalled.borrow().is_some() {
+            return Err(ApiError::too_large_resource_version(revision, self.revision()));
+        }
+        self.reach(revision).await
     }
 
     /// Waits until the caches have reached a revision.
     pub async fn wait_for(&self, revision: u64) -> Result<(), ApiError> {
         let mut progress = self.progress.subscribe();
-        let deadline = tokio::time::Instant::now() + FRESH_TIMEOUT;
+        let deadline = Instant::now() + FRESH_TIMEOUT;
         loop {
             if *progress.borrow_and_update() >= revision {
                 return Ok(());
@@ -180,11 +232,12 @@ async fn answer_revisions(store: Store, mut asked: mpsc::Receiver<oneshot::Sende
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
     use crate::catalog::Catalog;
 
-    #[tokio::test]
-    async fn a_reader_waits_for_the_own_writes_of_its_resource_only() {
+    async fn caches_of(kinds: Vec<Arc<Kind>>) -> Arc<Caches> {
         let config = store::Config {
             servers: vec!["http://127.0.0.1:1".to_owned()],
             prefix: "/registry".to_owned(),
@@ -193,11 +246,34 @@ mod tests {
             encryption: None,
             follows_encryption: false,
         };
+        Caches::new(kinds, Store::connect(&config, &Catalog::builtin()).await.expect("nothing is contacted yet")).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn caches_that_stand_still_behind_the_store_are_given_up_until_they_move() {
+        let caches = caches_of(Vec::new()).await;
+        let is_given_up = async || tokio::time::timeout(LONGEST_STALL, caches.stay_stalled()).await.is_ok();
+        caches.advance(4);
+        caches.wait_for(9).await.expect_err("a client may name any revision");
+        let slowly = async { caches.advance(5) };
+        tokio::join!(biased; caches.reach(9), slowly).0.expect_err("too slow, but moving");
+        assert!(!is_given_up().await);
+
+        caches.reach(9).await.expect_err("in vain");
+        assert!(caches.reach_soon(9).now_or_never().is_some_and(|reached| reached.is_err()));
+        assert!(is_given_up().await && caches.check_moving().is_ok());
+        tokio::time::advance(LONGEST_STALL).await;
+        assert!(caches.check_moving().is_err());
+        caches.advance(6);
+        assert!(caches.check_moving().is_ok() && !is_given_up().await);
+    }
+
+    #[tokio::test]
+    async fn a_reader_waits_for_the_own_writes_of_its_resource_only() {
         let catalog = Catalog::builtin();
-        let store = Store::connect(&config, &catalog).await.expect("nothing is contacted yet");
         let kinds = ["namespaces", "pods"].map(|plural| catalog.find("", "v1", plural).expect("built in").clone());
         let [namespaces, pods] = kinds.clone();
-        let (caches, _) = Caches::new(kinds.into(), store);
+        let caches = caches_of(kinds.into()).await;
         let cache = |kind: &Kind| caches.get(&kind.storage_path).expect("a cache").clone();
         caches.advance(4);
         caches.note_written(&namespaces, 5);

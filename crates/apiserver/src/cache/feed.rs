@@ -2,6 +2,7 @@
 //! reconnects where it stopped, and reads everything anew when that point has been compacted away.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ impl Caches {
                     reload = true;
                 }
                 WatchEnd::Closed => tracing::debug!("the store closed the watch"),
+                WatchEnd::Silent => tracing::warn!("the store's watch brings nothing; opening another"),
                 WatchEnd::Failed(error) => {
                     use std::error::Error as _;
                     let cause = error.source().map(ToString::to_string);
@@ -80,16 +82,22 @@ impl Caches {
             Ok(changes) => changes,
             Err(error) => return WatchEnd::Failed(error),
         };
-        let prefix = format!("{}/", store.prefix());
+        let (prefix, mut stalled) = (format!("{}/", store.prefix()), pin!(self.stay_stalled()));
         loop {
-            match self.step(store, &mut changes, &prefix).await {
+            match self.step(store, &mut changes, &prefix, stalled.as_mut()).await {
                 Ok(()) => *backoff = BACKOFF_MIN,
                 Err(end) => return end,
             }
         }
     }
 
-    async fn step(&self, store: &Store, changes: &mut Changes, prefix: &str) -> Result<(), WatchEnd> {
+    async fn step(
+        &self,
+        store: &Store,
+        changes: &mut Changes,
+        prefix: &str,
+        stalled: impl Future,
+    ) -> Result<(), WatchEnd> {
         tokio::select! {
             next = changes.next() => {
                 let (mut batch, reached) = next?;
@@ -99,6 +107,7 @@ impl Caches {
                 Ok(())
             }
             () = self.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
+            _ = stalled => Err(WatchEnd::Silent),
             // While these are read nothing is applied: what happens meanwhile comes after it.
             wanted = self.customs.wanted() => self.customs.settle(wanted, store).await.map_err(WatchEnd::Failed),
         }

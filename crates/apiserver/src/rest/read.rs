@@ -1,4 +1,4 @@
-//! GET of one object and LIST, both from the watch cache.
+//! GET of one object and LIST, both from the watch cache; from the store what that has no longer, or not yet.
 
 use std::sync::Arc;
 
@@ -21,23 +21,42 @@ use crate::wire;
 
 /// Objects read from the store at once for a page at an old revision.
 const STORE_PAGE: i64 = 500;
+/// So many objects may be listed from the store in place of a cache that lags.
+const SHORT_LIST: usize = 2000;
 
 pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = call;
-    let info = &request.info;
-    match revision(&request.query)? {
-        None => drop(api.caches.fresh().await?),
-        Some(0) => {}
-        Some(revision) => api.caches.wait_for(revision).await?,
-    }
-    // Not before: a custom resource may have got another cache meanwhile.
-    let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
-    let key = kind.key(&info.namespace, &info.name);
-    let entry = cache.find(&key)?.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+    let entry = find(call).await?.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
     if let Some(node) = present::wanted_message(call) {
         return Ok(present::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
     }
     present::object(call, StatusCode::OK, versions::bytes(api, kind, &entry.body).await?)
+}
+
+async fn find(call: &Call<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
+    let Call { api, kind, request } = call;
+    let key = kind.key(&request.info.namespace, &request.info.name);
+    match revision(&request.query)? {
+        Some(0) => {}
+        Some(revision) => api.caches.wait_for(revision).await?,
+        None if api.caches.reach_soon(api.caches.latest().await?).await.is_ok() => {}
+        None => {
+            let (stored, _) = Box::pin(api.store.get(&(store_base(call) + &key))).await?;
+            return stored.map(|stored| decoded(call, &key, &stored).ok_or_else(|| kind.unreadable(&key))).transpose();
+        }
+    }
+    // Not before: a custom resource may have got another cache meanwhile.
+    api.cache(kind).ok_or_else(ApiError::no_such_path)?.find(&key)
+}
+
+/// What the keys of the kind begin with in the store.
+fn store_base(Call { api, kind, .. }: &Call<'_>) -> String {
+    format!("{}/{}/", api.store.prefix(), kind.storage_path)
+}
+
+fn decoded(call: &Call<'_>, key: &str, stored: &store::Stored) -> Option<Arc<Entry>> {
+    let decoded = Entry::decode(call.kind.kept_as(), EventType::Added, key, &stored.value, stored.revision);
+    decoded.ok().map(|(entry, _)| Arc::new(entry))
 }
 
 fn revision(query: &Query) -> Result<Option<u64>, ApiError> {
@@ -164,10 +183,7 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
                 api.caches.wait_for(revision).await?;
                 at_revision(call, &*cache()?, &selection, None, revision, limit).await?
             }
-            Wanted::Latest => {
-                api.caches.fresh().await?;
-                cached(call, &*cache()?, &selection, limit)?
-            }
+            Wanted::Latest => latest(call, &selection, limit).await?,
             Wanted::NotOlderThan(revision) => {
                 api.caches.wait_for(revision).await?;
                 cached(call, &*cache()?, &selection, limit)?
@@ -179,6 +195,20 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
     let mut items = versions::entries(api, kind, page.items).await?;
     items.retain(|entry| !late || wanted.matches(entry));
     Ok(Listed { items, ..page })
+}
+
+/// From the store if the cache does not get there, unless that would take much memory: a busy server's cache lags, too.
+async fn latest(call: &Call<'_>, selection: &Selection, limit: usize) -> Result<Listed, ApiError> {
+    let Call { api, kind, .. } = call;
+    let revision = api.caches.latest().await?;
+    let reached = api.caches.reach_soon(revision).await;
+    let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
+    let is_short = || (1..=SHORT_LIST).contains(&limit) || cache.len() <= SHORT_LIST;
+    match reached {
+        Ok(()) => cached(call, &cache, selection, limit),
+        Err(_) if is_short() => Box::pin(from_store(call, selection, None, revision, limit)).await,
+        Err(late) => Err(late),
+    }
 }
 
 fn cached(call: &Call<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Result<Listed, ApiError> {
@@ -219,7 +249,7 @@ async fn from_store(
     limit: usize,
 ) -> Result<Listed, ApiError> {
     let Call { api, kind, .. } = call;
-    let base = format!("{}/{}/", api.store.prefix(), kind.storage_path);
+    let base = store_base(call);
     let prefix = format!("{base}{}", selection.key_prefix());
     let mut start = after.as_ref().map(|after| format!("{base}{after}\0")).unwrap_or_default().max(prefix.clone());
     let mut items: Vec<Arc<Entry>> = Vec::new();
@@ -232,10 +262,9 @@ async fn from_store(
         for (at, stored) in page.items.iter().enumerate() {
             start = format!("{}\0", stored.key);
             let key = stored.key.strip_prefix(&base).unwrap_or_default();
-            let decoded = Entry::decode(kind.kept_as(), EventType::Added, key, &stored.value, stored.revision);
-            match decoded {
-                Ok((entry, _)) if selection.matches(&entry) => items.push(Arc::new(entry)),
-                Err(_) if selection.may_take(key) => return Err(kind.unreadable(key)),
+            match decoded(call, key, stored) {
+                Some(entry) if selection.matches(&entry) => items.push(entry),
+                None if selection.may_take(key) => return Err(kind.unreadable(key)),
                 _ => {}
             }
             if limit > 0 && items.len() == limit {

@@ -36,6 +36,8 @@ pub enum WatchEnd {
     /// What comes next has been compacted away, or a full store takes no mark: the state must be read anew.
     Behind,
     Closed,
+    /// The store has gone on, and the stream does not tell.
+    Silent,
     Failed(Error),
 }
 

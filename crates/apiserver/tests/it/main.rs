@@ -37,6 +37,7 @@ mod refusals;
 mod samples;
 mod serving;
 mod several;
+mod silent_store;
 mod strangers;
 mod streams;
 mod unheard;

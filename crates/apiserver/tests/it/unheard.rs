@@ -31,7 +31,11 @@ async fn relay(mut server: TcpStream, store: String) -> std::io::Result<()> {
     }
 }
 
-async fn behind_a_relay() -> Harness {
+/// A server whose connections to the store go through `relay`.
+pub async fn behind<F>(relay: impl Fn(TcpStream, String) -> F + Send + 'static) -> Harness
+where
+    F: Future<Output = std::io::Result<()>> + Send + 'static,
+{
     let (mut first, listener) = (Harness::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
     let flag = format!("--etcd-servers=http://{}", listener.local_addr().expect("an address"));
     let store = first.store_url.trim_start_matches("http://").to_owned();
@@ -49,7 +53,7 @@ async fn behind_a_relay() -> Harness {
 #[tokio::test]
 async fn a_patch_is_not_applied_twice() {
     const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-    let (h, path) = (behind_a_relay().await, format!("{MAPS}/a"));
+    let (h, path) = (behind(relay).await, format!("{MAPS}/a"));
     h.admin().post(MAPS, &json!({"metadata": {"name": "a", "finalizers": ["example.com/first"]}})).await;
     h.admin().get(MAPS).await;
     let append = json!([{"op": "add", "path": "/metadata/finalizers/-", "value": MARK}]);
@@ -59,7 +63,7 @@ async fn a_patch_is_not_applied_twice() {
 
 #[tokio::test]
 async fn a_service_keeps_its_address_and_its_port() {
-    let h = behind_a_relay().await;
+    let h = behind(relay).await;
     let make = async |name: &str, address: &str, port: u16| {
         let spec = json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
         let service = json!({"metadata": {"name": name, "labels": {MARK: ""}}, "spec": spec});

@@ -1,0 +1,51 @@
+//! A store that answers questions while its watch brings nothing.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::harness::{config_map, until};
+use crate::unheard::behind;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+/// A watch that is to tell of an object with this name says nothing any more, until it is heard again.
+const MARK: &str = "unheard-of";
+
+/// Drops the data of each stream of HTTP/2 that has told of the mark, if it has told anything before: an answer has not.
+async fn relay(server: TcpStream, store: String, is_heard: Arc<AtomicBool>) -> std::io::Result<()> {
+    const DATA: u8 = 0;
+    let ((mut asked, mut server), (mut answered, mut store)) =
+        (server.into_split(), TcpStream::connect(store).await?.into_split());
+    tokio::spawn(async move { tokio::io::copy(&mut asked, &mut store).await });
+    let (mut talking, mut silenced, mut head) = (HashSet::new(), HashSet::new(), [0; 9]);
+    loop {
+        answered.read_exact(&mut head).await?;
+        let [a, b, c, kind, _, stream @ ..] = head;
+        let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+        answered.read_exact(&mut payload).await?;
+        let tells = kind == DATA && !talking.insert(stream) && String::from_utf8_lossy(&payload).contains(MARK);
+        silenced.extend((tells && !is_heard.load(Ordering::SeqCst)).then_some(stream));
+        if kind != DATA || !silenced.contains(&stream) {
+            server.write_all(&[&head[..], &payload].concat()).await?;
+        }
+    }
+}
+
+#[tokio::test]
+async fn reads_go_to_the_store_and_another_watch_is_opened() {
+    let is_heard = Arc::new(AtomicBool::new(false));
+    let switch = is_heard.clone();
+    let h = behind(move |server, store| relay(server, store, switch.clone())).await;
+    let (c, cached) = (h.admin(), || h.api.cached("configmaps").get(&format!("default/{MARK}")));
+    assert_eq!(c.post(MAPS, &config_map(MARK, json!({}))).await.0, 201);
+    assert_eq!(c.get(&format!("{MAPS}/{MARK}")).await.1["metadata"]["name"], MARK);
+    assert_eq!(c.get(&format!("{MAPS}/none")).await.0, 404);
+    assert_eq!(c.get(MAPS).await.1["items"][0]["metadata"]["name"], MARK);
+    assert!(cached().is_none());
+    is_heard.store(true, Ordering::SeqCst);
+    until("the cache has it", async || cached().is_some()).await;
+}
