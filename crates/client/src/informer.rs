@@ -250,7 +250,7 @@ struct State<K> {
     fresh: Option<HashSet<Key>>,
 }
 
-impl<K: Resource> State<K> {
+impl<K: Resource + Clone> State<K> {
     fn step(&mut self, event: Event<K>) {
         match event {
             Event::Init => self.fresh = Some(HashSet::new()),
@@ -281,7 +281,8 @@ impl<K: Resource> State<K> {
             trim(&mut object);
         }
         let key = Key::of(&object);
-        let (new, handlers) = (Arc::new(object), self.handlers.lock());
+        // A decoder leaves room for four items in every list, and items are hundreds of bytes. A copy has none to spare.
+        let (new, handlers) = (Arc::new(object.clone()), self.handlers.lock());
         let old = self.objects.write().entry(key.namespace).or_default().insert(key.name, new.clone());
         match old {
             // A re-list brings what is already here: not a change.

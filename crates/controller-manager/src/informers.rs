@@ -124,6 +124,8 @@ pub struct Feed<K> {
     handlers: Vec<Handler<K>>,
     api: fn(&Client) -> Api<K>,
     config: watcher::Config,
+    /// Takes away what no controller reads.
+    trim: fn(&mut K),
 }
 
 impl<K: Object> Feed<K> {
@@ -133,6 +135,7 @@ impl<K: Object> Feed<K> {
             handlers: Vec::new(),
             api: |client| Api::all(client.clone()),
             config: watcher::Config::default(),
+            trim: |_| {},
         }
     }
 
@@ -167,9 +170,10 @@ impl<K: Object> Startable for Feed<K> {
     }
 
     fn start(self: Box<Self>, client: &Client, token: &CancellationToken) {
-        let Self { cache, handlers, api, config } = *self;
-        let builder = Informer::builder(api(client), config).trim(|object: &mut K| {
+        let Self { cache, handlers, api, config, trim } = *self;
+        let builder = Informer::builder(api(client), config).trim(move |object: &mut K| {
             <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields = None;
+            trim(object);
         });
         let told = cache.clone();
         let tell = move |change: &Change<K>| {
@@ -233,7 +237,7 @@ macro_rules! informers {
 }
 
 informers! {
-    pods: Pod = Feed::new(),
+    pods: Pod = Feed { trim: controllers::pods::trim, ..Feed::new() },
     nodes: Node = Feed::new(),
     namespaces: Namespace = Feed::new(),
     services: Service = Feed::new(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::Metadata;
 use k8s_openapi::Resource;
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
@@ -13,6 +13,21 @@ use crate::meta::{Meta, after_seconds, controller_reference, seconds_since};
 use crate::plan::{Op, PatchType, Plan, Target};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+
+/// Takes away the large parts of a pod that no controller reads, before it is cached. So a plan may patch a pod, but never write
+/// it back whole; and one that is to read more must have it kept here.
+pub fn trim(pod: &mut Pod) {
+    let Some(spec) = &mut pod.spec else { return };
+    if let Some(volumes) = &mut spec.volumes {
+        volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+    }
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        let Container { name, ports, resources, restart_policy, .. } = std::mem::take(container);
+        *container = Container { name, ports, resources, restart_policy, ..Container::default() };
+    }
+    let statuses = pod.status.iter_mut().flat_map(|of| [&mut of.init_container_statuses, &mut of.container_statuses]);
+    statuses.flatten().flatten().for_each(|container| container.volume_mounts = None);
+}
 
 pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
@@ -166,6 +181,20 @@ fn age_bucket(since: Option<jiff::Timestamp>, now: jiff::Timestamp) -> i64 {
 mod tests {
     use super::*;
     use crate::testing::{at, object};
+
+    #[test]
+    fn a_trimmed_pod_has_what_plans_read() {
+        let read = json!({"name": "a", "ports": [{"containerPort": 1}], "resources": {"limits": {"cpu": "1"}}, "restartPolicy": "Always"});
+        let claims =
+            [json!({"name": "c", "persistentVolumeClaim": {"claimName": "c"}}), json!({"name": "e", "ephemeral": {}})];
+        let expected = json!({"spec": {"containers": [read], "initContainers": [read], "volumes": claims}});
+        let mut whole = expected.clone();
+        whole["spec"]["initContainers"][0]["env"] = json!([{"name": "A"}]);
+        whole["spec"]["volumes"] = json!([{"name": "p", "projected": {}}, claims[0], claims[1]]);
+        let [mut whole, expected] = [whole, expected].map(|pod| serde_json::from_value::<Pod>(pod).expect("a pod"));
+        trim(&mut whole);
+        assert_eq!(whole, expected);
+    }
 
     #[test]
     fn restarts_of_sidecars_break_a_tie() {
