@@ -134,7 +134,9 @@ impl Charge {
         for (charged, added) in self.0 {
             let mut typed = charged.typed.clone();
             quota::give_back(&mut typed, &added);
-            if let Err(error) = write::swap(api, kind(api), &charged.with_used(&typed), charged.revision, false).await {
+            if let Err(error) =
+                write::swap(api, kind(api), &charged.with_used(&typed), charged.revision.into(), false).await
+            {
                 tracing::debug!(%error, "a charge was not given back");
             }
         }
@@ -259,7 +261,7 @@ async fn write_one(api: &Api, quota: &mut Quota, at: usize, cases: &mut [Case]) 
             return;
         }
         parts.into_iter().for_each(|part| quota::add(&mut typed, part));
-        let swapped = write::swap(api, kind(api), &quota.with_used(&typed), quota.revision, false).await;
+        let swapped = write::swap(api, kind(api), &quota.with_used(&typed), quota.revision.into(), false).await;
         let newer = match swapped {
             Ok(Swapped::Done(bytes)) => Quota::read(&bytes).map(Ok),
             Ok(Swapped::Clash(newer)) => newer.map(Quota::of).transpose().map(Err),

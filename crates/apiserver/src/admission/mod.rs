@@ -272,6 +272,21 @@ pub async fn posted(call: &Call<'_>, writer: &Writer<'_>) -> Result<(), ApiError
     namespace_lifecycle::admit(&attributes, &target).await
 }
 
+/// The revision at which the namespace of a new object was last seen to take it, if it has one and must.
+pub async fn open_namespace(
+    api: &Api,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: &Value,
+) -> Result<Option<u64>, ApiError> {
+    let attributes =
+        Attributes { api, kind, writer, operation: Operation::Create, subresource: "", old: None, options: None };
+    if !attributes.is_on(Plugin::NamespaceLifecycle) {
+        return Ok(None);
+    }
+    namespace_lifecycle::open_at(&attributes, object).await
+}
+
 /// What a kubelet may ask a token for.
 pub async fn token(
     api: &Api,

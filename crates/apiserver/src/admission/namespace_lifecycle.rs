@@ -7,14 +7,20 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
 
 use super::{Attributes, Operation};
+use crate::cache::Entry;
 
 const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
 const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
 
 pub async fn admit(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    open_at(a, object).await.map(drop)
+}
+
+/// The revision at which the namespace of a new object takes it; `None` for one that needs none.
+pub async fn open_at(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
     let namespace = meta::namespace(object);
     if a.operation != Operation::Create || namespace.is_empty() || is_access_review(a) {
-        return Ok(());
+        return Ok(None);
     }
     let cache = a.api.cached("namespaces");
     a.api.caches.own_writes(cache).await?;
@@ -27,15 +33,15 @@ pub async fn admit(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         }
     };
     let found = found.ok_or_else(|| ApiError::not_found(NAMESPACES, namespace))?;
-    if !found.mentions("Terminating") && !found.mentions("deletionTimestamp") {
-        return Ok(());
+    if is_going(&found) { Err(terminating(a, object, namespace)) } else { Ok(Some(found.revision)) }
+}
+
+fn is_going(namespace: &Entry) -> bool {
+    if !namespace.mentions("Terminating") && !namespace.mentions("deletionTimestamp") {
+        return false;
     }
-    let found = found.outline();
-    let phase = found.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
-    if phase == "Terminating" || meta::is_deleting(&found) {
-        return Err(terminating(a, object, namespace));
-    }
-    Ok(())
+    let namespace = namespace.outline();
+    namespace["status"]["phase"] == "Terminating" || meta::is_deleting(&namespace)
 }
 
 /// Whether someone may do something can be asked for any namespace.

@@ -45,7 +45,7 @@ struct Key {
 
 impl Key {
     async fn write(&self, over: u64) -> Result<Written, Error> {
-        self.store.update(&self.name, over, self.own.as_bytes(), None).await
+        self.store.put(&self.name, over.into(), self.own.as_bytes(), None).await
     }
 
     async fn take(&self, wanted: &Sender<()>) -> Result<u64, Error> {

@@ -16,6 +16,7 @@ use crate::admission::{self, Operation};
 use crate::catalog::Kind;
 use crate::http::reply::Reply;
 use crate::state::Api;
+use crate::store::Over;
 
 /// Names are made again this often when `generateName` hits one that is taken.
 const MAX_NAMES: usize = 8;
@@ -115,22 +116,40 @@ async fn check_and_write(
     if writer.dry_run
         && let Some(holder) = write::live(api, kind, meta::namespace(object), name).await?
     {
-        return Ok(Err(taken(gr, name, Some(&holder.value))));
+        return Ok(Err(taken(gr, name, &holder.value)));
     }
     let charge = admission::charge(api, kind, writer, Operation::Create, "", None, object).await?;
-    match write::swap(api, kind, object, 0, writer.dry_run).await? {
-        Swapped::Done(bytes) => Ok(Ok(bytes)),
-        Swapped::Clash(holder) => {
-            charge.give_back(api).await;
-            Ok(Err(taken(gr, name, holder.as_ref().map(|holder| &holder.value))))
+    let stored = store(api, kind, writer, object).await?;
+    if stored.is_err() {
+        charge.give_back(api).await;
+    }
+    Ok(stored.map_err(|holder| taken(gr, name, &holder)))
+}
+
+/// Only into the namespace as it was seen: one that is deleted meanwhile, say while a webhook is asked, may have been emptied
+/// already. The inner error is who has the name.
+async fn store(api: &Api, kind: &Kind, writer: &Writer<'_>, object: &Value) -> Result<Result<Bytes, Value>, ApiError> {
+    let (namespaces, namespace) = (&api.cached("namespaces").kind, meta::namespace(object));
+    let (key, mut tried) = (write::store_key(api, namespaces, "", namespace), None);
+    loop {
+        let seen = admission::open_namespace(api, kind, writer, object).await?;
+        // The cache is fresh, and yet has not taken what the store has.
+        if tried.replace(seen) == Some(seen) {
+            return Err(namespaces.unreadable(namespace));
+        }
+        let over = Over { at: 0, beside: seen.map(|revision| (&*key, revision)) };
+        match write::swap(api, kind, object, over, writer.dry_run).await? {
+            Swapped::Done(bytes) => return Ok(Ok(bytes)),
+            Swapped::Clash(Some(holder)) => return Ok(Err(holder.value)),
+            Swapped::Clash(None) => drop(Box::pin(api.caches.fresh()).await?),
         }
     }
 }
 
 /// Installers tell by these words that it is worth trying again.
-fn taken(gr: GroupResource<'_>, name: &str, holder: Option<&Value>) -> ApiError {
+fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
     let mut status = ApiError::already_exists(gr, name).into_status();
-    if holder.is_some_and(meta::is_deleting) {
+    if meta::is_deleting(holder) {
         status.message = status.message.map(|message| format!("object is being deleted: {message}"));
     }
     status.into()
@@ -166,7 +185,7 @@ mod tests {
     fn a_name_may_be_taken_by_what_is_going() {
         let check = |metadata: Value, expected: &str| {
             let gr = GroupResource { group: "", resource: "pods" };
-            let error = taken(gr, "a", Some(&json!({"metadata": metadata})));
+            let error = taken(gr, "a", &json!({"metadata": metadata}));
             assert_eq!((error.reason(), error.to_string().as_str()), ("AlreadyExists", expected));
         };
         check(json!({}), r#"pods "a" already exists"#);

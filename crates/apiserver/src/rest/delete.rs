@@ -131,7 +131,7 @@ async fn attempt(
     if marked == old.value {
         return Ok((write::leave(api, kind, old).await?, false));
     }
-    Ok((write::swap(api, kind, &marked, old.revision, writer.dry_run).await?, false))
+    Ok((write::swap(api, kind, &marked, old.revision.into(), writer.dry_run).await?, false))
 }
 
 pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {

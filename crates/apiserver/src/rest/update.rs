@@ -335,7 +335,7 @@ async fn finish(api: &Api, writer: &Writer<'_>, kind: &Kind, old: &Current, new:
     if !old.renewed && object::is_same(new, &old.value) {
         return write::leave(api, kind, old).await;
     }
-    write::swap(api, kind, new, old.revision, writer.dry_run).await
+    write::swap(api, kind, new, old.revision.into(), writer.dry_run).await
 }
 
 fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {

@@ -22,7 +22,7 @@ use crate::rest::turns::Turn;
 use crate::rest::update::Rules;
 use crate::rest::versions;
 use crate::state::Api;
-use crate::store::{Stored, Written};
+use crate::store::{Over, Stored, Written};
 
 /// Who writes, when, and whether for real.
 #[derive(Clone, Copy)]
@@ -156,8 +156,8 @@ pub async fn after_clash(
     if waited { live(api, kind, namespace, name).await } else { Ok(newer) }
 }
 
-/// Writes an object over revision `at` (0: it must not exist) and returns it as it is served.
-pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool) -> Result<Swapped, ApiError> {
+/// Writes an object and returns it as it is served.
+pub async fn swap(api: &Api, kind: &Kind, object: &Value, over: Over<'_>, dry_run: bool) -> Result<Swapped, ApiError> {
     let converted = in_stored_version(api, kind, object).await?;
     let object = converted.as_ref().unwrap_or(object);
     if !fits(object, MAX_DEPTH) {
@@ -166,23 +166,20 @@ pub async fn swap(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run: bool
     let encoded = encoded(object)?;
     if dry_run {
         // What would be made has no resourceVersion.
-        return Ok(Swapped::Done(if at == 0 { encoded.into() } else { object::with_revision(&encoded, at) }));
+        return Ok(Swapped::Done(if over.at == 0 { encoded.into() } else { object::with_revision(&encoded, over.at) }));
     }
     let key = store_key(api, kind, meta::namespace(object), meta::name(object));
-    match put(api, kind, &key, &encoded, at).await? {
+    match put(api, kind, &key, &encoded, over).await? {
         Written::At(revision) => Ok(Swapped::Done(object::with_revision(&encoded, revision))),
         Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
     }
 }
 
 /// The same of what is encoded already.
-pub async fn put(api: &Api, kind: &Kind, key: &str, encoded: &[u8], at: u64) -> Result<Written, ApiError> {
-    let (ttl, begun) = (ttl(api, kind), Instant::now());
-    let (operation, written) = match at {
-        0 => ("create", api.store.create(key, encoded, ttl).await),
-        at => ("update", api.store.update(key, at, encoded, ttl).await),
-    };
-    api.metrics.stored(operation, &kind.row, begun);
+pub async fn put(api: &Api, kind: &Kind, key: &str, encoded: &[u8], over: Over<'_>) -> Result<Written, ApiError> {
+    let begun = Instant::now();
+    let written = api.store.put(key, over, encoded, ttl(api, kind)).await;
+    api.metrics.stored(if over.at == 0 { "create" } else { "update" }, &kind.row, begun);
     if let Ok(Written::At(revision)) = written {
         api.caches.note_written(kind, revision);
     }

@@ -114,11 +114,26 @@ pub struct Stored {
     pub is_stale: bool,
 }
 
+/// What a write counts on.
+#[derive(Clone, Copy, Debug)]
+pub struct Over<'a> {
+    /// The revision of its key; 0 for one that is not there.
+    pub at: u64,
+    /// Another key, and its revision.
+    pub beside: Option<(&'a str, u64)>,
+}
+
+impl From<u64> for Over<'_> {
+    fn from(at: u64) -> Self {
+        Self { at, beside: None }
+    }
+}
+
 /// What became of a compare-and-swap.
 #[derive(Debug)]
 pub enum Written {
     At(u64),
-    /// The key was not at the expected revision; this is what it holds.
+    /// It, or the one beside it, was not at the expected revision; this is what the key holds.
     Clash(Option<Stored>),
 }
 
@@ -262,25 +277,17 @@ impl Store {
         }
     }
 
-    pub async fn create(&self, key: &str, value: &[u8], ttl: Option<Duration>) -> Result<Written, Error> {
-        self.put_if(key, 0, value, ttl).await
-    }
-
-    pub async fn update(&self, key: &str, at: u64, value: &[u8], ttl: Option<Duration>) -> Result<Written, Error> {
-        self.put_if(key, at, value, ttl).await
-    }
-
     pub async fn delete(&self, key: &str, at: u64) -> Result<Written, Error> {
-        self.swap_plain(Swap { key, at, value: None, lease: 0 }).await
+        self.swap_plain(Swap { key, over: at.into(), value: None, lease: 0 }).await
     }
 
-    async fn put_if(&self, key: &str, at: u64, value: &[u8], ttl: Option<Duration>) -> Result<Written, Error> {
+    pub async fn put(&self, key: &str, over: Over<'_>, value: &[u8], ttl: Option<Duration>) -> Result<Written, Error> {
         let lease = match ttl {
             Some(ttl) => self.leases.get(&self.client.load_full(), ttl).await?,
             None => 0,
         };
         let sealed = self.encryption.seal(key, value).await?;
-        self.swap_plain(Swap { key, at, value: Some(sealed.as_deref().unwrap_or(value)), lease }).await
+        self.swap_plain(Swap { key, over, value: Some(sealed.as_deref().unwrap_or(value)), lease }).await
     }
 
     /// A key that is no object, and goes by itself unless it is said again.
@@ -353,10 +360,10 @@ impl Store {
     }
 }
 
-/// A write of one key, if it is as it was at revision `at`.
+/// A write of one key.
 struct Swap<'a> {
     key: &'a str,
-    at: u64,
+    over: Over<'a>,
     /// None deletes.
     value: Option<&'a [u8]>,
     lease: i64,
@@ -368,8 +375,9 @@ impl Swap<'_> {
             Some(value) => TxnOp::put(self.key, value, Some(PutOptions::new().with_lease(self.lease))),
             None => TxnOp::delete(self.key, None),
         };
+        let unchanged = std::iter::once((self.key, self.over.at)).chain(self.over.beside);
         Txn::new()
-            .when([Compare::mod_revision(self.key, CompareOp::Equal, signed(self.at))])
+            .when(Vec::from_iter(unchanged.map(|(key, at)| Compare::mod_revision(key, CompareOp::Equal, signed(at)))))
             .and_then([op])
             .or_else([TxnOp::get(self.key, None)])
     }
@@ -429,7 +437,7 @@ mod tests {
     #[test]
     fn a_write_that_was_not_heard_of_is_known_by_what_it_has_left() {
         let there = |value: &str| Some(Stored { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
-        let put = Swap { key: "k", at: 5, value: Some(b"new"), lease: 0 };
+        let put = Swap { key: "k", over: 5.into(), value: Some(b"new"), lease: 0 };
         assert!(matches!(put.settle(there("new"), 9), Ok(Written::At(7))));
         assert!(matches!(put.settle(there("other"), 9), Err(Error::Unheard)));
         assert!(matches!(put.settle(None, 9), Err(Error::Unheard)));

@@ -85,7 +85,7 @@ async fn bind_cached(api: &Api, target: &Target<'_>, change: Mutation<'_>) -> Re
     let new = excerpt::changed(&old.body, FIELDS, |pod| change(pod).ok());
     let Some(new) = new.filter(|new| new.len() <= write::MAX_OBJECT) else { return Ok(false) };
     let key = write::store_key(api, kind, namespace, name);
-    Ok(matches!(write::put(api, kind, &key, &new, old.revision).await?, Written::At(_)))
+    Ok(matches!(write::put(api, kind, &key, &new, old.revision.into()).await?, Written::At(_)))
 }
 
 fn check_target(binding: &Value) -> Result<(), ApiError> {

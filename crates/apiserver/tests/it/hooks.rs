@@ -1,6 +1,6 @@
 //! Admission webhooks, asked over HTTPS.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use base64::Engine as _;
 use http::{Request, Response};
@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use pki::{Authority, Leaf};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::Barrier;
 use tokio::task::JoinHandle;
 
 use crate::conversions;
@@ -23,6 +24,9 @@ const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookcon
 const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
+
+/// Between the one test that uses `/held` and its webhook.
+static HELD: LazyLock<Barrier> = LazyLock::new(|| Barrier::new(2));
 
 /// A webhook server whose answers depend on the path, and what it was asked.
 pub struct Hooks {
@@ -52,6 +56,12 @@ async fn answer(path: &str, request: &Value) -> Value {
         "/allow" => json!({"allowed": true, "warnings": ["mind the gap"], "auditAnnotations": {"seen": "yes"}}),
         "/slow" => {
             tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            json!({"allowed": true})
+        }
+        "/held" => {
+            // Once when it has been asked, and once when it may answer.
+            HELD.wait().await;
+            HELD.wait().await;
             json!({"allowed": true})
         }
         "/one" => patch(&json!([data("one")])),
@@ -486,4 +496,27 @@ async fn a_webhook_is_shown_its_credentials_and_what_was_sent() {
     assert_eq!(Value::from_iter(seen), json!([["Bearer sesame", null], [null, uid]]));
     c.put(&format!("{MAPS}/a?timeout=9s"), &map).await;
     assert_ne!(hooks.take()[0]["query"], "timeout=10s", "it is told that the client has less time");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_made_in_a_namespace_that_is_deleted_while_a_webhook_is_asked() {
+    const NAMESPACE: &str = "/api/v1/namespaces/n";
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let (c, secrets) = (h.admin(), format!("{NAMESPACE}/secrets"));
+    assert_eq!(c.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.0, 201);
+    register(&c, VALIDATING, "held", &[hooks.hook("held", "/held", json!(["secrets"]))]).await;
+    let secret = json!({"metadata": {"generateName": "s"}});
+    for (is_deleted, expected) in [(false, 201), (true, 403)] {
+        let meanwhile = async {
+            HELD.wait().await;
+            let changed = match is_deleted {
+                true => c.delete(NAMESPACE, &json!({})).await,
+                false => c.patch(NAMESPACE, "merge", &json!({"metadata": {"labels": {"a": "b"}}})).await,
+            };
+            HELD.wait().await;
+            changed.0
+        };
+        let ((code, answer), changed) = tokio::join!(c.post(&secrets, &secret), meanwhile);
+        assert_eq!((changed, code), (200, expected), "{answer}");
+    }
 }

@@ -49,3 +49,17 @@ async fn reads_go_to_the_store_and_another_watch_is_opened() {
     is_heard.store(true, Ordering::SeqCst);
     until("the cache has it", async || cached().is_some()).await;
 }
+
+#[tokio::test]
+async fn nothing_is_made_in_a_namespace_that_has_gone_unheard() {
+    let is_heard = Arc::new(AtomicBool::new(true));
+    let switch = is_heard.clone();
+    let h = behind(move |server, store| relay(server, store, switch.clone())).await;
+    assert_eq!(h.admin().post("/api/v1/namespaces", &json!({"metadata": {"name": MARK}})).await.0, 201);
+    until("the cache has it", async || h.api.cached("namespaces").get(MARK).is_some()).await;
+    is_heard.store(false, Ordering::SeqCst);
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    store.delete(format!("/registry/namespaces/{MARK}"), None).await.expect("deleted");
+    let maps = format!("/api/v1/namespaces/{MARK}/configmaps");
+    assert_eq!(h.admin().post(&maps, &config_map("a", json!({}))).await.0, 504);
+}
