@@ -216,7 +216,7 @@ impl<'a> View<'a> {
         }
     }
 
-    fn write_changes(self, plan: &mut Plan) {
+    fn write_changes(mut self, plan: &mut Plan) {
         let about = reference(self.set);
         for pod in self.changes.delete.into_values().take(BURST_REPLICAS) {
             plan.push(
@@ -226,6 +226,9 @@ impl<'a> View<'a> {
                     .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}")),
             );
         }
+        // Slow start ends at the first refusal, which must not be for the same node each time.
+        let turn = (self.now.subsec_millisecond().unsigned_abs() as usize).checked_rem(self.changes.create.len());
+        self.changes.create.rotate_left(turn.unwrap_or(0));
         for node in self.changes.create.into_iter().take(BURST_REPLICAS) {
             plan.push(
                 Op::create(&placement::pod_for(self.set, &node, &self.hash))

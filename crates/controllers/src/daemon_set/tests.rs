@@ -54,6 +54,26 @@ fn a_pod_knows_its_node() {
 }
 
 #[test]
+fn every_node_has_its_turn_to_be_first() {
+    let set: DaemonSet = object(json!({
+        "metadata": {"name": "ds", "namespace": "ns", "uid": "u"},
+        "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": {"spec": plain()}},
+    }));
+    let nodes = ["a", "b", "c"].map(|name| Arc::new(object::<Node>(json!({"metadata": {"name": name}}))));
+    let observed = Observed { set: &set, nodes: &nodes, pods: &[], revisions: &[], name_taken: &|_| false };
+    let first = |millisecond| {
+        let now = jiff::Timestamp::from_millisecond(millisecond).expect("a time");
+        plan(&observed, &mut new_backoff(), now).ops.iter().find_map(|op| match &op.verb {
+            crate::plan::Verb::Create(pod) if pod["kind"] == "Pod" => {
+                Some(placement::target_node(&object(pod.clone())).to_owned())
+            }
+            _ => None,
+        })
+    };
+    assert_eq!([0, 1, 2].map(first), ["a", "b", "c"].map(|name| Some(name.to_owned())));
+}
+
+#[test]
 fn a_failed_pod_is_replaced_with_back_off() {
     let set: DaemonSet = object(json!({
         "metadata": {"name": "ds", "namespace": "ns", "uid": "u"},
