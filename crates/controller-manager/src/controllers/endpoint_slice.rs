@@ -1,4 +1,4 @@
-//! Woken by Services, the pods behind them, the nodes of those, and changes of their slices by others.
+//! Woken by Services, the pods behind them, the nodes of those, and changes of their slices.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::Mutex;
 
-use super::endpoints::{on_pods, selected};
+use super::endpoints::{is_only_annotated, on_pods, selected};
 use super::{Built, Setup, built};
 use crate::informers::Caches;
 use crate::work::{Controller, Work};
@@ -60,6 +60,9 @@ pub fn on_slices(setup: &mut Setup, work: &Work, manager: &'static str) {
 }
 
 fn named(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
+    if is_only_annotated(change, |old, new| (&old.endpoints, &old.ports) == (&new.endpoints, &new.ports)) {
+        return Vec::new();
+    }
     let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
     let marked = old.into_iter().chain([change.object()]).filter(|slice| slice.label(MANAGED_BY) == Some(manager));
     let mut keys =
@@ -114,5 +117,15 @@ mod tests {
             Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
         let change = Change::Updated { old: Arc::new(old), new: Arc::default() };
         assert_eq!(named(&change, CONTROLLER), [Key::new("", "web")]);
+    }
+
+    #[test]
+    fn a_stamp_on_a_slice_wakes_nobody() {
+        let mut old = EndpointSlice::default();
+        old.metadata.labels = Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
+        let mut stamped = old.clone();
+        stamped.metadata.annotations = Some([("at".into(), "now".into())].into());
+        let woken = |new| named(&Change::Updated { old: Arc::new(old.clone()), new: Arc::new(new) }, CONTROLLER).len();
+        assert_eq!([stamped.clone(), EndpointSlice { ports: Some(Vec::new()), ..stamped }].map(woken), [0, 1]);
     }
 }

@@ -1,4 +1,4 @@
-//! Woken by Endpoints, their Services, and changes of the mirrored slices by others.
+//! Woken by Endpoints, their Services, and changes of the mirrored slices.
 
 use std::sync::Arc;
 

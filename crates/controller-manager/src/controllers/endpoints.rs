@@ -1,4 +1,4 @@
-//! Woken by Services, the pods behind them, and changes of Endpoints by others.
+//! Woken by Services, the pods behind them, and changes of Endpoints.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,9 +34,22 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     work.on_self(&mut setup.informers.services);
-    work.on_self(&mut setup.informers.endpoints);
+    let waker = work.clone();
+    setup.informers.endpoints.on_change(move |change| {
+        if !is_only_annotated(change, |old, new| old.subsets == new.subsets) {
+            waker.add(Key::of(change.object().as_ref()));
+        }
+    });
     on_pods(setup, &work);
     built(work, setup.flags.concurrent_endpoint_syncs, shell)
+}
+
+/// A webhook that adds a label, which the next plan takes off, and stamps each write, would have the two go on at full speed.
+pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K) -> bool) -> bool {
+    let Change::Updated { old, new } = change else { return false };
+    let (before, after) = (old.meta(), new.meta());
+    (&before.labels, &before.owner_references, old.deleting()) == (&after.labels, &after.owner_references, new.deleting())
+        && is_same_content(old, new)
 }
 
 /// Pods wake the Services that select them, before or after the change.
