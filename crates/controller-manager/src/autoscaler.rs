@@ -158,7 +158,7 @@ impl Autoscalers {
     async fn scaled(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
         let CrossVersionObjectReference { api_version, kind, name } = &hpa.spec.scale_target_ref;
         let kind = scale::find(self.executor.client(), api_version.as_deref().unwrap_or("v1"), kind).await?;
-        scale::read_of(self.executor.client(), hpa.namespace(), kind, name).await
+        scale::read(self.executor.client(), hpa.namespace(), kind, name).await
     }
 
     /// All of its metrics, and how long each took.

@@ -3,6 +3,7 @@
 use client::kube::Client;
 use controllers::Kind;
 use controllers::plan::Target;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::Value;
 
 use crate::request::{self, words};
@@ -16,21 +17,28 @@ const KNOWN: [(&str, &str, &str); 4] = [
 ];
 
 /// Where the object is, and its scale.
-pub async fn read(
-    client: &Client,
-    namespace: &str,
-    version: &str,
-    kind: &str,
-    name: &str,
-) -> Result<(Target, Value), String> {
-    read_of(client, namespace, exact(client, version, kind).await?, name).await
-}
-
-/// As [`read`], of a kind that has been looked up.
-pub async fn read_of(client: &Client, namespace: &str, kind: Kind, name: &str) -> Result<(Target, Value), String> {
+pub async fn read(client: &Client, namespace: &str, kind: Kind, name: &str) -> Result<(Target, Value), String> {
     let target = Target { kind, namespace: Some(namespace.to_owned()), name: name.to_owned() };
     let scale = request::read(client, &request::path(&target, Some("scale"))).await.map_err(|error| words(&error))?;
     Ok((target, scale))
+}
+
+/// The scale of an owner; `None` if it is only that the object is not there.
+pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) -> Result<Option<Value>, String> {
+    let kind = exact(client, &owner.api_version, &owner.kind).await?;
+    let target = Target { kind, namespace: Some(namespace.to_owned()), name: owner.name.clone() };
+    let error = match request::read(client, &request::path(&target, Some("scale"))).await {
+        Ok(scale) => return Ok(Some(scale)),
+        Err(error) => error,
+    };
+    let Kind { group, plural, .. } = &target.kind;
+    let listed = resources(client, &owner.api_version).await.map_err(|_| words(&error))?;
+    let Some(all) = listed["resources"].as_array() else { return Ok(None) };
+    if !all.iter().any(|one| one["name"] == format!("{plural}/scale")) {
+        let dot = if group.is_empty() { "" } else { "." };
+        return Err(format!("{plural}{dot}{group} does not implement the scale subresource"));
+    }
+    if matches!(&error, client::kube::Error::Api(status) if status.code == 404) { Ok(None) } else { Err(words(&error)) }
 }
 
 /// In this version, or else in another of its group: a reference outlives the version that it was written for.
@@ -70,18 +78,6 @@ async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, St
     found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
 }
 
-/// What is behind an error of [`read`]; `None` if it is only that the object is not there.
-pub async fn obstacle(client: &Client, version: &str, kind: &str, error: String) -> Option<String> {
-    let Ok((plural, listed)) = futures::try_join!(plural(client, version, kind), resources(client, version)) else {
-        return Some(error);
-    };
-    if listed["resources"].as_array()?.iter().any(|one| one["name"] == format!("{plural}/scale")) {
-        return Some(error).filter(|error| !error.ends_with("not found"));
-    }
-    let group = version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
-    Some(format!("{plural}{group} does not implement the scale subresource"))
-}
-
 async fn resources(client: &Client, version: &str) -> Result<Value, String> {
     let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
     match request::read(client, &path).await {
@@ -110,5 +106,27 @@ mod tests {
         let found = find(&client, "apps/v1beta2", "Deployment").await.expect("it is served");
         assert_eq!((&*found.version, &*found.plural), ("v1", "deployments"));
         assert!(find(&client, "extensions/v1beta1", "Deployment").await.is_err());
+    }
+
+    #[tokio::test]
+    async fn an_owner_is_absent_by_the_code_of_the_answer_and_not_by_its_words() {
+        let service = tower::service_fn(|request: http::Request<Body>| {
+            let failure = |code: u16| (code, json!({"kind": "Status", "code": code, "message": "webhook not found"}));
+            let (code, body) = match request.uri().path() {
+                "/apis/apps/v1" => (200, json!({"resources": [{"name": "deployments/scale"}]})),
+                path => failure(if path.contains("/gone/") { 404 } else { 500 }),
+            };
+            std::future::ready(http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes())))
+        });
+        let client = Client::new(service, "default");
+        for (kind, name, expected) in [
+            ("Deployment", "gone", Ok(None)),
+            ("Deployment", "broken", Err("webhook not found")),
+            ("ReplicaSet", "gone", Err("replicasets.apps does not implement the scale subresource")),
+        ] {
+            let (api_version, kind, name) = ("apps/v1".to_owned(), kind.to_owned(), name.to_owned());
+            let owner = OwnerReference { api_version, kind, name, ..OwnerReference::default() };
+            assert_eq!(of_owner(&client, "n", &owner).await, expected.map_err(str::to_owned));
+        }
     }
 }

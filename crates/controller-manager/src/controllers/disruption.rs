@@ -38,9 +38,9 @@ fn is_cached(owner: &OwnerReference) -> bool {
 }
 
 async fn size(client: &Client, namespace: &str, owner: &OwnerReference) -> Option<disruption::Scale> {
-    let scale = match scale::read(client, namespace, &owner.api_version, &owner.kind, &owner.name).await {
-        Ok((_, scale)) => scale,
-        Err(why) => return scale::obstacle(client, &owner.api_version, &owner.kind, why).await.map(Err),
+    let scale = match scale::of_owner(client, namespace, owner).await {
+        Ok(scale) => scale?,
+        Err(why) => return Some(Err(why)),
     };
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or_default();
     i32::try_from(replicas)

@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn a_stamp_on_a_slice_wakes_nobody() {
         let mut old = EndpointSlice::default();
-        old.metadata.labels = Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
+        old.metadata.labels =
+            Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());
         let mut stamped = old.clone();
         stamped.metadata.annotations = Some([("at".into(), "now".into())].into());
         let woken = |new| named(&Change::Updated { old: Arc::new(old.clone()), new: Arc::new(new) }, CONTROLLER).len();

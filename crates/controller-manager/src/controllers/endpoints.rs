@@ -48,7 +48,8 @@ pub fn build(setup: &mut Setup) -> Built {
 pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K) -> bool) -> bool {
     let Change::Updated { old, new } = change else { return false };
     let (before, after) = (old.meta(), new.meta());
-    (&before.labels, &before.owner_references, old.deleting()) == (&after.labels, &after.owner_references, new.deleting())
+    (&before.labels, &before.owner_references, old.deleting())
+        == (&after.labels, &after.owner_references, new.deleting())
         && is_same_content(old, new)
 }
 
