@@ -40,6 +40,7 @@ use crate::webhook::Clients;
 const BOOTSTRAP_RETRY: Duration = Duration::from_secs(1);
 /// How often the store is asked whether it is there, for the health checks.
 const STORE_CHECK: Duration = Duration::from_secs(5);
+const FRESH_CHECK: Duration = Duration::from_secs(10);
 /// And how often while it is not.
 const STORE_RETRY: Duration = Duration::from_millis(100);
 
@@ -199,7 +200,6 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     let caches = api.caches.clone();
     api.health.ready("informer-sync", move || {
         caches.check_following()?;
-        caches.check_moving()?;
         if caches.is_loaded() { Ok(()) } else { Err("not loaded".to_owned()) }
     });
     if api.config.store.encryption.is_some() {
@@ -217,6 +217,15 @@ async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
     tokio::select! {
         () = api.stop.cancelled() => {}
         never = ask(probe, &started.store) => match never {},
+        never = keep_fresh(&api.caches) => match never {},
+    }
+}
+
+/// A watch that has fallen silent is noticed by who waits for it, and a server may have no such client.
+async fn keep_fresh(caches: &Caches) -> Infallible {
+    loop {
+        tokio::time::sleep(FRESH_CHECK).await;
+        drop(caches.fresh().await);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::store::{self, Store};
 const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two questions to the store how far the stream has come; the events themselves mostly answer first.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
-/// Caches that stand still for this long make their server unready. Reading a large kind anew takes some seconds, too.
+/// Caches that stand still for this long are believed no longer. Reading a large kind anew takes some seconds, too.
 const LONGEST_STALL: Duration = Duration::from_secs(15);
 /// Readers waiting for one read of the store's revision.
 const MAX_WAITERS: usize = 10_000;
@@ -103,24 +103,21 @@ impl Caches {
 
     /// While the store goes on and the caches cannot, a right that has been taken away would still hold here.
     pub fn check_following(&self) -> Result<(), &'static str> {
-        let why = "an object in the store cannot be read; the server's log names it";
-        if self.held_up.load(Ordering::Acquire) { Err(why) } else { Ok(()) }
+        if self.held_up.load(Ordering::Acquire) {
+            return Err("an object in the store cannot be read; the server's log names it");
+        }
+        let is_silent = self.stalled.borrow().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
+        if is_silent { Err("the store's watch brings nothing") } else { Ok(()) }
     }
 
-    /// For readiness: clients are better off with another server.
-    pub fn check_moving(&self) -> Result<(), &'static str> {
-        let is_long = self.stalled.borrow().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
-        if is_long { Err("the store's watch brings nothing") } else { Ok(()) }
-    }
-
-    /// Ends when the caches are stalled, and a watch has had its time to change that.
-    pub(super) async fn stay_stalled(&self) {
+    /// Ends when the caches are stalled, and stay so for that long.
+    pub(super) async fn stay_stalled(&self, patience: Duration) {
         let mut stalled = self.stalled.subscribe();
         loop {
             // The sender lives as long as this future.
             drop(stalled.wait_for(Option::is_some).await);
             self.progress_wanted.notify_one();
-            if tokio::time::timeout(FRESH_TIMEOUT, stalled.wait_for(Option::is_none)).await.is_err() {
+            if tokio::time::timeout(patience, stalled.wait_for(Option::is_none)).await.is_err() {
                 return;
             }
         }
@@ -252,7 +249,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn caches_that_stand_still_behind_the_store_are_given_up_until_they_move() {
         let caches = caches_of(Vec::new()).await;
-        let is_given_up = async || tokio::time::timeout(LONGEST_STALL, caches.stay_stalled()).await.is_ok();
+        let is_given_up =
+            async || tokio::time::timeout(LONGEST_STALL, caches.stay_stalled(FRESH_TIMEOUT)).await.is_ok();
         caches.advance(4);
         caches.wait_for(9).await.expect_err("a client may name any revision");
         let slowly = async { caches.advance(5) };
@@ -261,11 +259,11 @@ mod tests {
 
         caches.reach(9).await.expect_err("in vain");
         assert!(caches.reach_soon(9).now_or_never().is_some_and(|reached| reached.is_err()));
-        assert!(is_given_up().await && caches.check_moving().is_ok());
+        assert!(is_given_up().await && caches.check_following().is_ok());
         tokio::time::advance(LONGEST_STALL).await;
-        assert!(caches.check_moving().is_err());
+        assert!(caches.check_following().is_err());
         caches.advance(6);
-        assert!(caches.check_moving().is_ok() && !is_given_up().await);
+        assert!(caches.check_following().is_ok() && !is_given_up().await);
     }
 
     #[tokio::test]

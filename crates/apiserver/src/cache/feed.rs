@@ -11,19 +11,38 @@ use crate::store::{Change, Changes, Error, Store, Stored, WatchEnd};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const PATIENCE_MIN: Duration = Duration::from_secs(3);
+const PATIENCE_MAX: Duration = Duration::from_secs(120);
+
+/// How long a watch may bring nothing while the caches are stalled. etcd sends a backlog as one message, which begins anew with
+/// each watch: so one that begins where the last did gets twice the time.
+#[derive(Default)]
+struct Patience {
+    revision: u64,
+    time: Duration,
+}
+
+impl Patience {
+    fn of_watch_from(&mut self, revision: u64) -> Duration {
+        let earlier =
+            if std::mem::replace(&mut self.revision, revision) == revision { self.time } else { Duration::ZERO };
+        self.time = (earlier * 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        self.time
+    }
+}
 
 impl Caches {
     /// Runs until it is dropped.
     pub async fn feed(self: Arc<Self>, store: Store) {
         let store = &store;
         let mut backoff = BACKOFF_MIN;
-        let mut reload = true;
+        let (mut reload, mut patience) = (true, Patience::default());
         loop {
             let outcome = if reload { self.load(store).await.map(drop) } else { Ok(()) };
             let ended = match outcome {
                 Ok(()) => {
                     reload = false;
-                    self.watch(store, &mut backoff).await
+                    self.watch(store, &mut backoff, &mut patience).await
                 }
                 Err(error) => WatchEnd::Failed(error),
             };
@@ -77,12 +96,13 @@ impl Caches {
         found.entry(cache.kind.storage_path.clone()).or_default().add(&cache.kind, key, stored);
     }
 
-    async fn watch(&self, store: &Store, backoff: &mut Duration) -> WatchEnd {
+    async fn watch(&self, store: &Store, backoff: &mut Duration, patience: &mut Patience) -> WatchEnd {
         let mut changes = match store.watch(self.revision() + 1).await {
             Ok(changes) => changes,
             Err(error) => return WatchEnd::Failed(error),
         };
-        let (prefix, mut stalled) = (format!("{}/", store.prefix()), pin!(self.stay_stalled()));
+        let prefix = format!("{}/", store.prefix());
+        let mut stalled = pin!(self.stay_stalled(patience.of_watch_from(self.revision())));
         loop {
             match self.step(store, &mut changes, &prefix, stalled.as_mut()).await {
                 Ok(()) => *backoff = BACKOFF_MIN,
@@ -137,5 +157,17 @@ impl Caches {
         if let Some((cache, changes)) = run {
             cache.apply(changes);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_that_got_nowhere_is_followed_by_a_more_patient_one() {
+        let mut patience = Patience::default();
+        let seconds = [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| patience.of_watch_from(revision).as_secs());
+        assert_eq!(seconds, [3, 6, 12, 3, 6, 12, 24, 48, 96, 120, 120]);
     }
 }

@@ -129,21 +129,19 @@ async fn check_and_write(
 /// Only into the namespace as it was seen: one that is deleted meanwhile, say while a webhook is asked, may have been emptied
 /// already. The inner error is who has the name.
 async fn store(api: &Api, kind: &Kind, writer: &Writer<'_>, object: &Value) -> Result<Result<Bytes, Value>, ApiError> {
-    let (namespaces, namespace) = (&api.cached("namespaces").kind, meta::namespace(object));
-    let (key, mut tried) = (write::store_key(api, namespaces, "", namespace), None);
-    loop {
-        let seen = admission::open_namespace(api, kind, writer, object).await?;
-        // The cache is fresh, and yet has not taken what the store has.
-        if tried.replace(seen) == Some(seen) {
-            return Err(namespaces.unreadable(namespace));
-        }
-        let over = Over { at: 0, beside: seen.map(|revision| (&*key, revision)) };
-        match write::swap(api, kind, object, over, writer.dry_run).await? {
-            Swapped::Done(bytes) => return Ok(Ok(bytes)),
-            Swapped::Clash(Some(holder)) => return Ok(Err(holder.value)),
-            Swapped::Clash(None) => drop(Box::pin(api.caches.fresh()).await?),
-        }
+    let key = write::store_key(api, &api.cached("namespaces").kind, "", meta::namespace(object));
+    let beside = admission::open_namespace(api, kind, writer, object).await?.map(|revision| (&*key, revision));
+    let mut swapped = write::swap(api, kind, object, Over { at: 0, beside }, writer.dry_run).await?;
+    if matches!(swapped, Swapped::Clash(None)) {
+        // One that is open just now will do: it may be changed faster than anything can be written.
+        Box::pin(api.caches.fresh()).await?;
+        admission::open_namespace(api, kind, writer, object).await?;
+        swapped = Box::pin(write::swap(api, kind, object, 0.into(), writer.dry_run)).await?;
     }
+    Ok(match swapped {
+        Swapped::Done(bytes) => Ok(bytes),
+        Swapped::Clash(holder) => Err(holder.map(|holder| holder.value).unwrap_or_default()),
+    })
 }
 
 /// Installers tell by these words that it is worth trying again.

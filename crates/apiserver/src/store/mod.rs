@@ -390,6 +390,8 @@ impl Swap<'_> {
         match (&current, self.value) {
             (Some(stored), Some(value)) if stored.value == value => Ok(Written::At(stored.revision)),
             (None, None) => Ok(Written::At(revision)),
+            // The key is as it was to be, so it is the one beside it that has changed.
+            (None, Some(_)) if self.over.at == 0 => Ok(Written::Clash(None)),
             _ => Err(Error::Unheard),
         }
     }
@@ -441,6 +443,7 @@ mod tests {
         assert!(matches!(put.settle(there("new"), 9), Ok(Written::At(7))));
         assert!(matches!(put.settle(there("other"), 9), Err(Error::Unheard)));
         assert!(matches!(put.settle(None, 9), Err(Error::Unheard)));
+        assert!(matches!(Swap { over: 0.into(), ..put }.settle(None, 9), Ok(Written::Clash(None))));
         let delete = Swap { value: None, ..put };
         assert!(matches!(delete.settle(None, 9), Ok(Written::At(9))));
         assert!(matches!(delete.settle(there("new"), 9), Err(Error::Unheard)));
