@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::{BY_CONTROLLER, provision};
+use super::{BY_CONTROLLER, provision, release};
 use crate::meta::Meta;
 use crate::metrics::{LATE_CLASS_ERRORS, LATE_CLASSES};
 use crate::node_match::reaches;
@@ -171,6 +171,10 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Pla
         plan.push(Op::update(&taken));
         return;
     }
+    // Only this phase protects it from being deleted, so it comes before any pod can start.
+    if release::phase(volume) != "Bound" {
+        return release::set_phase(volume, "Bound", None, plan);
+    }
     if volume_name(claim) != volume.name() || claim.annotation(BOUND).is_none() {
         let mut bound = claim.clone();
         let annotations = bound.metadata.annotations.get_or_insert_default();
@@ -230,7 +234,8 @@ mod tests {
     use crate::testing::{line, object, said, written};
 
     fn volume(name: &str, size: &str, claim_ref: Value) -> Arc<PersistentVolume> {
-        Arc::new(object(json!({"metadata": {"name": name}, "spec": {"capacity": {"storage": size},
+        let status = json!({"phase": if claim_ref["uid"].is_null() { "Available" } else { "Bound" }});
+        Arc::new(object(json!({"metadata": {"name": name}, "status": status, "spec": {"capacity": {"storage": size},
             "accessModes": ["ReadWriteOnce"], "storageClassName": "c", "claimRef": claim_ref}})))
     }
 
@@ -252,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn bound_in_three_writes() {
+    fn bound_in_four_writes() {
         let own = json!({"namespace": "ns", "name": "x", "uid": "u"});
         let free = [
             volume("small", "1Gi", Value::Null),
@@ -261,6 +266,8 @@ mod tests {
         ];
         check(&claim(json!({}), Value::Null, "Pending"), &free, &["update persistentvolumes/fit"], &[]);
         let promised = [volume("fit", "3Gi", own)];
+        let unprotected = [Arc::new(PersistentVolume { status: None, ..(*promised[0]).clone() })];
+        check(&claim(json!({}), Value::Null, "Pending"), &unprotected, &["update persistentvolumes/fit/status"], &[]);
         check(&claim(json!({}), Value::Null, "Pending"), &promised, &["update persistentvolumeclaims/x"], &[]);
         let done = json!({"annotations": {BOUND: "yes"}});
         let status = ["update persistentvolumeclaims/x/status"];
@@ -347,7 +354,7 @@ mod tests {
         let grown = |class: &str| -> Arc<PersistentVolume> {
             Arc::new(object(json!({"metadata": {"name": "v", "annotations": {PRE_RESIZE: "2Gi"}},
                 "spec": {"capacity": {"storage": "3Gi"}, "volumeAttributesClassName": class,
-                "claimRef": {"namespace": "ns", "name": "x", "uid": "u"}}})))
+                "claimRef": {"namespace": "ns", "name": "x", "uid": "u"}}, "status": {"phase": "Bound"}})))
         };
         let mut plan = Plan::default();
         bind(&claim(json!({"annotations": {BOUND: "yes"}}), json!("v"), "Pending"), &grown("a"), &mut plan);

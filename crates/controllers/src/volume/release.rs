@@ -105,7 +105,7 @@ pub(super) fn phase(volume: &PersistentVolume) -> &str {
     volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
-fn set_phase(volume: &PersistentVolume, wanted: &str, guard: Option<Guard>, plan: &mut Plan) {
+pub(super) fn set_phase(volume: &PersistentVolume, wanted: &str, guard: Option<Guard>, plan: &mut Plan) {
     if phase(volume) != wanted {
         plan.push(Op { guard, ..Op::update_status(&shown(volume, wanted, None)) });
     }
