@@ -213,7 +213,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
 }
 
 async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
-    let probe = || async { api.store.probe().await.err().map(|e| e.to_string()) };
+    let probe = || async { api.store.probe().await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string()) };
     tokio::select! {
         () = api.stop.cancelled() => {}
         never = ask(probe, &started.store) => match never {},

@@ -144,8 +144,13 @@ impl Caches {
             grows
         });
         if grows {
-            self.stalled.send_if_modified(|since| since.take().is_some());
+            self.excuse();
         }
+    }
+
+    /// They are not stalled: they have moved, or the store itself is away and they are the best that there is.
+    pub fn excuse(&self) {
+        self.stalled.send_if_modified(|since| since.take().is_some());
     }
 
     /// Waits until everything committed before this call is in the caches.
@@ -264,6 +269,10 @@ mod tests {
         assert!(caches.check_following().is_err());
         caches.advance(6);
         assert!(caches.check_following().is_ok() && !is_given_up().await);
+
+        caches.reach(9).await.expect_err("in vain");
+        caches.excuse();
+        assert!(!is_given_up().await && caches.check_following().is_ok());
     }
 
     #[tokio::test]
