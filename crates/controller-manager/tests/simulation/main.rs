@@ -80,6 +80,8 @@ async fn live(seed: u64) -> Result<Figures, String> {
     let daemons = [Daemon::keep(&world, world::controllers), Daemon::keep(&world, world::schedulers)];
     world.scene.play(&world, &nodes).await;
     world.calm();
+    // A lag that has begun goes on, and may yet cost a node its readiness (seed 9775).
+    tokio::time::sleep(Duration::from_millis(server::LONGEST_LAG_MS)).await;
     let rested = world::settles(TO_REST, || goals::missing(&world)).await;
     let stayed = stays(&world).await;
     if number("COXSWAIN_SEED").is_some() {

@@ -27,6 +27,9 @@ use crate::rules::{self, Patch, Selection, TABLE};
 use crate::scenes::{SCENES, Scene};
 use crate::world::World;
 
+/// Of one event of a watch.
+pub const LONGEST_LAG_MS: u64 = 50_000;
+
 type Answer = Response<UnsyncBoxBody<Bytes, std::io::Error>>;
 
 /// Longer than any client waits.
@@ -360,7 +363,7 @@ impl Watch {
                 world.count("watches late by seconds");
                 sleep(dice.millis(1_000..10_000)).await;
             }
-            6..50 if self.asked.kind == world.laggard => sleep(dice.millis(5_000..50_000)).await,
+            6..50 if self.asked.kind == world.laggard => sleep(dice.millis(5_000..LONGEST_LAG_MS)).await,
             _ => sleep(dice.millis(0..30)).await,
         }
         Some(event)
