@@ -8,6 +8,7 @@ mod autoscaler;
 pub mod controllers;
 mod counted;
 mod discovery;
+mod echoes;
 mod executor;
 mod expectations;
 pub mod flags;

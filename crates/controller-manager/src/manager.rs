@@ -202,6 +202,7 @@ impl Standby<'_> {
             executor: self.executor(row.component, row.account),
             caches: self.caches.clone(),
             expectations: Expectations::default(),
+            echoes: Default::default(),
             failures: Default::default(),
             samples: self.manager.samples.clone(),
             clock: self.manager.clock,

@@ -24,6 +24,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
+use crate::echoes::Echoes;
 use crate::executor::{Error, Executor};
 use crate::expectations::Expectations;
 use crate::informers::{Caches, Feed, Object};
@@ -266,6 +267,7 @@ pub struct Runner {
     pub executor: Executor,
     pub caches: Caches,
     pub expectations: Expectations,
+    pub echoes: Echoes,
     pub failures: Mutex<HashMap<Key, Failure>>,
     pub clock: Clock,
     pub samples: Samples,
@@ -283,6 +285,7 @@ impl Runner {
         let failure = self.failures.lock().get(&key).cloned();
         let started = Instant::now();
         let mut plan = self.controller.plan(&key, failure.as_ref(), (self.clock)());
+        self.echoes.leave_out(&key, &mut plan.ops);
         if let Some(holds) = self.controller.confirm(&key, &plan, self.executor.client())
             && tokio::time::timeout(LONGEST_LIST, holds).await != Ok(true)
         {
@@ -297,6 +300,7 @@ impl Runner {
         if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.show(write)) {
             plan.requeue(CATCH_UP);
         }
+        self.echoes.expect(&key, &plan.ops, &done.written);
         self.expectations.expect(&key, done.written);
         match done.error {
             None => {

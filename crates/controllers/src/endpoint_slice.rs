@@ -345,7 +345,8 @@ fn updated(&Shape { service, ports, trigger_time, .. }: &Shape, draft: &Draft) -
     slice.ports = slice_ports(ports);
     slice.metadata.labels = Some(labels(service));
     service_pods::set_trigger_time(&mut slice.metadata, trigger_time);
-    failing(in_family(Op::update, &slice).counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
+    let op = in_family(Op::update, &slice).unless_repeated(&draft.slice.metadata);
+    failing(op.counted([SLICE_CHANGES.of(1).with("operation", "update")]), service)
 }
 
 fn delete(service: &Service, slice: &EndpointSlice) -> Op {

@@ -39,10 +39,10 @@ pub fn plan(observed: &Observed) -> Plan {
         for wanted in &all {
             let spare = || left.iter().position(|slice| slice.address_type == wanted.address_type && is_spare(slice));
             let found = left.iter().position(|slice| is_alike(slice, wanted)).or_else(spare);
-            let op = match found {
+            let op = match found.map(|at| left.remove(at)) {
                 None => counted(in_family(Op::create, wanted), "create"),
-                Some(at) => match updated(left.remove(at), wanted.clone()) {
-                    Some(changed) => counted(in_family(Op::update, &changed), "update"),
+                Some(seen) => match updated(seen, wanted.clone()) {
+                    Some(changed) => counted(in_family(Op::update, &changed).unless_repeated(&seen.metadata), "update"),
                     None => continue,
                 },
             };

@@ -51,7 +51,9 @@ pub fn plan(observed: &Observed) -> Plan {
         let time = trigger_time(service, observed, &wanted);
         service_pods::set_trigger_time(&mut wanted.metadata, time);
         let (op, reason, what) = match observed.endpoints {
-            Some(_) => (Op::update(&wanted), "FailedToUpdateEndpoint", "update endpoint"),
+            Some(seen) => {
+                (Op::update(&wanted).unless_repeated(&seen.metadata), "FailedToUpdateEndpoint", "update endpoint")
+            }
             None => (Op::create(&wanted), "FailedToCreateEndpoint", "create endpoint for service"),
         };
         let message = format!("Failed to {what} {}/{}: {{error}}", service.namespace(), service.name());

@@ -265,20 +265,7 @@ impl Graph {
 }
 
 fn op(node: &Node, verb: Verb) -> Op {
-    Op {
-        target: node.target.clone(),
-        verb,
-        announce: Default::default(),
-        samples: Vec::new(),
-        failure_samples: Vec::new(),
-        guard: None,
-        exists_is_ok: false,
-        stale_is_ok: false,
-        is_aside: false,
-        denied_is_ok: false,
-        needs: Vec::new(),
-        strand: 0,
-    }
+    Op::new(node.target.clone(), verb)
 }
 
 fn delete(node: &Node, resource_version: Option<String>, propagation: Propagation) -> Op {

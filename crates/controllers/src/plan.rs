@@ -6,6 +6,7 @@
 //! `resourceVersion`, a patch the `uid` (and where it matters the `resourceVersion`), a delete the `uid`.
 
 use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewSpec;
@@ -176,10 +177,12 @@ pub struct Op {
     pub needs: Vec<Target>,
     /// Neighbours of one strand are carried out like a plan of their own: a failure ends only that.
     pub strand: u8,
+    /// Of an update that is not made twice in a row: see [`Op::unless_repeated`].
+    pub intent: Option<u64>,
 }
 
 impl Op {
-    fn new(target: Target, verb: Verb) -> Self {
+    pub(crate) fn new(target: Target, verb: Verb) -> Self {
         let (announce, samples) = (Announce::default(), Vec::new());
         Self {
             target,
@@ -194,6 +197,7 @@ impl Op {
             denied_is_ok: false,
             needs: Vec::new(),
             strand: 0,
+            intent: None,
         }
     }
 
@@ -236,6 +240,24 @@ impl Op {
             resource_version.clone_from(&object.metadata().resource_version);
         }
         op
+    }
+
+    /// For an update that puts back what others change. It is left out if the object, which is `seen` so, is as the same update
+    /// has left it: a webhook has had the last word, and would again.
+    pub fn unless_repeated(mut self, seen: &ObjectMeta) -> Self {
+        let Verb::Update { object: Value::Object(object), .. } = &self.verb else { return self };
+        let (meta, mut hasher) = (&object["metadata"], DefaultHasher::new());
+        object.iter().filter(|(field, _)| *field != "metadata").for_each(|content| content.hash(&mut hasher));
+        (&meta["labels"], &meta["ownerReferences"]).hash(&mut hasher);
+        // Annotations that are only carried along may be the webhook's stamps.
+        let (old, new) = (seen.annotations.iter().flatten(), &meta["annotations"]);
+        old.filter(|(key, _)| new.get(key).is_none()).for_each(|(key, _)| key.hash(&mut hasher));
+        let is_set = |(key, value): &(&String, &Value)| {
+            seen.annotations.as_ref().and_then(|old| old.get(*key)).is_none_or(|old| *value != old)
+        };
+        new.as_object().into_iter().flatten().filter(is_set).for_each(|set| set.hash(&mut hasher));
+        self.intent = Some(hasher.finish());
+        self
     }
 
     pub fn propagation(mut self, policy: Propagation) -> Self {

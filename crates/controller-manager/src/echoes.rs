@@ -1,0 +1,95 @@
+//! Updates that have been made and would be made again, because a webhook changes each of them ([`Op::unless_repeated`]).
+//!
+//! An update is remembered until the next plan for its key, and beyond that only while plans repeat it.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use client::Key;
+use controllers::plan::{Op, Verb};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::expectations::Written;
+
+/// A key that is woken later than this tries again: the webhook may have gone.
+const FADED: Duration = Duration::from_secs(30);
+
+/// The version that an update has brought about, and its intent.
+type Echo = (u64, u64);
+
+#[derive(Default)]
+pub struct Echoes(Mutex<HashMap<Key, Vec<(Echo, Instant)>>>);
+
+impl Echoes {
+    pub fn leave_out(&self, key: &Key, ops: &mut Vec<Op>) {
+        let mut all = self.0.lock();
+        let Some(mut known) = all.remove(key) else { return };
+        known.retain(|(echo, since)| since.elapsed() < FADED && ops.iter().any(|op| repeated(op) == Some(*echo)));
+        ops.retain(|op| known.iter().all(|(echo, _)| repeated(op) != Some(*echo)));
+        all.extend((!known.is_empty()).then(|| (key.clone(), known)));
+    }
+
+    pub fn expect(&self, key: &Key, ops: &[Op], written: &[Written]) {
+        for (op, intent) in ops.iter().filter_map(|op| Some((op, op.intent?))) {
+            if let Some(write) = written.iter().find(|write| write.key.name == op.target.name) {
+                self.0.lock().entry(key.clone()).or_default().push(((write.version, intent), Instant::now()));
+            }
+        }
+    }
+}
+
+/// The echo of which this would be a repetition.
+fn repeated(op: &Op) -> Option<Echo> {
+    let (intent, Verb::Update { object, .. }) = (op.intent?, &op.verb) else { return None };
+    Some((api::meta::resource_version(object).parse().ok()?, intent))
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Endpoints;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Takes the webhook's label off, and carries its annotation along.
+    fn update(version: u64, changes: &Value) -> Vec<Op> {
+        let stamp = json!({"at": version.to_string()});
+        let metadata =
+            json!({"name": "s", "resourceVersion": version.to_string(), "labels": stamp, "annotations": stamp});
+        let mut object = json!({"metadata": metadata});
+        let seen: Endpoints = serde_json::from_value(object.clone()).expect("Endpoints");
+        object["metadata"]["labels"] = json!({});
+        json_patch::merge(&mut object, changes);
+        let wanted: Endpoints = serde_json::from_value(object).expect("Endpoints");
+        vec![Op::update(&wanted).unless_repeated(&seen.metadata)]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_same_update_of_what_it_has_left_is_left_out() {
+        for (version, changes, expected) in [
+            (2, json!({}), 0),
+            (3, json!({}), 1),
+            (2, json!({"subsets": [{}]}), 1),
+            (2, json!({"metadata": {"labels": {"a": "b"}}}), 1),
+            (2, json!({"metadata": {"annotations": {"a": "b"}}}), 1),
+            (2, json!({"metadata": {"annotations": {"at": null}}}), 1),
+        ] {
+            let (echoes, key, first) = (Echoes::default(), Key::new("", "s"), update(1, &json!({})));
+            let kind = first[0].target.kind.clone();
+            echoes.expect(
+                &key,
+                &first,
+                &[Written { kind, key: key.clone(), uid: "u".into(), version: 2, deleted: false }],
+            );
+            for _ in 0..2 {
+                let mut ops = update(version, &changes);
+                echoes.leave_out(&key, &mut ops);
+                assert_eq!(ops.len(), expected, "{version} {changes}");
+            }
+            tokio::time::advance(FADED).await;
+            echoes.leave_out(&key, &mut update(version, &changes));
+            assert!(echoes.0.lock().is_empty());
+        }
+    }
+}
