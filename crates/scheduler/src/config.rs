@@ -275,6 +275,11 @@ fn profiles(given: &[FileProfile], common: Option<u8>, ignored: &[&str]) -> anyh
         ensure!(is_named, "profiles[{i}].schedulerName: Required value");
         let twice = profiles.iter().any(|p| p.scheduler_name == profile.scheduler_name);
         ensure!(!twice, "profiles[{i}].schedulerName: Duplicate value: {:?}", profile.scheduler_name);
+        let is_alike = profiles.iter().all(|p| p.queue_sort().name() == profile.queue_sort().name());
+        ensure!(
+            is_alike,
+            "profiles[{i}].plugins.queueSort: Invalid value: queueSort must be the same for all profiles"
+        );
         profiles.push(profile);
     }
     Ok(profiles)
@@ -302,15 +307,12 @@ impl FileProfile {
         };
         for (point, set) in &self.plugins {
             let set = set.read();
-            match point.as_str() {
-                "multiPoint" => config.multi_point = set,
-                "preEnqueue" => drop(config.points.insert(Point::PreEnqueue, set)),
-                "filter" => drop(config.points.insert(Point::Filter, set)),
-                "postFilter" => drop(config.points.insert(Point::PostFilter, set)),
-                "score" => drop(config.points.insert(Point::Score, set)),
+            match (point.as_str(), Point::named(point)) {
+                (_, Some(point)) => drop(config.points.insert(point, set)),
+                ("multiPoint", _) => config.multi_point = set,
                 // These follow the others.
-                "queueSort" | "preFilter" | "preScore" | "reserve" | "permit" | "preBind" | "bind" | "postBind" => {}
-                other => bail!("plugins: unknown extension point {other:?}"),
+                ("preFilter" | "preScore", _) => {}
+                (other, _) => bail!("plugins: unknown extension point {other:?}"),
             }
         }
         switches::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.read())).collect())?;
@@ -408,7 +410,7 @@ profiles:
         check("profiles: [{plugins: {score: {enabled: [{name: Astrology}]}}}]", r#"plugin "Astrology" does not exist"#);
         check("profiles: [{plugins: {permit: {enabled: [{name: Coscheduling}]}}}]", "does not exist");
         check("profiles: [{plugins: {score: {enabled: [{name: NodePorts}]}}}]", "does not extend");
-        check("profiles: [{plugins: {bind: {disabled: [{name: '*'}]}}}]", "DefaultBinder is needed");
+        check("profiles: [{plugins: {bind: {disabled: [{name: '*'}]}}}]", "at least one bind plugin");
         check("profiles: [{pluginConfig: [{name: VolumeBinding, args: {nonsense: 1}}]}]", "nonsense");
         check("profiles: [{plugins: {scores: {}}}]", r#"unknown extension point "scores""#);
         check("profiles: [{schedulerName: a}, {schedulerName: a}]", "Duplicate value");
@@ -427,7 +429,7 @@ profiles:
     #[test]
     fn a_switch_that_cannot_work_is_refused() {
         for (plugins, expected) in [
-            ("multiPoint: {disabled: [{name: '*'}]}", "PrioritySort is needed"),
+            ("multiPoint: {disabled: [{name: '*'}]}", "only one queue sort plugin required"),
             ("preFilter: {disabled: [{name: NodePorts}]}", "on at filter"),
             ("preScore: {disabled: [{name: '*'}]}", "on at score"),
             ("preBind: {disabled: [{name: VolumeBinding}]}", "on at filter"),

@@ -9,6 +9,7 @@ mod devices;
 mod groups;
 mod hearing;
 mod holds;
+mod placing;
 mod plea;
 mod trial;
 mod volumes;
@@ -18,17 +19,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodExtendedResourceClaimStatus};
-use scheduling::devices::{Step, extended_status, steps};
+use scheduling::devices::{Step, steps};
 use scheduling::plugins::dynamic_resources;
+use scheduling::profile::Point;
 use scheduling::record::{self, Record};
 use scheduling::schedule::{Nomination, PostFilter, decide};
 use scheduling::snapshot::Key;
-use scheduling::storage::Claims;
 use scheduling::{Decision, Event, Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot};
 
+use crate::binder::{self, Binder, Binders};
 use crate::extender::ExtenderConfig;
 use crate::metrics::Metrics;
-use crate::queue::{Backoff, Failure, Place, Queue, Taken};
+use crate::queue::{Backoff, Failure, Order, Place, Queue, Taken};
 use crate::records::Records;
 pub use consultation::{Choice, Consultation};
 pub use devices::{Claimed, Claiming};
@@ -60,6 +62,7 @@ pub struct Binding {
     pub started: Instant,
     /// What its status is to say first of a claim for extended resources, if anything.
     pub extended: Option<Option<Box<PodExtendedResourceClaimStatus>>>,
+    pub binders: Arc<Binders>,
 }
 
 /// A pod without a node: its condition, its event, and the victims that are to make room.
@@ -95,6 +98,8 @@ pub struct Core {
     pub snapshot: Snapshot,
     pub queue: Queue,
     profiles: Vec<Profile>,
+    /// Of each of these.
+    binders: Vec<Arc<Binders>>,
     placements: HashMap<Box<str>, Placement>,
     holds: HashMap<Box<str>, holds::Hold>,
     /// Claims that count as told their node, as they were seen last.
@@ -110,12 +115,14 @@ pub struct Core {
 
 impl Core {
     pub fn new(profiles: Vec<Profile>, backoff: Backoff, seed: u64, metrics: Metrics) -> Self {
-        let mut queue = Queue::new(backoff);
+        let order = profiles.first().map(|profile| Order(profile.queue_sort().clone()));
+        let mut queue = Queue::new(backoff, order.unwrap_or_default());
         metrics.queue(&mut queue);
         Core {
             snapshot: Snapshot::default(),
             queue,
             profiles,
+            binders: Vec::new(),
             placements: HashMap::new(),
             holds: HashMap::new(),
             told: HashMap::new(),
@@ -126,6 +133,12 @@ impl Core {
             groups: None,
             records: None,
         }
+        .with_binders(binder::TABLE)
+    }
+
+    #[must_use]
+    pub fn with_binders(self, table: &[&'static dyn Binder]) -> Self {
+        Core { binders: self.profiles.iter().map(|profile| Arc::new(Binders::new(profile, table))).collect(), ..self }
     }
 
     #[must_use]
@@ -238,37 +251,13 @@ impl Core {
         self.profile(pod).is_some_and(|profile| profile.gate(pod).is_some()) || self.lacks_group(pod)
     }
 
-    fn place(&mut self, node: Arc<str>, taken: Taken, started: Instant, now: Instant) -> Effect {
-        let pod = taken.pod.clone();
-        self.give_up_node(&pod, &node, now);
-        match self.device_steps(&pod, &node) {
-            Ok(steps) if steps.is_empty() => {}
-            Ok(steps) => return Effect::Claim(self.claim(pod, &node, steps, now)),
-            Err(why) => {
-                self.let_go(&pod, now);
-                self.queue.fail(&pod.uid, Failure::Error, now);
-                return Effect::Report(Report::new(pod, "SchedulerError", why));
-            }
-        }
-        match self.volume_claims(&pod) {
-            Claims::Tell(claims) => Effect::Tell(self.await_claims(pod, node, claims, now)),
-            Claims::Bound => {
-                self.end_wait(&pod, "Success", now);
-                self.assume(&node, &pod);
-                let on = self.snapshot.node(&node).filter(|_| self.claims_for(&pod));
-                let extended = on.and_then(|on| Some(extended_status(&self.snapshot.devices, &pod, on)?.map(Box::new)));
-                Effect::Bind(Binding { volumes: self.volumes_counted_on(&pod), pod, node, taken, started, extended })
-            }
-        }
-    }
-
     /// A profile without the plugin leaves claims to somebody else.
     fn claims_for(&self, pod: &PodInfo) -> bool {
-        let is_ours = |profile: &Profile| profile.filters().any(|plugin| plugin.name() == dynamic_resources::NAME);
+        let is_ours = |profile: &Profile| profile.has(Point::Filter, dynamic_resources::NAME);
         pod.may_claim_devices() && self.profile(pod).is_some_and(is_ours)
     }
 
-    fn device_steps(&self, pod: &PodInfo, node: &str) -> Result<Vec<Step>, String> {
+    pub(crate) fn device_steps(&self, pod: &PodInfo, node: &str) -> Result<Vec<Step>, String> {
         if !self.claims_for(pod) {
             return Ok(Vec::new());
         }
@@ -358,6 +347,7 @@ impl Core {
         let uid = &binding.pod.uid;
         if self.placements.get(uid).is_some_and(|p| p.assumed) {
             self.unplace(uid);
+            self.unreserve(&binding.pod, &binding.node);
         }
         if gone {
             self.queue.remove(uid);
@@ -452,11 +442,13 @@ impl Core {
 
     fn pod_assigned(&mut self, pod: Arc<PodInfo>, now: Instant) {
         self.queue.remove(&pod.uid);
-        if self.lift(&pod.uid).is_some_and(|hold| *hold.node != *pod.node_name) {
+        if let Some(hold) = self.lift(&pod.uid).filter(|hold| *hold.node != *pod.node_name) {
+            self.unreserve(&pod, &hold.node);
             self.wake(Event::AssignedPodDeleted(&pod), now);
         }
         self.give_up_node(&pod, &pod.node_name, now);
         self.snapshot.remove_nomination(&pod.uid);
+        self.drop_assumption(&pod);
         let before = self.placements.get(&pod.uid).map(|p| (p.pod.clone(), p.assumed));
         self.unplace(&pod.uid);
         self.snapshot.add_pod(&pod.node_name, pod.clone());
@@ -475,6 +467,7 @@ impl Core {
         self.queue.remove(&pod.uid);
         self.note_member(pod, false, now);
         self.let_go(pod, now);
+        self.drop_assumption(pod);
         match self.unplace(&pod.uid) {
             Some(placed) => self.wake(Event::AssignedPodDeleted(&placed), now),
             None => self.metrics.queue(&mut self.queue),

@@ -3,6 +3,7 @@
 //! [`core::Core`] holds all state and decides; [`scheduler::run`] drives it; [`writer::Writer`] talks to the API
 //! server. Only the leader runs the loop; the informers of a standby are warm.
 
+pub mod binder;
 pub mod config;
 pub mod core;
 pub mod explain;

@@ -1,6 +1,6 @@
 //! Pods that wait for a node.
 //!
-//! A pod is in exactly one place: *active* (tried next, by priority, then age), *backoff* (failed lately and worth
+//! A pod is in exactly one place: *active* (tried next, by rank, then age), *backoff* (failed lately and worth
 //! another try, but not yet), *unschedulable* (waits for something to change), *gated*, or *in flight* (being
 //! decided or bound). No clock: `now` is an argument, and [`Queue::deadline`] says when to come back.
 
@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use scheduling::PodInfo;
+use scheduling::framework::Plugin;
 use scheduling::plugins::heeds_neighbours;
+use scheduling::plugins::priority_sort::PrioritySort;
 
 use crate::slots::Slots;
 use active::{Active, ActiveKey};
@@ -61,8 +63,10 @@ struct Entry {
     /// When it last entered its place; older goes first.
     entered: Instant,
     serial: u64,
-    /// The priority it was ranked by; the pod's own may have changed since.
-    rank: i32,
+    /// As of when it entered its place.
+    rank: i64,
+    /// When it is tried again at the latest, if it is unschedulable.
+    due: Instant,
     plugins: Vec<&'static str>,
     /// The uids of those whom its last attempt has preempted.
     victims: Vec<Box<str>>,
@@ -90,9 +94,19 @@ pub struct Taken {
     pub is_flushed: bool,
 }
 
-#[derive(Debug, Default)]
+/// The plugin at `queueSort`.
+pub struct Order(pub Arc<dyn Plugin>);
+
+impl Default for Order {
+    fn default() -> Self {
+        Order(Arc::new(PrioritySort))
+    }
+}
+
+#[derive(Default)]
 pub struct Queue {
     backoff: Backoff,
+    order: Order,
     entries: HashMap<Box<str>, Entry>,
     active: Active,
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
@@ -107,8 +121,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn new(backoff: Backoff) -> Self {
-        Queue { backoff, ..Queue::default() }
+    pub fn new(backoff: Backoff, order: Order) -> Self {
+        Queue { backoff, order, ..Queue::default() }
     }
 
     /// Adds a pod, or takes over its new form. `gated` pods wait outside.
@@ -117,6 +131,7 @@ impl Queue {
         let changed = entry.pod.wants_differ(&pod);
         // It may have been pushed off the node that was being freed for it.
         let is_demoted = pod.nominated_node.is_empty() && !entry.pod.nominated_node.is_empty();
+        let is_reranked = entry.rank != self.order.0.rank(&pod);
         entry.pod = pod.clone();
         match (entry.place, gated) {
             (Place::InFlight, _) => {
@@ -127,7 +142,7 @@ impl Queue {
             (_, true) => self.move_to(&pod.uid, Place::Gated, now),
             (Place::Gated, false) => self.move_to(&pod.uid, Place::Active, now),
             (Place::Unschedulable, false) if changed || is_demoted => self.retry(&pod.uid, now),
-            (Place::Active, false) if changed => self.move_to(&pod.uid, Place::Active, now),
+            (Place::Active, false) if changed || is_reranked => self.move_to(&pod.uid, Place::Active, now),
             _ => None,
         }
     }
@@ -143,6 +158,7 @@ impl Queue {
             entered: now,
             serial: 0,
             rank: 0,
+            due: now,
             plugins: Vec::new(),
             victims: Vec::new(),
             held_until: now,
@@ -196,6 +212,10 @@ impl Queue {
 
     /// Brings a pod that is in flight back. A pod whose form changed meanwhile is worth another try at once.
     pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<Place> {
+        self.fail_for(uid, failure, UNSCHEDULABLE_FLUSH, now)
+    }
+
+    fn fail_for(&mut self, uid: &str, failure: Failure, longest: Duration, now: Instant) -> Option<Place> {
         let backoff = self.backoff;
         let entry = self.entries.get_mut(uid).filter(|e| e.place == Place::InFlight)?;
         entry.failed_with_error = failure == Failure::Error;
@@ -207,7 +227,7 @@ impl Queue {
             Failure::Error => Place::Backoff,
             Failure::Unschedulable(_) if entry.is_outdated => Place::Backoff,
             Failure::Unschedulable(plugins) => {
-                entry.plugins = plugins;
+                (entry.plugins, entry.due) = (plugins, now + longest.min(UNSCHEDULABLE_FLUSH));
                 Place::Unschedulable
             }
         };
@@ -215,9 +235,10 @@ impl Queue {
         self.move_to(uid, place, now)
     }
 
-    /// Brings a pod back that has its node and waits for what `plugin` knows of. Its next turn is part of the same attempt.
-    pub fn wait(&mut self, uid: &str, plugin: &'static str, now: Instant) {
-        if self.fail(uid, Failure::Unschedulable(vec![plugin]), now).is_some() {
+    /// Brings a pod back that has its node and waits for what `plugin` knows of, at most for `longest`. Its next turn is part of the
+    /// same attempt.
+    pub fn wait(&mut self, uid: &str, plugin: &'static str, longest: Duration, now: Instant) {
+        if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), longest, now).is_some() {
             self.uncounted.pop();
             self.entries.entry(uid.into()).and_modify(|entry| entry.attempts = entry.attempts.saturating_sub(1));
         }
@@ -288,8 +309,8 @@ impl Queue {
             self.uncounted.push(("BackoffComplete", Place::Active));
             moved += 1;
         }
-        while let Some((since, _, uid)) = self.unschedulable.first().cloned()
-            && since + UNSCHEDULABLE_FLUSH <= now
+        while let Some((due, _, uid)) = self.unschedulable.first().cloned()
+            && due <= now
         {
             let place = self.retry(&uid, now);
             self.entries.entry(uid).and_modify(|entry| entry.is_flushed = true);
@@ -302,7 +323,7 @@ impl Queue {
     /// When [`Queue::tick`] next has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         let backoff = self.backing_off.first().map(|(at, ..)| *at);
-        let flush = self.unschedulable.first().map(|(since, ..)| *since + UNSCHEDULABLE_FLUSH);
+        let flush = self.unschedulable.first().map(|(due, ..)| *due);
         backoff.into_iter().chain(flush).min()
     }
 
@@ -337,12 +358,12 @@ impl Queue {
         self.serial += 1;
         let serial = self.serial;
         let entry = self.entries.get_mut(uid)?;
-        (entry.place, entry.entered, entry.serial, entry.rank) = (place, now, serial, entry.pod.priority);
+        (entry.place, entry.entered, entry.serial, entry.rank) = (place, now, serial, self.order.0.rank(&entry.pod));
         match place {
             Place::Active => self.active.insert(&entry.pod.namespace, active_key(entry), uid),
             Place::Backoff => drop(self.backing_off.insert((entry.held_until, serial, uid.into()))),
             Place::Unschedulable => {
-                self.unschedulable.insert((now, serial, uid.into()));
+                self.unschedulable.insert((entry.due, serial, uid.into()));
                 self.sociable += usize::from(entry.is_sociable());
             }
             Place::Gated => self.gated += 1,
@@ -357,7 +378,7 @@ impl Queue {
             Place::Active => self.active.remove(&entry.pod.namespace, active_key(entry)),
             Place::Backoff => drop(self.backing_off.remove(&(entry.held_until, entry.serial, uid.into()))),
             Place::Unschedulable => {
-                self.unschedulable.remove(&(entry.entered, entry.serial, uid.into()));
+                self.unschedulable.remove(&(entry.due, entry.serial, uid.into()));
                 self.sociable -= usize::from(entry.is_sociable());
             }
             Place::Gated => self.gated -= 1,
@@ -397,7 +418,7 @@ mod tests {
 
     #[test]
     fn errors_back_off_twice_as_long_each_time() {
-        let (mut queue, mut now) = (Queue::new(Backoff::default()), Instant::now());
+        let (mut queue, mut now) = (Queue::default(), Instant::now());
         queue.put(pod("a", 0), false, now);
         let mut waits = Vec::new();
         for _ in 0..6 {
@@ -414,7 +435,7 @@ mod tests {
 
     #[test]
     fn only_a_hint_or_a_long_time_wakes_the_unschedulable() {
-        let (mut queue, now) = (Queue::new(Backoff::default()), Instant::now());
+        let (mut queue, now) = (Queue::default(), Instant::now());
         queue.put(pod("a", 0), false, now);
         queue.pop(now);
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
@@ -435,7 +456,7 @@ mod tests {
     #[test]
     fn a_namespace_whose_writes_hang_is_passed_over() {
         let (mut queue, mut now, mut held) = (Queue::default(), Instant::now(), Vec::new());
-        for (namespace, expected) in [("a", 200), ("b", 22), ("c", 2), ("d", 0)] {
+        for (namespace, expected) in [("a", 185), ("b", 21), ("c", 2), ("d", 1), ("e", 1)] {
             for n in 0..300 {
                 let uid = format!("{namespace}{n}").into();
                 queue.put(Arc::new(PodInfo { namespace: namespace.into(), uid, ..PodInfo::default() }), false, now);
@@ -451,7 +472,7 @@ mod tests {
             assert!(queue.pop(now).is_none());
         }
         held.into_iter().for_each(|held| queue.slots.give_back(held));
-        assert_eq!(&*queue.pop(now).expect("a pod").pod.uid, "a200");
+        assert_eq!(&*queue.pop(now).expect("a pod").pod.uid, "a185");
     }
 
     #[test]
@@ -509,7 +530,8 @@ mod tests {
         let (mut queue, now) = (Queue::default(), Instant::now());
         queue.put(pod("a", 0), false, now);
         let uid = &queue.pop(now).expect("a pod").pod.uid;
-        queue.wait(uid, "VolumeBinding", now);
+        queue.wait(uid, "VolumeBinding", SECOND, now);
+        assert_eq!(queue.deadline(), Some(now + SECOND));
         assert_eq!(queue.take(uid, now).map(|taken| taken.attempts), Some(1));
     }
 

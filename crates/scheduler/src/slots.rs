@@ -1,14 +1,16 @@
 //! How many writes may be under way, and whose. Decisions wait for a slot, so a slow API server is never answered with a growing
 //! pile of requests.
 //!
-//! A namespace gets another slot while it has less than [`SHARE`] times as many as are free: 200 if it is alone. If those hang, the
-//! next can have 22, and a third the last 2. Pods keep their order unless a namespace without a slot has a write that is [`SLOW`].
+//! A namespace gets another slot while it has less than [`SHARE`] times as many as are free beyond [`FIRST_WRITES`]: 185 if it is
+//! alone. If those hang, the next can have 21, a third 2, and 16 more have one each. Pods keep their order unless a namespace without a slot has a write that is [`SLOW`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Many share the syncs of the store. A connection carries 250 requests, among them the watches, events and the Lease.
 const MAX_WRITES: usize = 224;
+/// Kept for namespaces that have no write under way.
+const FIRST_WRITES: usize = 16;
 const SHARE: usize = 8;
 const SLOW: Duration = Duration::from_secs(1);
 
@@ -49,7 +51,11 @@ impl Slots {
     }
 
     pub fn admits(&self, namespace: &str) -> bool {
-        self.by_namespace.get(namespace).map_or(0, Vec::len) < SHARE * self.free()
+        self.by_namespace.get(namespace).map_or(self.free() > 0, |begun| begun.len() < self.share())
+    }
+
+    fn share(&self) -> usize {
+        SHARE * self.free().saturating_sub(FIRST_WRITES)
     }
 
     /// Whether the pods of others go ahead of its own.
@@ -59,7 +65,7 @@ impl Slots {
 
     /// When the next namespace will be stuck, if no write ends.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let full = self.by_namespace.iter().filter(|(_, begun)| begun.len() >= SHARE * self.free());
+        let full = self.by_namespace.iter().filter(|(_, begun)| begun.len() >= self.share());
         full.map(|(_, begun)| begun[0] + SLOW).filter(|at| *at > now).min()
     }
 }

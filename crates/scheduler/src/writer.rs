@@ -6,18 +6,17 @@ mod groups;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use api::volumes::{BY_CONTROLLER, SELECTED_NODE, volume_name};
+use api::volumes::{BY_CONTROLLER, SELECTED_NODE};
 use client::Recorder;
 use client::rate::Rate;
 use client::recorder::{Action, Type};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use scheduling::PodInfo;
 use scheduling::schedule::Nomination;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::core::{Binding, Report, Selection};
@@ -29,7 +28,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 const ASK_AGAIN_MOST: Duration = Duration::from_secs(10);
 
 pub struct Writer {
-    client: kube::Client,
+    pub(crate) client: kube::Client,
     recorders: HashMap<Box<str>, Recorder>,
     rate: Option<Rate>,
     pub extenders: Extenders,
@@ -58,11 +57,11 @@ impl Writer {
         Writer { extenders, ..self }
     }
 
-    fn pods(&self, pod: &PodInfo) -> Api<core::Pod> {
+    pub(crate) fn pods(&self, pod: &PodInfo) -> Api<core::Pod> {
         Api::namespaced(self.client.clone(), &pod.namespace)
     }
 
-    async fn turn(&self) {
+    pub(crate) async fn turn(&self) {
         if let Some(rate) = &self.rate {
             rate.turn().await;
         }
@@ -79,63 +78,44 @@ impl Writer {
         }
     }
 
-    /// A claim may have been deleted and made anew while its watch lags. Nobody would find it a volume once its pod has a node.
-    async fn check_claims(&self, Binding { pod, volumes, .. }: &Binding) -> Result<(), String> {
-        for (name, volume) in volumes {
-            self.turn().await;
-            let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &pod.namespace);
-            let live = Box::pin(claims.get(name)).await.map_err(|error| words(&error))?;
-            if volume_name(&live) != volume || live.metadata.deletion_timestamp.is_some() {
-                return Err(format!("persistentvolumeclaim {name:?} has changed meanwhile"));
-            }
-        }
-        Ok(())
-    }
-
+    /// From `preBind` to `postBind`.
     pub async fn bind(&self, binding: &Binding) -> Bound {
-        match self.try_bind(binding).await {
+        let bound = match self.try_bind(binding).await {
             Ok(bound) => bound,
             Err(why) => Box::pin(self.binding_failed(binding, &why)).await,
+        };
+        if bound == Bound::Yes {
+            self.post_bind(binding).await;
         }
+        bound
     }
 
     async fn try_bind(&self, binding: &Binding) -> Result<Bound, String> {
-        let pod = &binding.pod;
-        let before = |plugin: &str, why: String| format!("running PreBind plugin {plugin:?}: {why}");
-        self.check_claims(binding).await.map_err(|why| before("VolumeBinding", why))?;
-        self.name_extended_claim(binding).await.map_err(|error| before("DynamicResources", words(&error)))?;
+        for binder in &binding.binders.pre_bind {
+            if let Some(requests) = binder.pre_bind(self, binding) {
+                requests.await.map_err(|why| format!("running PreBind plugin {:?}: {why}", binder.name()))?;
+            }
+        }
         if let Some(outcome) = self.extenders.bind(binding).await {
-            return outcome.map(|()| self.is_bound(binding));
+            return outcome.map(|()| Bound::Yes);
         }
-        self.turn().await;
-        let body = core::Binding {
-            metadata: ObjectMeta {
-                name: Some(pod.name.to_string()),
-                namespace: Some(pod.namespace.to_string()),
-                uid: Some(pod.uid.to_string()),
-                ..ObjectMeta::default()
-            },
-            target: core::ObjectReference {
-                kind: Some("Node".into()),
-                name: Some(binding.node.to_string()),
-                ..core::ObjectReference::default()
-            },
-        };
-        let result: kube::Result<IgnoredAny> =
-            self.pods(pod).create_subresource("binding", &pod.name, &PostParams::default(), &body).await;
-        match result {
-            Ok(_) => Ok(self.is_bound(binding)),
-            Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Ok(Bound::Gone),
-            Err(error) => Err(format!("running Bind plugin \"DefaultBinder\": {}", words(&error))),
-        }
+        let taker = binding.binders.bind.iter().find_map(|binder| Some((binder.name(), binder.bind(self, binding)?)));
+        let (name, requests) = taker.ok_or("no Bind plugin takes the pod")?;
+        requests.await.map_err(|why| format!("running Bind plugin {name:?}: {why}"))
     }
 
-    fn is_bound(&self, binding: &Binding) -> Bound {
+    async fn post_bind(&self, binding: &Binding) {
         let pod = &binding.pod;
         let note = format!("Successfully assigned {} to {}", pod.key(), binding.node);
         self.event(pod, pod, Type::Normal, "Scheduled", note);
         tracing::debug!(pod = pod.key(), node = %binding.node, "bound");
-        Bound::Yes
+        for binder in &binding.binders.post_bind {
+            if let Some(requests) = binder.post_bind(self, binding)
+                && let Err(error) = requests.await
+            {
+                tracing::warn!(pod = pod.key(), plugin = binder.name(), error, "failed at PostBind");
+            }
+        }
     }
 
     /// What came of a binding whose answer was lost, or was a refusal. `None`: the pod has no node.
@@ -146,7 +126,7 @@ impl Writer {
         Ok(match () {
             () if live.metadata.uid.as_deref() != Some(&*pod.uid) => Some(Bound::Gone),
             () if node.is_empty() => None,
-            () if node == *binding.node => Some(self.is_bound(binding)),
+            () if node == *binding.node => Some(Bound::Yes),
             () => Some(Bound::Gone),
         })
     }
@@ -273,12 +253,7 @@ impl Writer {
     }
 }
 
-fn about_pod(status: &kube::core::Status, name: &str) -> bool {
-    let details = status.details.as_ref();
-    details.is_none_or(|d| (d.kind.is_empty() || d.kind == "pods") && (d.name.is_empty() || d.name == name))
-}
-
-fn words(error: &kube::Error) -> String {
+pub(crate) fn words(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),

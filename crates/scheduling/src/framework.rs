@@ -3,11 +3,13 @@
 //! A plugin looks at a pod and the cluster once per cycle and answers with an object that holds what it worked
 //! out; that object then judges nodes. There is no shared scratch state: what a `Filter` knows, it owns.
 //! A plugin that has nothing to say about a pod says so up front and costs nothing per node.
+//! The points at which something is kept or written, from `reserve` to `postBind`, are the daemon's `binder::Binder`.
 
 use std::any::Any;
 use std::borrow::Cow;
 use std::collections::{BTreeSet, vec_deque};
 use std::fmt;
+use std::time::Duration;
 
 use crate::event::Event;
 use crate::node::NodeInfo;
@@ -106,6 +108,15 @@ pub trait Score: Send + Sync {
     }
 }
 
+/// Whether a pod that has been given a node may be bound to it now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Permit {
+    Allow,
+    /// The node is kept for it, at most so long in all. The plugin is asked again when its [`Plugin::hint`] says so.
+    Wait(Duration),
+    Deny(Rejection),
+}
+
 /// One scheduling rule. Every method has the answer of a plugin that does not care.
 pub trait Plugin: Send + Sync {
     fn name(&self) -> &'static str;
@@ -113,6 +124,11 @@ pub trait Plugin: Send + Sync {
     /// Whether the pod may enter the active queue at all.
     fn pre_enqueue(&self, _pod: &PodInfo) -> Result<(), Rejection> {
         Ok(())
+    }
+
+    /// At `queueSort`: a higher rank is tried first; among equals, who has waited longer.
+    fn rank(&self, _pod: &PodInfo) -> i64 {
+        0
     }
 
     fn pre_filter<'a>(&'a self, _cycle: Cycle<'a>) -> PreFilter<'a> {
@@ -141,6 +157,11 @@ pub trait Plugin: Send + Sync {
     /// Called when no node fits; may find a way to make one fit.
     fn post_filter(&self, _attempt: &mut Attempt<'_>) -> Option<PostFilter> {
         None
+    }
+
+    /// Called when all is reserved for the pod. While it waits it counts on `node`, before that it does not.
+    fn permit(&self, _cycle: Cycle<'_>, _node: &NodeInfo) -> Permit {
+        Permit::Allow
     }
 
     /// Whether `event` may make schedulable a pod that this plugin turned down.

@@ -1,13 +1,15 @@
 //! Which plugins run at which point, with which weight: one scheduler name's behaviour.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::event::Event;
-use crate::framework::{Plugin, Rejection};
-use crate::plugins::{self, TABLE};
+use crate::framework::{Cycle, Permit, Plugin, Rejection};
+use crate::node::NodeInfo;
+use crate::plugins::{ArgsError, Row, TABLE, volume_binding};
 use crate::pod::{DEFAULT_SCHEDULER_NAME, PodInfo};
 
 /// An extension point that a configuration can switch plugins on and off at. `PreFilter` follows `Filter` and
@@ -15,13 +17,35 @@ use crate::pod::{DEFAULT_SCHEDULER_NAME, PodInfo};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Point {
     PreEnqueue,
+    QueueSort,
     Filter,
     PostFilter,
     Score,
+    Reserve,
+    Permit,
+    PreBind,
+    Bind,
+    PostBind,
 }
 
 impl Point {
-    pub const ALL: [Point; 4] = [Point::PreEnqueue, Point::Filter, Point::PostFilter, Point::Score];
+    /// With their names in a configuration, in the order in which a pod passes them.
+    pub const ALL: [(Point, &'static str); 10] = [
+        (Point::PreEnqueue, "preEnqueue"),
+        (Point::QueueSort, "queueSort"),
+        (Point::Filter, "filter"),
+        (Point::PostFilter, "postFilter"),
+        (Point::Score, "score"),
+        (Point::Reserve, "reserve"),
+        (Point::Permit, "permit"),
+        (Point::PreBind, "preBind"),
+        (Point::Bind, "bind"),
+        (Point::PostBind, "postBind"),
+    ];
+
+    pub fn named(name: &str) -> Option<Point> {
+        Point::ALL.iter().find(|(_, own)| *own == name).map(|(point, _)| *point)
+    }
 }
 
 /// A change to the default set. A name of `*` in `disabled` clears the point.
@@ -61,88 +85,108 @@ pub enum ProfileError {
     #[error("profile {profile:?}: plugin {plugin:?} does not exist")]
     UnknownPlugin { profile: String, plugin: String },
     #[error("profile {profile:?}: pluginConfig of {plugin}")]
-    Args { profile: String, plugin: String, source: plugins::ArgsError },
+    Args { profile: String, plugin: String, source: ArgsError },
+    #[error("only one queue sort plugin required for profile with scheduler name {profile:?}, but got {count}")]
+    QueueSort { profile: String, count: usize },
+    #[error("at least one bind plugin is needed for profile with scheduler name {profile:?}")]
+    NoBinder { profile: String },
 }
 
 pub struct Profile {
     pub scheduler_name: Box<str>,
     pub percentage_of_nodes_to_score: Option<u8>,
     pub bind_timeout: Duration,
-    plugins: Vec<Box<dyn Plugin>>,
-    pre_enqueue: Vec<usize>,
-    filter: Vec<usize>,
-    post_filter: Vec<usize>,
-    score: Vec<(usize, i64)>,
+    plugins: Vec<Arc<dyn Plugin>>,
+    /// For each [`Point`]: its plugins' places among those, and their weights.
+    points: [Vec<(usize, i64)>; Point::ALL.len()],
 }
 
 impl Profile {
     pub fn new(config: &ProfileConfig) -> Result<Self, ProfileError> {
-        let name = config.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER_NAME);
-        let plugin = "VolumeBinding";
-        let bind_timeout = plugins::volume_binding::bind_timeout(config.args.get(plugin).unwrap_or(&Value::Null))
-            .map_err(|source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source })?;
-        let mut profile = Profile {
-            bind_timeout,
-            scheduler_name: name.into(),
-            percentage_of_nodes_to_score: config.percentage_of_nodes_to_score,
-            plugins: Vec::new(),
-            pre_enqueue: Vec::new(),
-            filter: Vec::new(),
-            post_filter: Vec::new(),
-            score: Vec::new(),
-        };
-        if let Some(plugin) = config.args.keys().find(|plugin| !plugins::is_known(plugin)) {
-            return Err(ProfileError::UnknownPlugin { profile: name.into(), plugin: plugin.clone() });
-        }
-        let mut built = BTreeMap::new();
-        for point in Point::ALL {
-            for (plugin, weight) in
-                chosen(config, point).map_err(|plugin| ProfileError::UnknownPlugin { profile: name.into(), plugin })?
-            {
-                let at = match built.get(plugin) {
-                    Some(at) => *at,
-                    None => profile.build(name, plugin, config)?,
-                };
-                built.insert(plugin, at);
-                profile.place(point, at, weight);
-            }
-        }
-        Ok(profile)
+        Self::from_table(config, TABLE)
     }
 
-    fn build(&mut self, name: &str, plugin: &'static str, config: &ProfileConfig) -> Result<usize, ProfileError> {
-        let args = config.args.get(plugin).unwrap_or(&Value::Null);
-        let built = plugins::build(plugin, args);
-        let failed = |source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source };
-        self.plugins.push(built.map_err(failed)?);
+    /// With other plugins than those of [`TABLE`]. Each is on unless `config` switches it off.
+    pub fn from_table(config: &ProfileConfig, table: &[Row]) -> Result<Self, ProfileError> {
+        let name = config.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER_NAME);
+        let enabled = config.points.values().chain([&config.multi_point]).flat_map(|set| &set.enabled);
+        let mut named = config.args.keys().chain(enabled.map(|(plugin, _)| plugin));
+        if let Some(plugin) = named.find(|plugin| table.iter().all(|row| row.name != *plugin)) {
+            return Err(ProfileError::UnknownPlugin { profile: name.into(), plugin: plugin.clone() });
+        }
+        let args = |plugin: &str| config.args.get(plugin).unwrap_or(&Value::Null);
+        let failed = |plugin: &str, source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source };
+        let bind_timeout = volume_binding::bind_timeout(args(volume_binding::NAME));
+        let mut profile = Profile {
+            scheduler_name: name.into(),
+            percentage_of_nodes_to_score: config.percentage_of_nodes_to_score,
+            bind_timeout: bind_timeout.map_err(|source| failed(volume_binding::NAME, source))?,
+            plugins: Vec::new(),
+            points: Default::default(),
+        };
+        for (point, _) in Point::ALL {
+            for (row, weight) in chosen(config, table, point) {
+                let at = profile.build(row, args(row.name)).map_err(|source| failed(row.name, source))?;
+                profile.points[point as usize].push((at, weight));
+            }
+        }
+        profile.checked()
+    }
+
+    /// Once for all of its points.
+    fn build(&mut self, row: &Row, args: &Value) -> Result<usize, ArgsError> {
+        if let Some(at) = self.plugins.iter().position(|plugin| plugin.name() == row.name) {
+            return Ok(at);
+        }
+        self.plugins.push((row.build)(args)?.into());
         Ok(self.plugins.len() - 1)
     }
 
-    fn place(&mut self, point: Point, at: usize, weight: i64) {
-        match point {
-            Point::PreEnqueue => self.pre_enqueue.push(at),
-            Point::Filter => self.filter.push(at),
-            Point::PostFilter => self.post_filter.push(at),
-            Point::Score => self.score.push((at, weight)),
+    fn checked(self) -> Result<Self, ProfileError> {
+        let profile = self.scheduler_name.to_string();
+        match (self.at(Point::QueueSort).count(), self.at(Point::Bind).count()) {
+            (1, 0) => Err(ProfileError::NoBinder { profile }),
+            (1, _) => Ok(self),
+            (count, _) => Err(ProfileError::QueueSort { profile, count }),
         }
     }
 
+    pub fn at(&self, point: Point) -> impl Iterator<Item = &dyn Plugin> {
+        self.points[point as usize].iter().map(|(at, _)| &*self.plugins[*at])
+    }
+
+    pub fn has(&self, point: Point, plugin: &str) -> bool {
+        self.at(point).any(|own| own.name() == plugin)
+    }
+
+    pub fn queue_sort(&self) -> &Arc<dyn Plugin> {
+        &self.plugins[self.points[Point::QueueSort as usize][0].0]
+    }
+
     pub fn filters(&self) -> impl Iterator<Item = &dyn Plugin> {
-        self.filter.iter().map(|i| &*self.plugins[*i])
+        self.at(Point::Filter)
     }
 
     pub fn post_filters(&self) -> impl Iterator<Item = &dyn Plugin> {
-        self.post_filter.iter().map(|i| &*self.plugins[*i])
+        self.at(Point::PostFilter)
     }
 
     pub fn scores(&self) -> impl Iterator<Item = (&dyn Plugin, i64)> {
-        self.score.iter().map(|(i, weight)| (&*self.plugins[*i], *weight))
+        self.points[Point::Score as usize].iter().map(|(at, weight)| (&*self.plugins[*at], *weight))
     }
 
     /// The first gate that holds the pod back.
     pub fn gate(&self, pod: &PodInfo) -> Option<(&'static str, Rejection)> {
-        let gates = self.pre_enqueue.iter().map(|i| &self.plugins[*i]);
-        gates.into_iter().find_map(|plugin| Some((plugin.name(), plugin.pre_enqueue(pod).err()?)))
+        self.at(Point::PreEnqueue).find_map(|plugin| Some((plugin.name(), plugin.pre_enqueue(pod).err()?)))
+    }
+
+    /// Who keeps the pod from being bound: the first that denies it, else who will wait least. `None`: all allow it.
+    pub fn objection(&self, cycle: Cycle<'_>, node: &NodeInfo) -> Option<(&'static str, Permit)> {
+        let answers = self.at(Point::Permit).map(|plugin| (plugin.name(), plugin.permit(cycle, node)));
+        answers.filter(|(_, permit)| *permit != Permit::Allow).min_by_key(|(_, permit)| match permit {
+            Permit::Wait(longest) => Some(*longest),
+            _ => None,
+        })
     }
 
     /// Whether `event` gives a pod that `plugins` turned down a new chance.
@@ -158,23 +202,20 @@ impl Default for Profile {
 }
 
 /// The plugins of one point with their weights: `multiPoint` changes the defaults, and the point's own set changes that.
-fn chosen(config: &ProfileConfig, point: Point) -> Result<Vec<(&'static str, i64)>, String> {
+fn chosen<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'a Row, i64)> {
     let (common, own) = (&config.multi_point, config.points.get(&point).cloned().unwrap_or_default());
     let named = || own.enabled.iter().chain(&common.enabled);
-    if let Some((name, _)) = named().find(|(name, _)| !plugins::is_known(name)) {
-        return Err(name.clone());
-    }
     let mut chosen = Vec::new();
-    for row in TABLE.iter().filter(|row| row.points.contains(&point)) {
+    for row in table.iter().filter(|row| row.points.contains(&point)) {
         if own.leaves_on(row.name, common.leaves_on(row.name, true)) {
             let given = named().find(|(name, _)| name == row.name);
-            chosen.push((row.name, given.map_or(row.weight, |(_, weight)| weight.unwrap_or(1).max(1))));
+            chosen.push((row, given.map_or(row.weight, |(_, weight)| weight.unwrap_or(1).max(1))));
         }
     }
     if point == Point::Filter {
-        chosen.sort_by_key(|(name, _)| turn(name, common, &own));
+        chosen.sort_by_key(|(row, _)| turn(row.name, common, &own));
     }
-    Ok(chosen)
+    chosen
 }
 
 /// A pod is told of the first filter that refuses a node. Those that the point names though it has them come first, then the

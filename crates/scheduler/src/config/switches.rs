@@ -24,7 +24,6 @@ const NEEDS: [(&str, &str, &[&str]); 4] = [
     ("filter", "reserve", CLAIMING),
     ("filter", "preBind", CLAIMING),
 ];
-const ONLY: [(&str, &str); 2] = [("queueSort", "PrioritySort"), ("bind", "DefaultBinder")];
 
 /// The sets of one profile, by the name of their point.
 pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
@@ -35,9 +34,6 @@ pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
         let is_common = sets.get("multiPoint").is_none_or(|set| set.leaves_on(plugin, true));
         sets.get(point).map_or(is_common, |set| set.leaves_on(plugin, is_common))
     };
-    for (point, plugin) in ONLY {
-        ensure!(is_on(point, plugin), "plugins.{point}: {plugin} is needed: there is no other");
-    }
     for (point, needed, names) in NEEDS {
         for &plugin in names {
             let is_whole = !is_on(point, plugin) || is_on(needed, plugin);
@@ -65,10 +61,8 @@ fn extends(plugin: &str, point: &str) -> bool {
     match point {
         "multiPoint" => true,
         "preEnqueue" => has(Point::PreEnqueue) || plugin == "DefaultPreemption",
-        "preFilter" | "filter" => has(Point::Filter),
-        "postFilter" => has(Point::PostFilter),
+        "preFilter" => has(Point::Filter),
         "preScore" | "score" => has(Point::Score) || plugin == "VolumeBinding",
-        "reserve" | "preBind" => CLAIMING.contains(&plugin),
-        _ => ONLY.contains(&(point, plugin)),
+        _ => Point::named(point).is_some_and(has),
     }
 }

@@ -10,7 +10,7 @@ use scheduling::snapshot::Key;
 use scheduling::{Event, PodInfo};
 
 use super::Core;
-use crate::queue::Failure;
+use crate::queue::{Failure, UNSCHEDULABLE_FLUSH};
 
 /// What is to be done about the claims of a pod.
 #[derive(Debug)]
@@ -29,12 +29,11 @@ pub struct Claimed {
 }
 
 impl Core {
-    pub(super) fn claim(&mut self, pod: Arc<PodInfo>, node: &str, steps: Vec<Step>, now: Instant) -> Claiming {
-        self.hold(node, &pod, now);
+    pub(crate) fn claim(&mut self, pod: Arc<PodInfo>, node: &str, steps: Vec<Step>, now: Instant) -> Claiming {
         let devices =
             steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
         let drivers = devices.filter(|device| device.binding_conditions.is_some()).map(|device| device.driver.clone());
-        self.holds.entry(pod.uid.clone()).and_modify(|hold| hold.drivers.extend(drivers));
+        self.hold(node, &pod, now).drivers.extend(drivers);
         for step in &steps {
             // Who shares the claim waits for this write, which its own would only conflict with.
             let assumed = match step {
@@ -47,7 +46,7 @@ impl Core {
         let waits_on = steps.iter().all(|step| matches!(step, Step::Await(_))).then(|| node.into());
         let claiming = Claiming { pod, steps, waits_on };
         if claiming.waits_on.is_some() {
-            self.queue.wait(&claiming.pod.uid, NAME, now);
+            self.queue.wait(&claiming.pod.uid, NAME, UNSCHEDULABLE_FLUSH, now);
         }
         claiming
     }

@@ -252,7 +252,9 @@ impl Core {
 
     /// Whether nothing but the binding is left to do.
     fn is_ready(&self, pod: &PodInfo, node: &str) -> bool {
-        self.volume_claims(pod) == Claims::Bound && self.device_steps(pod, node).is_ok_and(|steps| steps.is_empty())
+        self.volume_claims(pod) == Claims::Bound
+            && self.device_steps(pod, node).is_ok_and(|steps| steps.is_empty())
+            && self.objection(pod, node).is_none()
     }
 
     /// Volumes and devices may not come after all, so nobody is bound before enough have theirs. Their nodes are kept meanwhile.
@@ -263,7 +265,9 @@ impl Core {
             match seat.free() {
                 Some(node) if !self.is_ready(&pod, node) => effects.push(self.place(node.clone(), taken, started, now)),
                 node => {
-                    node.into_iter().for_each(|node| self.hold(node, &pod, now));
+                    if let Some(node) = node {
+                        self.hold(node, &pod, now);
+                    }
                     let plugins = FOR_CLAIMS.into_iter().chain(seat.objectors()).collect();
                     self.queue.fail(&pod.uid, Failure::Unschedulable(plugins), now);
                 }

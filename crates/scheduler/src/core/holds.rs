@@ -1,4 +1,4 @@
-//! Pods that have been given a node, and wait for their volumes or devices before they are bound to it.
+//! Pods that have been given a node, and wait for their volumes, their devices or a permit before they are bound to it.
 //!
 //! Meanwhile they count as if they ran there, for all that other pods ask of their neighbours: a volume that is being made in a zone
 //! cannot follow its pod to another. For the same reason such a pod is not decided on again, unless it has to let go of the node.
@@ -22,15 +22,19 @@ pub(super) struct Hold {
     refused: Option<Box<str>>,
     /// The drivers whose binding conditions it waits for.
     pub drivers: BTreeSet<String>,
+    /// When it began to wait at `permit`.
+    pub permit_asked: Option<Instant>,
 }
 
 impl Core {
     /// A pod that waits on the same node again has been waiting all along.
-    pub(super) fn hold(&mut self, node: &str, pod: &Arc<PodInfo>, now: Instant) {
-        let since = self.lift(&pod.uid).filter(|before| *before.node == *node).map_or(now, |before| before.since);
+    pub(super) fn hold(&mut self, node: &str, pod: &Arc<PodInfo>, now: Instant) -> &mut Hold {
+        let before = self.lift(&pod.uid).filter(|before| *before.node == *node);
+        let (since, permit_asked) = before.map_or((now, None), |before| (before.since, before.permit_asked));
         self.snapshot.remove_nomination(&pod.uid);
         self.snapshot.add_pod(node, pod.clone());
-        self.holds.insert(pod.uid.clone(), Hold { node: node.into(), since, refused: None, drivers: BTreeSet::new() });
+        let hold = Hold { node: node.into(), since, refused: None, drivers: BTreeSet::new(), permit_asked };
+        self.holds.entry(pod.uid.clone()).insert_entry(hold).into_mut()
     }
 
     pub(super) fn held_for(&self, pod: &PodInfo, now: Instant) -> Duration {
@@ -61,7 +65,8 @@ impl Core {
 
     /// Nothing is kept for it any more, and others may have the room.
     pub(super) fn let_go(&mut self, pod: &PodInfo, now: Instant) {
-        if self.lift(&pod.uid).is_some() {
+        if let Some(hold) = self.lift(&pod.uid) {
+            self.unreserve(pod, &hold.node);
             self.wake(Event::AssignedPodDeleted(pod), now);
         }
         self.give_up_node(pod, "", now);
@@ -83,6 +88,7 @@ impl Core {
         let on_it = self.holds.iter().filter(|(_, hold)| *hold.node == *node);
         for uid in Vec::from_iter(on_it.map(|(uid, _)| uid.clone())) {
             self.lift(&uid);
+            self.queue.get(&uid).inspect(|pod| self.unreserve(pod, node));
             self.queue.nudge(&uid, now);
         }
     }

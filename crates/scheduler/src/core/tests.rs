@@ -6,6 +6,7 @@ use super::*;
 
 mod groups;
 mod holds;
+mod points;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -6,7 +6,8 @@ use std::time::Instant;
 use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::Resource as _;
-use scheduling::plugins::volume_binding::{Match, matches};
+use scheduling::plugins::volume_binding::{Match, NAME, matches};
+use scheduling::profile::Point;
 use scheduling::snapshot::Key;
 use scheduling::storage::{Claims, Storage};
 use scheduling::{Event, PodInfo, Profile};
@@ -28,20 +29,28 @@ pub struct Selection {
     pub versions: Vec<Option<String>>,
 }
 
+impl Selection {
+    /// Only the pod is told where it waits.
+    pub(super) fn of_node(pod: Arc<PodInfo>, node: Arc<str>) -> Self {
+        Selection { pod, node, volumes: Vec::new(), claims: Vec::new(), versions: Vec::new() }
+    }
+}
+
 fn name(volume: &PersistentVolume) -> Box<str> {
     volume.metadata.name.as_deref().unwrap_or_default().into()
 }
 
 impl Core {
     /// The pod is woken when one of its claims changes.
-    pub(super) fn await_claims(
+    pub(crate) fn await_claims(
         &mut self,
         pod: Arc<PodInfo>,
         node: Arc<str>,
         mut claims: Vec<Box<str>>,
         now: Instant,
     ) -> Selection {
-        self.queue.wait(&pod.uid, "VolumeBinding", now);
+        let longest = self.profile(&pod).map(|profile| profile.bind_timeout).unwrap_or_default();
+        self.queue.wait(&pod.uid, NAME, longest.saturating_sub(self.held_for(&pod, now)), now);
         let found = self.matches(&pod, &node);
         claims.retain(|name| found.iter().all(|(claim, _)| Some(&**name) != claim.metadata.name.as_deref()));
         self.hold(&node, &pod, now);
@@ -52,7 +61,7 @@ impl Core {
 
     /// A profile without the plugin leaves them to somebody else.
     fn minds_claims(&self, pod: &PodInfo) -> bool {
-        let is_ours = |profile: &Profile| profile.filters().any(|plugin| plugin.name() == "VolumeBinding");
+        let is_ours = |profile: &Profile| profile.has(Point::Filter, NAME);
         !pod.claims.is_empty() && self.profile(pod).is_some_and(is_ours)
     }
 
@@ -64,7 +73,7 @@ impl Core {
         pod.claims.iter().filter(|_| self.minds_claims(pod)).cloned().map(known).collect()
     }
 
-    pub(super) fn volume_claims(&self, pod: &PodInfo) -> Claims {
+    pub(crate) fn volume_claims(&self, pod: &PodInfo) -> Claims {
         match self.minds_claims(pod) {
             true => self.snapshot.storage.claims_of(pod),
             false => Claims::Bound,

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
-/// Priority, age, and a number that no other has.
-pub type ActiveKey = (Reverse<i32>, Instant, u64);
+/// Rank, age, and a number that no other has.
+pub type ActiveKey = (Reverse<i64>, Instant, u64);
 
 #[derive(Debug, Default)]
 pub struct Active {

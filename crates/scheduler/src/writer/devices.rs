@@ -16,7 +16,7 @@ use scheduling::schedule::Nomination;
 use serde_json::json;
 
 use super::{Writer, words};
-use crate::core::{Binding, Claimed, Claiming, Report};
+use crate::core::{Claimed, Claiming, Report};
 
 /// An API server that starts anew is back after so many reads.
 const READS: usize = 30;
@@ -100,14 +100,6 @@ impl Writer {
         let error =
             error.filter(|error| !matches!(error, kube::Error::Api(status) if matches!(status.code, 404 | 409)));
         Claimed { claim: None, error: error.as_ref().map(words) }
-    }
-
-    /// Tells the kubelet which claim has the pod's extended resources, or that none has.
-    pub(super) async fn name_extended_claim(&self, Binding { pod, extended, .. }: &Binding) -> kube::Result<()> {
-        let Some(status) = extended else { return Ok(()) };
-        let patch = json!({"metadata": {"uid": &*pod.uid}, "status": {"extendedResourceClaimStatus": status}});
-        self.turn().await;
-        self.pods(pod).patch_status(&pod.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
     }
 
     async fn put_status(&self, claims: &Api<ResourceClaim>, claim: ResourceClaim) -> kube::Result<ResourceClaim> {

@@ -1,5 +1,6 @@
 //! The table of plugins. Adding one is a file here and a row below.
 
+pub mod default_binder;
 pub mod default_preemption;
 pub mod dynamic_resources;
 mod image_locality;
@@ -13,6 +14,7 @@ mod node_resources_fit;
 mod node_unschedulable;
 mod node_volume_limits;
 mod pod_topology_spread;
+pub mod priority_sort;
 mod resource_scoring;
 mod scheduling_gates;
 mod taint_toleration;
@@ -27,11 +29,12 @@ use crate::framework::Plugin;
 use crate::profile::Point;
 
 /// One plugin: its points, its default weight, and how it is built from its arguments.
+#[derive(Clone, Copy)]
 pub struct Row {
     pub name: &'static str,
     pub points: &'static [Point],
     pub weight: i64,
-    build: fn(&Value) -> Result<Box<dyn Plugin>, ArgsError>,
+    pub build: fn(&Value) -> Result<Box<dyn Plugin>, ArgsError>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -42,12 +45,13 @@ pub enum ArgsError {
     Invalid(String),
 }
 
-use Point::{Filter, PostFilter, PreEnqueue, Score};
+use Point::{Bind, Filter, PostFilter, PreBind, PreEnqueue, QueueSort, Reserve, Score};
 
 /// In the order they run. Cheap filters that turn down many nodes come first.
 #[rustfmt::skip]
 pub const TABLE: &[Row] = &[
     Row { name: "SchedulingGates", points: &[PreEnqueue], weight: 0, build: |_| Ok(Box::new(scheduling_gates::SchedulingGates)) },
+    Row { name: "PrioritySort", points: &[QueueSort], weight: 0, build: |_| Ok(Box::new(priority_sort::PrioritySort)) },
     Row { name: "NodeUnschedulable", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_unschedulable::NodeUnschedulable)) },
     Row { name: "NodeName", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_name::NodeName)) },
     Row { name: "TaintToleration", points: &[Filter, Score], weight: 3, build: |_| Ok(Box::new(taint_toleration::TaintToleration)) },
@@ -56,19 +60,17 @@ pub const TABLE: &[Row] = &[
     Row { name: "NodeResourcesFit", points: &[Filter, Score], weight: 1, build: node_resources_fit::build },
     Row { name: "VolumeRestrictions", points: &[Filter], weight: 0, build: |_| Ok(Box::new(volume_restrictions::VolumeRestrictions)) },
     Row { name: "NodeVolumeLimits", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_volume_limits::NodeVolumeLimits)) },
-    Row { name: "VolumeBinding", points: &[Filter], weight: 0, build: |_| Ok(Box::new(volume_binding::VolumeBinding)) },
+    Row { name: "VolumeBinding", points: &[Filter, Reserve, PreBind], weight: 0, build: |_| Ok(Box::new(volume_binding::VolumeBinding)) },
     Row { name: "VolumeZone", points: &[Filter], weight: 0, build: |_| Ok(Box::new(volume_zone::VolumeZone)) },
     Row { name: "PodTopologySpread", points: &[Filter, Score], weight: 2, build: pod_topology_spread::build },
     Row { name: "InterPodAffinity", points: &[Filter, Score], weight: 2, build: inter_pod_affinity::build },
-    Row { name: "DynamicResources", points: &[PreEnqueue, Filter, PostFilter, Score], weight: 2, build: dynamic_resources::build },
+    Row { name: "DynamicResources", points: &[PreEnqueue, Filter, PostFilter, Score, Reserve, PreBind], weight: 2, build: dynamic_resources::build },
     Row { name: "NodeDeclaredFeatures", points: &[Filter], weight: 0, build: |_| Ok(Box::new(node_declared_features::NodeDeclaredFeatures)) },
     Row { name: "DefaultPreemption", points: &[PostFilter], weight: 0, build: default_preemption::build },
     Row { name: "NodeResourcesBalancedAllocation", points: &[Score], weight: 1, build: node_resources_balanced_allocation::build },
     Row { name: "ImageLocality", points: &[Score], weight: 1, build: |_| Ok(Box::new(image_locality::ImageLocality)) },
+    Row { name: "DefaultBinder", points: &[Bind], weight: 0, build: |_| Ok(Box::new(default_binder::DefaultBinder)) },
 ];
-
-/// What upstream calls plugins and is here part of the scheduler itself: a configuration may name them.
-const BUILT_IN: &[&str] = &["PrioritySort", "DefaultBinder"];
 
 /// Whether a pod that comes to a node, or changes there without giving room back, can make one fit that this plugin turned down.
 pub fn heeds_neighbours(name: &str) -> bool {
@@ -76,9 +78,10 @@ pub fn heeds_neighbours(name: &str) -> bool {
 }
 
 pub fn is_known(name: &str) -> bool {
-    TABLE.iter().any(|row| row.name == name) || BUILT_IN.contains(&name)
+    TABLE.iter().any(|row| row.name == name)
 }
 
+#[cfg(test)]
 pub fn build(name: &str, args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let row = TABLE.iter().find(|row| row.name == name);
     let row = row.ok_or_else(|| ArgsError::Invalid(format!("plugin {name:?} does not exist")))?;

@@ -21,6 +21,8 @@ use crate::quantity;
 use crate::selector::{NodeTerm, Selector};
 use crate::storage::{Capacity, Storage};
 
+pub const NAME: &str = "VolumeBinding";
+
 pub struct VolumeBinding;
 
 #[derive(Default, Deserialize)]
@@ -143,7 +145,7 @@ fn reaches(places: &Places, node: &NodeInfo) -> bool {
 
 impl Plugin for VolumeBinding {
     fn name(&self) -> &'static str {
-        "VolumeBinding"
+        NAME
     }
 
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {

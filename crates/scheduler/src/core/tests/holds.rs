@@ -79,6 +79,16 @@ fn a_volume_that_does_not_come_is_told_of() {
 }
 
 #[test]
+fn a_short_bind_timeout_is_kept_to() {
+    let mut rig = rig();
+    rig.core.profiles[0].bind_timeout = 30 * SECOND;
+    replica(&mut rig, "x");
+    told(&mut rig);
+    rig.now = rig.core.deadline().filter(|at| *at == rig.now + 30 * SECOND).expect("it is due then");
+    assert!(rig.report().message.ends_with("context deadline exceeded"));
+}
+
+#[test]
 fn a_zone_that_loses_its_last_node_holds_nobody_back() {
     let mut rig = rig();
     rig.pod(&on(&pod("filler", 1000, 0), "b1"));

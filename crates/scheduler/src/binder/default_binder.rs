@@ -1,0 +1,53 @@
+//! DefaultBinder: the pod's subresource `binding`.
+
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::PostParams;
+use scheduling::plugins::default_binder::NAME;
+use serde::de::IgnoredAny;
+
+use super::{Binder, Requests};
+use crate::core::Binding;
+use crate::writer::{Bound, Writer, words};
+
+#[derive(Debug)]
+pub struct DefaultBinder;
+
+impl Binder for DefaultBinder {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a, Bound> {
+        Some(Box::pin(bind(writer, binding)))
+    }
+}
+
+async fn bind(writer: &Writer, Binding { pod, node, .. }: &Binding) -> Result<Bound, String> {
+    writer.turn().await;
+    let body = core::Binding {
+        metadata: ObjectMeta {
+            name: Some(pod.name.to_string()),
+            namespace: Some(pod.namespace.to_string()),
+            uid: Some(pod.uid.to_string()),
+            ..ObjectMeta::default()
+        },
+        target: core::ObjectReference {
+            kind: Some("Node".into()),
+            name: Some(node.to_string()),
+            ..core::ObjectReference::default()
+        },
+    };
+    let result: kube::Result<IgnoredAny> =
+        writer.pods(pod).create_subresource("binding", &pod.name, &PostParams::default(), &body).await;
+    match result {
+        Ok(_) => Ok(Bound::Yes),
+        Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Ok(Bound::Gone),
+        Err(error) => Err(words(&error)),
+    }
+}
+
+fn about_pod(status: &kube::core::Status, name: &str) -> bool {
+    let details = status.details.as_ref();
+    details.is_none_or(|d| (d.kind.is_empty() || d.kind == "pods") && (d.name.is_empty() || d.name == name))
+}

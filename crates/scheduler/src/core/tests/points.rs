@@ -1,0 +1,163 @@
+//! A plugin of the test's own at the points that no default plugin, or only one, extends.
+
+use std::cell::RefCell;
+
+use scheduling::Rejection;
+use scheduling::framework::{Cycle, Permit, Plugin};
+use scheduling::plugins::{self, Row};
+use scheduling::profile::ProfileConfig;
+
+use super::*;
+use crate::binder::Requests;
+use crate::writer::{Bound, Writer};
+
+thread_local!(static CALLS: RefCell<Vec<String>> = RefCell::default());
+
+fn note(point: &str, pod: &str) {
+    CALLS.with_borrow_mut(|calls| calls.push(format!("{point} {pod}")));
+}
+
+/// Small pods go first. What else becomes of a pod is in its name.
+#[derive(Debug)]
+struct Own;
+
+impl Plugin for Own {
+    fn name(&self) -> &'static str {
+        "Own"
+    }
+
+    fn rank(&self, pod: &PodInfo) -> i64 {
+        -pod.requests.exact.milli_cpu
+    }
+
+    fn permit(&self, Cycle { snapshot, pod }: Cycle<'_>, _: &NodeInfo) -> Permit {
+        match &*pod.name {
+            "denied" => Permit::Deny(Rejection::unresolvable("not today")),
+            "waits" if snapshot.node("signal").is_none() => Permit::Wait(30 * SECOND),
+            _ => Permit::Allow,
+        }
+    }
+}
+
+impl Binder for Own {
+    fn name(&self) -> &'static str {
+        "Own"
+    }
+
+    fn reserve(&self, _: &mut Core, pod: &Arc<PodInfo>, _: &Arc<str>, _: Instant) -> Result<Option<Effect>, String> {
+        note("reserve", &pod.name);
+        if &*pod.name == "fails" { Err("out of stock".into()) } else { Ok(None) }
+    }
+
+    fn unreserve(&self, uid: &str, _: &str) {
+        note("unreserve", uid);
+    }
+
+    fn pre_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a> {
+        noted("preBind", binding, ())
+    }
+
+    fn bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a, Bound> {
+        noted("bind", binding, Bound::Yes)
+    }
+
+    fn post_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a> {
+        noted("postBind", binding, ())
+    }
+}
+
+fn noted<'a, T: Send + 'a>(point: &'a str, binding: &'a Binding, outcome: T) -> Requests<'a, T> {
+    Some(Box::pin(async move {
+        note(point, &binding.pod.name);
+        Ok(outcome)
+    }))
+}
+
+fn rig() -> Rig {
+    let points = &[Point::QueueSort, Point::Reserve, Point::Permit, Point::PreBind, Point::Bind, Point::PostBind];
+    let table = [plugins::TABLE, &[Row { name: "Own", points, weight: 0, build: |_| Ok(Box::new(Own)) }]].concat();
+    let mut config = ProfileConfig::default();
+    assert!(Profile::from_table(&config, &table).is_err(), "two would sort");
+    config.points.entry(Point::QueueSort).or_default().disabled.push("PrioritySort".into());
+    let profile = Profile::from_table(&config, &table).expect("a valid profile");
+    let core = Core::new(vec![profile], Backoff::default(), 1, Metrics::new(&daemon::metrics::Metrics::default()));
+    let binders = [&[&Own as &dyn Binder], binder::TABLE].concat();
+    let mut rig = Rig { core: core.with_binders(&binders), now: Instant::now() };
+    rig.node("n", json!({}));
+    CALLS.take();
+    rig
+}
+
+#[test]
+fn the_plugin_at_queue_sort_says_who_is_next() {
+    let mut rig = rig();
+    rig.pod(&pod("large", 500, 9));
+    rig.pod(&pod("small", 100, 0));
+    assert_eq!(&*rig.binding().pod.name, "small");
+}
+
+#[tokio::test]
+async fn a_pod_passes_the_points_in_their_order() {
+    let mut rig = rig();
+    rig.pod(&pod("p", 100, 0));
+    let nowhere =
+        tower::service_fn(|_| std::future::pending::<Result<http::Response<kube::client::Body>, std::io::Error>>());
+    let writer = Writer::new(kube::Client::new(nowhere, "default"), [].into_iter(), None);
+    assert_eq!(writer.bind(&rig.binding()).await, Bound::Yes);
+    rig.pod(&on(&pod("p", 100, 0), "n"));
+    assert_eq!(CALLS.take(), ["reserve p", "preBind p", "bind p", "postBind p"]);
+}
+
+#[test]
+fn what_is_reserved_in_vain_is_given_back() {
+    let mut rig = rig();
+    for (name, expected) in [
+        ("fails", r#"running Reserve plugin "Own": out of stock"#),
+        ("denied", "0/1 nodes are available: 1 not today."),
+    ] {
+        rig.pod(&pod(name, 100, 0));
+        assert_eq!((&*rig.report().message, rig.milli_cpu("n")), (expected, 0));
+        assert_eq!(CALLS.take(), [format!("reserve {name}"), format!("unreserve {name}")]);
+        rig.core.pod_deleted(&pod(name, 100, 0), rig.now);
+    }
+    let ends: [fn(&mut Rig, &Binding); 3] = [
+        |rig, binding| rig.core.not_bound(binding, false, rig.now),
+        |rig, binding| rig.core.pod_deleted(&binding.pod, rig.now),
+        |rig, binding| rig.pod(&on(&binding.pod, "elsewhere")),
+    ];
+    for end in ends {
+        rig.pod(&pod("p", 100, 0));
+        let binding = rig.binding();
+        end(&mut rig, &binding);
+        rig.core.pod_deleted(&binding.pod, rig.now);
+        assert_eq!(CALLS.take(), ["reserve p", "unreserve p"]);
+    }
+}
+
+fn waiting() -> Rig {
+    let mut rig = rig();
+    rig.pod(&pod("waits", 600, 0));
+    assert!(matches!(rig.step(), Some(Effect::Tell(_))));
+    assert!(rig.step().is_none() && rig.milli_cpu("n") == 600);
+    rig
+}
+
+#[test]
+fn a_pod_keeps_its_node_until_it_is_permitted() {
+    let mut rig = waiting();
+    rig.node("signal", json!({}));
+    assert_eq!((&*rig.binding().node, rig.milli_cpu("n")), ("n", 600));
+    assert_eq!(CALLS.take(), ["reserve waits", "reserve waits"]);
+}
+
+#[test]
+fn being_woken_does_not_prolong_the_wait_for_a_permit() {
+    let mut rig = waiting();
+    rig.now += 20 * SECOND;
+    rig.node("other", json!({}));
+    assert!(matches!(rig.step(), Some(Effect::Tell(_))));
+    rig.now += 10 * SECOND;
+    assert_eq!(rig.core.deadline(), Some(rig.now));
+    assert!(rig.report().message.ends_with("rejected due to timeout after waiting 30s at plugin Own."));
+    assert_eq!((rig.milli_cpu("n"), CALLS.take().pop().as_deref()), (0, Some("unreserve waits")));
+}
