@@ -19,6 +19,7 @@ mod mountable_secrets;
 mod namespace_lifecycle;
 mod node_restriction;
 mod node_token;
+mod pod_groups;
 mod pod_resize;
 mod pod_security;
 mod policy_parameters;
@@ -180,6 +181,7 @@ async fn plugins(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError>
     a.admit(Plugin::Priority, priority::admit(a, object)).await?;
     a.admit(Plugin::DefaultTolerationSeconds, surely(a, default_tolerations::admit, object)).await?;
     a.admit(Plugin::StorageObjectInUseProtection, surely(a, storage_protection::admit, object)).await?;
+    a.admit(Plugin::PodGroupProtection, surely(a, pod_groups::protect, object)).await?;
     a.admit(Plugin::RuntimeClass, runtime_class::admit(a, object)).await?;
     a.admit(Plugin::PodTopologyLabels, topology_labels::admit(a, object)).await?;
     certificates::admit(a, object);
@@ -250,6 +252,7 @@ async fn checks(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     a.check(Plugin::PodSecurity, async { pod_security::check(a, object) }).await?;
     certificates::check(a, object)?;
     a.check(Plugin::PersistentVolumeClaimResize, claim_resize::check(a, object)).await?;
+    a.check(Plugin::PodGroupWorkloadExists, pod_groups::check(a, object)).await?;
     a.check(Plugin::NodeDeclaredFeatureValidator, declared_features::check(a, object)).await?;
     a.check(Plugin::PodResizeValidator, pod_resize::check(a, object)).await?;
     for (plugin, check) in OPTIONAL_CHECKS {

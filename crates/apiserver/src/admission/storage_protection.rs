@@ -1,4 +1,4 @@
-//! StorageObjectInUseProtection: volumes, claims, classes of attributes and groups of pods are held until their
+//! StorageObjectInUseProtection: volumes, claims and classes of attributes are held until their
 //! controllers find that nobody uses them.
 
 use api::meta;
@@ -6,11 +6,10 @@ use serde_json::Value;
 
 use super::{Attributes, Operation};
 
-const HELD: [(&str, &str, &str); 4] = [
+const HELD: [(&str, &str, &str); 3] = [
     ("", "persistentvolumeclaims", "kubernetes.io/pvc-protection"),
     ("", "persistentvolumes", "kubernetes.io/pv-protection"),
     ("storage.k8s.io", "volumeattributesclasses", "kubernetes.io/vac-protection"),
-    ("scheduling.k8s.io", "podgroups", "scheduling.k8s.io/podgroup-protection"),
 ];
 
 pub fn admit(a: &Attributes<'_>, object: &mut Value) {
@@ -22,7 +21,7 @@ pub fn admit(a: &Attributes<'_>, object: &mut Value) {
     }
 }
 
-fn hold(object: &mut Value, finalizer: &str) {
+pub(super) fn hold(object: &mut Value, finalizer: &str) {
     if meta::finalizers(object).contains(&finalizer) {
         return;
     }

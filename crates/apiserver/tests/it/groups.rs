@@ -48,4 +48,23 @@ async fn switched_on_they_are_checked_and_held() {
     assert_eq!(c.put(&format!("{GROUPS}/g"), &group(json!({"gang": {"minCount": 3}}))).await.0, 422);
     assert_eq!(c.post(PODS, &member("p", "g")).await.1["spec"]["schedulingGroup"]["podGroupName"], "g");
     assert_eq!(c.post(PODS, &member("q", "No Name")).await.0, 422);
+    a_group_needs_its_template(&h).await;
+}
+
+async fn a_group_needs_its_template(h: &Harness) {
+    let (c, policy) = (h.admin(), json!({"basic": {}}));
+    let templates = json!([{"name": "worker", "schedulingPolicy": policy}]);
+    let workload = json!({"metadata": {"name": "w"}, "spec": {"podGroupTemplates": templates}});
+    assert_eq!(c.post(&GROUPS.replace("podgroups", "workloads"), &workload).await.0, 201);
+    for (name, template, expected) in [
+        ("other", "worker", Some(r#"Workload "other" not found"#)),
+        ("w", "driver", Some(r#"PodGroupTemplate "driver" not found in Workload "w""#)),
+        ("w", "worker", None),
+    ] {
+        let reference = json!({"workload": {"workloadName": name, "podGroupTemplateName": template}});
+        let spec = json!({"schedulingPolicy": policy, "podGroupTemplateRef": reference});
+        let (code, answer) = c.post(GROUPS, &json!({"metadata": {"name": "made"}, "spec": spec})).await;
+        let why = answer["message"].as_str().and_then(|message| message.split_once("forbidden: ")).map(|(_, why)| why);
+        assert_eq!((code, why), (if expected.is_some() { 403 } else { 201 }, expected));
+    }
 }
