@@ -51,22 +51,42 @@ pub enum Turn {
     Nobody,
 }
 
-/// Who was given up last in each zone, and when.
-#[derive(Debug, Default)]
-pub struct Turns(HashMap<String, (String, Timestamp)>);
+/// Nodes that fail together fall silent one after the other, as their heartbeats are spread, and so they come back. So a node is
+/// given up only when its zone has allowed that for a while: by then the others have been counted.
+#[derive(Debug)]
+pub struct Turns {
+    patience: Duration,
+    /// Since when each node has been asking without a break.
+    asking: HashMap<String, Timestamp>,
+    /// Who was given up last in each zone, and when.
+    last: HashMap<String, (String, Timestamp)>,
+}
 
 impl Turns {
+    /// Kubelets report five times within the `grace` period, by the defaults of both.
+    pub fn new(grace: Duration) -> Self {
+        Self { patience: grace / 4, asking: HashMap::new(), last: HashMap::new() }
+    }
+
+    /// Of a node that asks for no turn now.
+    pub fn withdraw(&mut self, node: &str) {
+        self.asking.remove(node);
+    }
+
     pub fn take(&mut self, zone: &str, node: &str, rate: f64, now: Timestamp) -> Turn {
         if rate <= 0.0 {
+            self.withdraw(node);
             return Turn::Later(None);
         }
-        if let Some((_, at)) = self.0.get(zone).filter(|(last, _)| last != node) {
-            let next = at.checked_add(Duration::from_secs_f64(1.0 / rate)).unwrap_or(Timestamp::MAX);
-            if next > now {
-                return Turn::Later(Duration::try_from(next.duration_since(now)).ok());
-            }
+        let since = *self.asking.entry(node.to_owned()).or_insert(now);
+        let other = self.last.get(zone).filter(|(last, _)| last != node);
+        let waits =
+            other.map(|(_, at)| (*at, Duration::from_secs_f64(1.0 / rate))).into_iter().chain([(since, self.patience)]);
+        let next = waits.map(|(from, wait)| from.checked_add(wait).unwrap_or(Timestamp::MAX)).fold(now, Timestamp::max);
+        if next > now {
+            return Turn::Later(Duration::try_from(next.duration_since(now)).ok());
         }
-        self.0.insert(zone.to_owned(), (node.to_owned(), now));
+        self.last.insert(zone.to_owned(), (node.to_owned(), now));
         Turn::Now
     }
 }
@@ -93,8 +113,20 @@ mod tests {
     }
 
     #[test]
+    fn the_first_to_fall_silent_waits_for_the_others() {
+        let mut turns = Turns::new(Duration::from_secs(40));
+        let later = |seconds| Turn::Later(Some(Duration::from_secs(seconds)));
+        assert_eq!(turns.take("a", "n1", 0.1, at(0)), later(10));
+        assert_eq!(turns.take("a", "n1", 0.0, at(9)), Turn::Later(None), "the zone has turned out unhealthy");
+        assert_eq!(turns.take("a", "n1", 0.1, at(60)), later(10), "it may be about to come back with the others");
+        assert_eq!(turns.take("a", "n1", 0.1, at(70)), Turn::Now);
+        turns.withdraw("n1");
+        assert_eq!(turns.take("a", "n1", 0.1, at(900)), later(10));
+    }
+
+    #[test]
     fn one_after_the_other() {
-        let mut turns = Turns::default();
+        let mut turns = Turns::new(Duration::ZERO);
         assert_eq!(turns.take("a", "n1", 0.1, at(0)), Turn::Now);
         assert_eq!(turns.take("a", "n1", 0.1, at(1)), Turn::Now, "it is its turn still");
         assert_eq!(turns.take("a", "n2", 0.1, at(2)), Turn::Later(Some(Duration::from_secs(9))));

@@ -43,8 +43,8 @@ pub fn build(setup: &mut Setup) -> Built {
         unhealthy: setup.flags.unhealthy_zone_threshold,
         large: setup.flags.large_cluster_size_threshold,
     };
-    let shell =
-        Shell { caches, indexes, counted, config, heartbeats: Mutex::default(), rates, turns: Mutex::default() };
+    let turns = Mutex::new(Turns::new(config.grace));
+    let shell = Shell { caches, indexes, counted, config, heartbeats: Mutex::default(), rates, turns };
     built(work, 4, shell)
 }
 
@@ -66,6 +66,7 @@ impl Controller for Shell {
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(node) = self.caches.nodes.get(key) else {
+            self.turns.lock().withdraw(&key.name);
             let known = self.heartbeats.lock().remove(&key.name);
             return known.map(|_| node_lifecycle::removed(&key.name)).unwrap_or_default();
         };
@@ -82,16 +83,15 @@ impl Controller for Shell {
 impl Shell {
     /// Whether the node may be given up, if it is silent.
     fn turn(&self, node: &Node, now: Timestamp) -> Turn {
-        if is_ready(node) {
-            return Turn::Now;
-        }
-        let Some(zone) = node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node)) else {
-            return Turn::Nobody;
+        let zone = || node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node));
+        let turn = match (!is_ready(node)).then(zone) {
+            None => Turn::Now,
+            Some(None) => Turn::Nobody,
+            Some(Some(_)) if !needs_turn(node) => Turn::Later(None),
+            Some(Some(zone)) => return self.turns.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now),
         };
-        if !needs_turn(node) {
-            return Turn::Later(None);
-        }
-        self.turns.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now)
+        self.turns.lock().withdraw(node.name());
+        turn
     }
 }
 
