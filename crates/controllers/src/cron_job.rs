@@ -24,12 +24,15 @@ pub struct Observed<'a> {
     pub cron_job: &'a CronJob,
     /// Jobs it owns.
     pub jobs: &'a [Arc<Job>],
+    /// The manager's own, for a schedule that names none.
+    pub local_zone: &'a TimeZone,
 }
 
 struct View<'a> {
     cron_job: &'a CronJob,
     spec: &'a CronJobSpec,
     jobs: &'a [Arc<Job>],
+    local_zone: &'a TimeZone,
     about: ObjectReference,
     status: CronJobStatus,
     now: Timestamp,
@@ -41,6 +44,7 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
         cron_job: observed.cron_job,
         spec: &observed.cron_job.spec,
         jobs: observed.jobs,
+        local_zone: observed.local_zone,
         about: reference(observed.cron_job),
         status: observed.cron_job.status.clone().unwrap_or_default(),
         now,
@@ -183,7 +187,7 @@ impl View<'_> {
         }
         let (zone_name, times) = zone_and_times(self.spec);
         let zone = match zone_name.map(time_zone).transpose() {
-            Ok(zone) => zone.unwrap_or(TimeZone::UTC),
+            Ok(zone) => zone.unwrap_or_else(|| self.local_zone.clone()),
             Err(error) => {
                 let name = zone_name.unwrap_or_default();
                 let message = format!("invalid timeZone: \"{name}\": {error}");
@@ -357,7 +361,7 @@ mod tests {
     fn run(spec: Value, jobs: &[Arc<Job>], now: &str) -> Plan {
         let mut cron_job = cron_job(spec);
         cron_job.status.take_if(|_| jobs.iter().all(|job| job.name() != "old"));
-        plan(&Observed { cron_job: &cron_job, jobs }, now.parse().expect("a timestamp"))
+        plan(&Observed { cron_job: &cron_job, jobs, local_zone: &TimeZone::UTC }, now.parse().expect("a timestamp"))
     }
 
     fn check(spec: Value, jobs: &[Arc<Job>], now: &str, expected: &[&str]) {
@@ -442,6 +446,18 @@ mod tests {
     fn a_schedule_may_begin_with_its_zone() {
         let spec = json!({"schedule": "CRON_TZ=Asia/Tokyo 10 9 * * *"});
         check(spec, &[], "2026-01-01T00:10:00Z", &["create jobs/c-29453770"]);
+    }
+
+    #[test]
+    fn a_schedule_without_a_zone_is_in_the_managers() {
+        let local_zone = &time_zone("Asia/Tokyo").expect("a zone");
+        for (zone, expected) in [(None, 1), (Some("Etc/UTC"), 0)] {
+            let mut cron_job = cron_job(json!({"schedule": "10 9 * * *", "timeZone": zone}));
+            cron_job.status = None;
+            let now = "2026-01-01T00:10:00Z".parse().expect("a timestamp");
+            let plan = plan(&Observed { cron_job: &cron_job, jobs: &[], local_zone }, now);
+            assert_eq!(plan.ops.iter().filter(|op| op.is_create()).count(), expected);
+        }
     }
 
     #[test]
