@@ -5,9 +5,41 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 
 /// By the name of the signer.
-pub type Authorities = HashMap<&'static str, Arc<pki::Authority>>;
+pub type Authorities = HashMap<&'static str, Arc<Authority>>;
+
+/// Its files are read for each signature, so they can be replaced at any time.
+#[derive(Debug)]
+pub struct Authority {
+    /// Certificate and key.
+    files: Option<(PathBuf, PathBuf)>,
+    last: Mutex<Arc<pki::Authority>>,
+}
+
+impl From<pki::Authority> for Authority {
+    fn from(fixed: pki::Authority) -> Self {
+        Self { files: None, last: Mutex::new(fixed.into()) }
+    }
+}
+
+impl Authority {
+    fn open(cert: &Path, key: &Path) -> anyhow::Result<Self> {
+        Ok(Self { files: Some((cert.to_owned(), key.to_owned())), ..load(cert, key)?.into() })
+    }
+
+    /// While the files do not belong together, what they held last.
+    pub fn current(&self) -> Arc<pki::Authority> {
+        let mut last = self.last.lock();
+        match self.files.as_ref().map(|(cert, key)| load(cert, key)) {
+            Some(Ok(loaded)) => *last = loaded.into(),
+            Some(Err(error)) => tracing::warn!("signing with the authority as it was: {error:#}"),
+            None => {}
+        }
+        last.clone()
+    }
+}
 
 #[derive(Debug, clap::Args)]
 #[group(id = "authorities")]
@@ -59,7 +91,9 @@ impl Args {
             if let Some((cert, key)) = cert.as_ref().zip(key.as_ref()).or(self.cert.as_ref().zip(self.key.as_ref())) {
                 all.insert(
                     signer,
-                    Arc::new(load(cert, key).with_context(|| format!("--cluster-signing-*-file of {signer}"))?),
+                    Arc::new(
+                        Authority::open(cert, key).with_context(|| format!("--cluster-signing-*-file of {signer}"))?,
+                    ),
                 );
             }
         }
@@ -71,4 +105,25 @@ fn load(cert: &Path, key: &Path) -> anyhow::Result<pki::Authority> {
     let read = |path: &Path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
     pki::Authority::load(&pki::Pair { cert_pem: read(cert)?, key_pem: read(key)? })
         .with_context(|| key.display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_is_replaced_once_both_of_its_files_are() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let (cert, key) = (dir.path().join("ca.crt"), dir.path().join("ca.key"));
+        let made = |name| pki::Authority::create(name, jiff::Timestamp::now());
+        let (old, new) = (made("old")?, made("new")?);
+        std::fs::write(&cert, &old.cert_pem)?;
+        std::fs::write(&key, &old.key_pem)?;
+        let authority = Authority::open(&cert, &key)?;
+        std::fs::write(&cert, &new.cert_pem)?;
+        assert_eq!(authority.current().cert_pem().trim(), old.cert_pem.trim());
+        std::fs::write(&key, &new.key_pem)?;
+        assert_eq!(authority.current().cert_pem().trim(), new.cert_pem.trim());
+        Ok(())
+    }
 }

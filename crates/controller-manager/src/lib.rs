@@ -3,7 +3,7 @@
 //! The decisions are in the `controllers` crate. Here is what surrounds them: one informer per kind, queues of keys,
 //! the executor that turns plans into requests, leader election, and the two controllers that need discovery.
 
-mod authorities;
+pub mod authorities;
 mod autoscaler;
 pub mod controllers;
 mod counted;

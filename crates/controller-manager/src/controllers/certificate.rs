@@ -7,12 +7,12 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use pki::request::{self, Subject};
 
 use super::{Built, Setup, built};
-use crate::authorities::Authorities;
+use crate::authorities::{Authorities, Authority};
 use crate::informers::Cache;
 use crate::work::Controller;
 
 struct Signing<'a> {
-    authority: Option<&'a pki::Authority>,
+    authority: Option<&'a Authority>,
     lifetime: SignedDuration,
     now: Timestamp,
 }
@@ -25,6 +25,7 @@ impl certificate::Signer for Signing<'_> {
     fn sign(&self, request: &str, usages: &[String], lifetime: SignedDuration) -> Result<String, String> {
         self.authority
             .ok_or("there is no authority")?
+            .current()
             .sign(request, usages, lifetime, self.now)
             .map_err(|error| error.to_string())
     }

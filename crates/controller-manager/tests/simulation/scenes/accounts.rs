@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::meta;
+use controller_manager::authorities::Authority;
 use controller_manager::flags::Flags;
 use controller_manager::signer::Signer;
 use http::request::Parts;
@@ -49,8 +50,10 @@ const JOINER: &str = "system:bootstrap:abcdef";
 fn equip(flags: &mut Flags) {
     let pair = pki::Authority::create("test", clock::now()).expect("an authority");
     let authority = pki::Authority::load(&pair).expect("an authority");
-    let (authority, signers) =
-        (Arc::new(authority), ["kubernetes.io/kube-apiserver-client", "kubernetes.io/kube-apiserver-client-kubelet"]);
+    let (authority, signers) = (
+        Arc::new(Authority::from(authority)),
+        ["kubernetes.io/kube-apiserver-client", "kubernetes.io/kube-apiserver-client-kubelet"],
+    );
     flags.authorities = signers.map(|signer| (signer, authority.clone())).into();
     flags.signer = Some(Arc::new(Signer::load(pair.key_pem.as_bytes()).expect("a key")));
     flags.root_ca = Some("root".to_owned());
