@@ -10,6 +10,7 @@ use api::selector::Selector;
 use client::kube;
 use client::queue::Outcome;
 use client::{Change, Key};
+use controllers::Kind;
 use controllers::autoscaler::replicas::{Reading, WarmUp};
 use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost, plan};
 use controllers::meta::Meta;
@@ -182,7 +183,7 @@ impl Autoscalers {
 
     async fn of_pods(&self, namespace: &str, pods: &str, metric: &MetricIdentifier) -> Result<Values, String> {
         let base = self.custom_metrics(namespace).await?;
-        let (name, pods, only) = (&metric.name, encoded(pods), selector(metric)?);
+        let (name, pods, only) = (request::escaped(&metric.name), encoded(pods), selector(metric)?);
         let list = self.list(&format!("{base}/pods/*/{name}?labelSelector={pods}&metricLabelSelector={only}")).await?;
         let one = |(item, value): (Value, i64)| Some((item["describedObject"]["name"].as_str()?.to_owned(), value));
         Ok(Values::Pods(list.into_iter().filter_map(one).collect()))
@@ -194,22 +195,22 @@ impl Autoscalers {
         object: &CrossVersionObjectReference,
         metric: &MetricIdentifier,
     ) -> Result<Values, String> {
-        let version = object.api_version.as_deref().unwrap_or("v1");
-        let (name, only) = (&metric.name, selector(metric)?);
+        let version = object.api_version.as_deref().unwrap_or("v1").trim_start_matches('/');
+        let (name, only) = (request::escaped(&metric.name), selector(metric)?);
         // Whichever namespace is named, it is the autoscaler's own: others are none of its business.
         let path = if object.kind == "Namespace" && !version.contains('/') {
             format!("{}/metrics/{name}", self.custom_metrics(namespace).await?)
         } else {
-            let plural = scale::find(self.executor.client(), version, &object.kind).await?.plural.into_owned();
-            let resource = version.split_once('/').map_or(plural.clone(), |(group, _)| format!("{plural}.{group}"));
-            format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, object.name)
+            let Kind { plural, group, .. } = scale::find(self.executor.client(), version, &object.kind).await?;
+            let resource = if group.is_empty() { plural } else { format!("{plural}.{group}").into() };
+            format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, request::escaped(&object.name))
         };
         let list = self.list(&format!("{path}?metricLabelSelector={only}")).await?;
         Ok(Values::One(list.first().ok_or("no value came back")?.1))
     }
 
     async fn external(&self, namespace: &str, metric: &MetricIdentifier) -> Result<Values, String> {
-        let (name, only) = (&metric.name, selector(metric)?);
+        let (name, only) = (request::escaped(&metric.name), selector(metric)?);
         let path = format!("{EXTERNAL_METRICS}/namespaces/{namespace}/{name}?labelSelector={only}");
         Ok(Values::One(self.list(&path).await?.iter().map(|(_, value)| *value).fold(0, i64::saturating_add)))
     }
@@ -231,7 +232,10 @@ impl Autoscalers {
         let api = if path.starts_with(EXTERNAL_METRICS) { "external" } else { "custom" };
         let mut list = self.get(path).await.map_err(|error| unfetched(api, &words(&error)))?;
         let items = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
-        let value = |item: &Value| item["value"].as_str()?.parse::<Quantity>().ok().map(|value| value.milli_value());
+        let value = |item: &Value| {
+            let text = item["value"].as_str().map_or_else(|| item["value"].to_string(), str::to_owned);
+            text.parse::<Quantity>().ok().map(|value| value.milli_value())
+        };
         let items: Vec<_> = items.into_iter().filter_map(|item| value(&item).map(|value| (item, value))).collect();
         if items.is_empty() { Err(format!("no metrics returned from {api} metrics API")) } else { Ok(items) }
     }
@@ -299,8 +303,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_metrics_of_another_namespace_are_not_read() {
-        let (executor, asked) = crate::testing::executor(200, json!({"items": [{"value": "1"}]}));
+    async fn no_other_metrics_are_read_than_the_named_of_its_own_namespace() {
+        let (executor, asked) = crate::testing::executor(200, json!({"items": [{"value": 1}]}));
         let autoscalers = Autoscalers {
             executor,
             caches: Informers::default().caches(),
@@ -316,5 +320,8 @@ mod tests {
         let metric = MetricIdentifier { name: "load".into(), selector: None };
         assert!(autoscalers.of_object("own", &other, &metric).await.is_ok());
         assert_eq!(asked.try_iter().last(), Some(format!("GET {CUSTOM_METRICS}/v1beta2/namespaces/own/metrics/load")));
+        let odd = MetricIdentifier { name: "a_b #c".into(), selector: None };
+        assert!(autoscalers.external("own", &odd).await.is_ok());
+        assert_eq!(asked.try_iter().last(), Some(format!("GET {EXTERNAL_METRICS}/namespaces/own/a_b%20%23c")));
     }
 }

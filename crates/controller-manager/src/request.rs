@@ -6,11 +6,11 @@ use client::kube::core::PartialObjectMeta;
 use controllers::Kind;
 use controllers::plan::{PatchType, Target, Verb};
 use http::{Method, Request};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::{Value, json};
 
 /// Names of roles may have nearly anything in them.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b':');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
 
 /// The path of an object, or of its collection when the target has no name.
 pub fn path(target: &Target, subresource: Option<&str>) -> String {
@@ -28,9 +28,14 @@ pub fn path(target: &Target, subresource: Option<&str>) -> String {
     path.push_str(&kind.plural);
     for part in [Some(target.name.as_str()).filter(|name| !name.is_empty()), subresource].into_iter().flatten() {
         path.push('/');
-        path.extend(utf8_percent_encode(part, ESCAPED));
+        path.extend(escaped(part));
     }
     path
+}
+
+/// As one segment of a path.
+pub fn escaped(name: &str) -> PercentEncode<'_> {
+    utf8_percent_encode(name, ESCAPED)
 }
 
 pub fn build(target: &Target, verb: &Verb) -> Result<Request<Vec<u8>>, http::Error> {

@@ -43,7 +43,9 @@ pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) 
 
 /// In this version, or else in another of its group: a reference outlives the version that it was written for.
 pub async fn find(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
-    let Some((group, _)) = version.split_once('/') else { return exact(client, "v1", kind).await };
+    let Some((group, _)) = version.split_once('/').filter(|(group, _)| !group.is_empty()) else {
+        return exact(client, "v1", kind).await;
+    };
     let named = exact(client, version, kind).await;
     if named.is_err() {
         let listed = request::read(client, &format!("/apis/{group}")).await.unwrap_or_default();
@@ -67,12 +69,16 @@ async fn exact(client: &Client, version: &str, kind: &str) -> Result<Kind, Strin
 }
 
 async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
-    if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && *named == kind) {
+    // Upstream knows each kind in lower case, too.
+    let is_meant = |named: &str| named == kind || named.to_lowercase() == kind;
+    if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && is_meant(named)) {
         return Ok((*plural).to_owned());
     }
     let listed = resources(client, version).await?;
     let mut all = listed["resources"].as_array().into_iter().flatten();
-    let found = all.find(|one| one["kind"] == kind && one["name"].as_str().is_some_and(|name| !name.contains('/')));
+    let found = all.find(|one| {
+        one["kind"].as_str().is_some_and(is_meant) && one["name"].as_str().is_some_and(|name| !name.contains('/'))
+    });
     let found = found.and_then(|one| one["name"].as_str()).map(str::to_owned);
     let group = version.split_once('/').map_or("", |(group, _)| group);
     found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
@@ -106,6 +112,7 @@ mod tests {
         let found = find(&client, "apps/v1beta2", "Deployment").await.expect("it is served");
         assert_eq!((&*found.version, &*found.plural), ("v1", "deployments"));
         assert!(find(&client, "extensions/v1beta1", "Deployment").await.is_err());
+        assert_eq!(find(&client, "/v1", "replicationcontroller").await.expect("it is known").group, "");
     }
 
     #[tokio::test]
