@@ -4,7 +4,7 @@
 //! Members are held back until the group is there and they are enough. Then all who wait are tried at once ([`super::trial`]).
 //! Once enough have a node, the others are scheduled one by one. A group that is no gang asks for one pod.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -21,6 +21,7 @@ use crate::queue::{Failure, Place, Taken};
 
 const INCOMPLETE: &str = "pod group is missing or has too few pods";
 const AWAITS_CLAIMS: &str = "pod group is waiting for its claims";
+const MIXED: &str = "the pods of its group name different schedulers";
 /// Whose hints wake a member that waits for that.
 const FOR_CLAIMS: [&str; 1] = ["VolumeBinding"];
 
@@ -36,8 +37,8 @@ pub struct Groups {
 #[derive(Default)]
 struct Group {
     object: Option<Arc<PodGroup>>,
-    /// The uids of the pods that name it, but those that end.
-    members: BTreeSet<Box<str>>,
+    /// The uids of the pods that name it, but those that end, each with the name of its scheduler.
+    members: BTreeMap<Box<str>, Box<str>>,
     /// For its next trial.
     heard: Hearing,
 }
@@ -88,7 +89,7 @@ impl Core {
         let Some(key) = key_of(pod) else { return };
         let change = |group: &mut Group| {
             if is_member {
-                group.members.insert(pod.uid.clone());
+                group.members.insert(pod.uid.clone(), pod.scheduler_name.clone());
             } else {
                 group.members.remove(&pod.uid);
             }
@@ -98,7 +99,7 @@ impl Core {
         // The others may have been waiting for this one. Any of them brings the rest along.
         let left = self.groups.iter().filter(|_| !is_member).filter_map(|groups| groups.by_name.get(&key));
         let waiting =
-            left.flat_map(|group| &group.members).find(|uid| self.queue.place(uid) == Some(Place::Unschedulable));
+            left.flat_map(|group| group.members.keys()).find(|uid| self.queue.place(uid) == Some(Place::Unschedulable));
         if let Some(uid) = waiting {
             self.queue.nudge(uid, now);
         }
@@ -109,7 +110,7 @@ impl Core {
         let before = groups.quorum(&key);
         change(groups.by_name.entry(key.clone()).or_default());
         let group = &groups.by_name[&key];
-        let told = group.members.iter().filter_map(|uid| self.queue.get(uid).cloned());
+        let told = group.members.keys().filter_map(|uid| self.queue.get(uid).cloned());
         let told: Vec<_> = if groups.quorum(&key) == before { Vec::new() } else { told.collect() };
         if group.object.is_none() && group.members.is_empty() {
             groups.by_name.remove(&key);
@@ -165,7 +166,7 @@ impl Core {
 
     /// How many more must find a node at once.
     fn lacking(&self, group: &Group, quorum: usize) -> usize {
-        quorum - group.members.iter().filter(|uid| self.has_seat(uid)).take(quorum).count()
+        quorum - group.members.keys().filter(|uid| self.has_seat(uid)).take(quorum).count()
     }
 
     pub(super) fn goes_with_group(&self, pod: &PodInfo) -> bool {
@@ -183,15 +184,11 @@ impl Core {
         let (pod, started) = (first.pod.clone(), Instant::now());
         let (group, quorum) = self.group_of(&pod).expect("the pod goes with its group");
         let (object, lacking) = (group.object.clone().expect("it is there"), self.lacking(group, quorum));
-        let others: Vec<_> = group.members.iter().filter(|uid| !self.has_seat(uid)).cloned().collect();
-        if others.iter().any(|uid| *uid != pod.uid && (self.queue.is_detained(uid) || self.is_refused(uid))) {
-            // Its claims are being written, or could not be; when it is back it brings the others along.
-            self.queue.fail(&pod.uid, Failure::Unschedulable(FOR_CLAIMS.into()), now);
-            return Effect::Group(Grouping {
-                group: object,
-                effects: Vec::new(),
-                refusal: Some(AWAITS_CLAIMS.to_owned()),
-            });
+        let others: Vec<_> = group.members.keys().filter(|uid| !self.has_seat(uid)).cloned().collect();
+        let is_mixed = group.members.values().any(|scheduler| *scheduler != pod.scheduler_name);
+        if is_mixed || others.iter().any(|uid| *uid != pod.uid && (self.queue.is_detained(uid) || self.is_refused(uid)))
+        {
+            return self.postpone(object, pod, is_mixed, now);
         }
         let mut members: Vec<Taken> =
             others.iter().filter_map(|uid| self.queue.take(uid, now)).chain([first]).collect();
@@ -214,6 +211,18 @@ impl Core {
         self.metrics.group_attempt(result, &pod.scheduler_name, started.elapsed());
         self.metrics.queue(&mut self.queue);
         Effect::Group(Grouping { group: object, effects, refusal: refusal.map(str::to_owned) })
+    }
+
+    /// For a member of another scheduler to go, or one whose claims are being written to be back. Either brings all along.
+    fn postpone(&mut self, group: Arc<PodGroup>, pod: Arc<PodInfo>, is_mixed: bool, now: Instant) -> Effect {
+        self.queue.fail(&pod.uid, Failure::Unschedulable(FOR_CLAIMS.into()), now);
+        let (why, mut effects) = (if is_mixed { MIXED } else { AWAITS_CLAIMS }, Vec::new());
+        if is_mixed {
+            self.let_go(&pod, now);
+            let report = Report::new(pod, "Unschedulable", why.to_owned());
+            effects.push(Effect::Report(Report { nomination: Nomination::Clear, ..report }));
+        }
+        Effect::Group(Grouping { group, effects, refusal: Some(why.to_owned()) })
     }
 
     /// Extenders have answered each question; the members are tried again.

@@ -12,15 +12,16 @@ use super::Writer;
 const SCHEDULED: &str = "PodGroupScheduled";
 
 impl Writer {
-    /// Sets the condition, unless it says so already.
+    /// Sets the condition, unless it says so already. It tells of the first scheduling only: once true, it stays so.
     pub async fn tell_group(&self, group: &PodGroup, refusal: Option<&str>) {
         let (status, reason) = if refusal.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
         let message = refusal.unwrap_or_default();
         let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let said = conditions.find(|said| said.type_ == SCHEDULED && said.status == status);
-        if said.is_some_and(|said| said.message == message) {
+        let said = conditions.find(|said| said.type_ == SCHEDULED);
+        if said.is_some_and(|said| said.status == "True" || (said.status == status && said.message == message)) {
             return;
         }
+        let said = said.filter(|said| said.status == status);
         let since = said.map_or_else(|| Time(Timestamp::now()), |said| said.last_transition_time.clone());
         let condition = json!({"type": SCHEDULED, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
         // With the version: a refusal that is late must not undo what was said after it.

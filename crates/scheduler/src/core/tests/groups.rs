@@ -57,6 +57,19 @@ fn none_is_bound_and_nothing_is_held_until_all_fit() {
 }
 
 #[test]
+fn a_group_is_refused_while_a_member_names_another_scheduler() {
+    let mut rig = rig(&["a"], 2);
+    let foreign = Arc::new(PodInfo { scheduler_name: "other".into(), ..(*member("z", 0)).clone() });
+    [&member("x", 0), &member("y", 0), &foreign].into_iter().for_each(|pod| rig.pod(pod));
+    for _ in 0..2 {
+        assert!(grouping(&mut rig).1[0].message.ends_with("different schedulers"));
+    }
+    assert!(rig.step().is_none());
+    rig.core.pod_deleted(&foreign, rig.now);
+    assert_eq!(grouping(&mut rig).0.len(), 2);
+}
+
+#[test]
 fn those_beyond_the_count_do_not_hold_the_others_up() {
     let mut rig = rig(&["a", "b"], 2);
     ["x", "y", "z"].iter().for_each(|name| rig.pod(&member(name, 600)));
