@@ -134,7 +134,7 @@ impl Default for LeaderElection {
 /// `15s`, `1m0s`: as Go prints durations.
 pub fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let text = String::deserialize(deserializer)?;
-    let parsed: SignedDuration = text.parse().map_err(serde::de::Error::custom)?;
+    let parsed: SignedDuration = if text == "0" { "0s" } else { &text }.parse().map_err(serde::de::Error::custom)?;
     Duration::try_from(parsed).map_err(serde::de::Error::custom)
 }
 
@@ -449,6 +449,7 @@ profiles:
         let text = "leaderElection: {leaseDuration: 0s, resourceLock: ''}\nclientConnection: {qps: 5, burst: 0}";
         let config = load(text).expect("valid");
         assert_eq!((config.leader_election.lease_duration.as_secs(), config.rate), (15, Some((5.0, 100))));
+        assert!(load("extenders: [{urlPrefix: 'http://x', httpTimeout: '0'}]").is_ok());
         assert!(load("leaderElection: {leaderElect: false, leaseDuration: 1s}").is_ok());
     }
 

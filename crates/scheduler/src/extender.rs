@@ -155,33 +155,39 @@ impl ExtenderConfig {
     }
 }
 
+/// Of this and the other answers the fields are read by [`folded`] names.
 #[derive(Debug, Default, Deserialize)]
 struct Filtered {
-    #[serde(default, alias = "nodes")]
-    #[serde(rename = "Nodes")]
     nodes: Option<NodeList>,
-    #[serde(default, rename = "NodeNames", alias = "nodenames", alias = "nodeNames")]
+    #[serde(rename = "nodenames")]
     node_names: Option<Vec<String>>,
-    #[serde(default, rename = "FailedNodes", alias = "failedNodes", alias = "failednodes")]
+    #[serde(rename = "failednodes")]
     failed: Option<BTreeMap<String, String>>,
-    #[serde(default, rename = "FailedAndUnresolvableNodes", alias = "failedAndUnresolvableNodes")]
+    #[serde(rename = "failedandunresolvablenodes")]
     unresolvable: Option<BTreeMap<String, String>>,
-    #[serde(default, rename = "Error", alias = "error")]
     error: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 struct NodeList {
-    #[serde(default)]
+    #[serde(alias = "Items")]
     items: Option<Vec<Node>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Priority {
-    #[serde(rename = "Host", alias = "host")]
     host: String,
-    #[serde(rename = "Score", alias = "score")]
     score: i64,
+}
+
+/// Go, which extenders are tried against, takes the name of a field in any case.
+fn folded(answer: Value) -> Value {
+    match answer {
+        Value::Object(fields) => fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
+        Value::Array(items) => items.into_iter().map(folded).collect(),
+        other => other,
+    }
 }
 
 /// Scores of extenders end at 10, those of plugins at 100.
@@ -229,7 +235,10 @@ impl Extenders {
         let interested = || self.all.iter().filter(|(config, _)| config.is_interested(&asked.pod));
         for (config, client) in interested().filter(|(config, _)| !config.filter_verb.is_empty()) {
             let body = self.args(config, &pod, &scores).await?;
-            match post(config, client, &config.filter_verb, &body).await.and_then(fitting) {
+            match post(config, client, &config.filter_verb, &body)
+                .await
+                .and_then(|answer| fitting(answer, config.node_cache_capable))
+            {
                 Ok((fitting, why)) => {
                     scores.retain(|node, _| fitting.contains(&**node));
                     failed.extend(why);
@@ -245,7 +254,8 @@ impl Extenders {
         for (config, client) in interested().filter(|(config, _)| has_choice && !config.prioritize_verb.is_empty()) {
             let body = self.args(config, &pod, &scores).await?;
             let answer = post(config, client, &config.prioritize_verb, &body).await;
-            let priorities = answer.and_then(|answer| Ok(serde_json::from_value::<Option<Vec<Priority>>>(answer)?));
+            let priorities =
+                answer.and_then(|answer| Ok(serde_json::from_value::<Option<Vec<Priority>>>(folded(answer))?));
             match priorities {
                 Ok(priorities) => priorities.into_iter().flatten().for_each(|priority| {
                     if let Some(score) = scores.get_mut(&*priority.host) {
@@ -278,7 +288,7 @@ impl Extenders {
         let pod = &binding.pod;
         let body = json!({"PodName": &*pod.name, "PodNamespace": &*pod.namespace, "PodUID": &*pod.uid, "Node": &*binding.node});
         let bound = post(config, client, &config.bind_verb, &body).await.map_err(|error| format!("{error:#}"));
-        Some(bound.and_then(|answer| match answer.get("Error").or(answer.get("error")).and_then(Value::as_str) {
+        Some(bound.and_then(|answer| match folded(answer)["error"].as_str() {
             Some(error) if !error.is_empty() => Err(error.to_owned()),
             _ => Ok(()),
         }))
@@ -297,17 +307,18 @@ async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value
 
 type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);
 
-/// The nodes that are left, and what speaks against others.
-fn fitting(answer: Value) -> anyhow::Result<Fitting> {
-    let filtered: Filtered = serde_json::from_value(answer)?;
+/// The nodes that are left, and what speaks against others. Of two lists that counts in whose form the extender is asked.
+fn fitting(answer: Value, by_name: bool) -> anyhow::Result<Fitting> {
+    let filtered: Filtered = serde_json::from_value(folded(answer))?;
     if let Some(error) = filtered.error.filter(|error| !error.is_empty()) {
         anyhow::bail!(error);
     }
-    let listed = filtered.nodes.and_then(|nodes| nodes.items).into_iter().flatten();
-    let names = listed.filter_map(|node| node.metadata.name).chain(filtered.node_names.into_iter().flatten()).collect();
+    let whole =
+        filtered.nodes.map(|nodes| nodes.items.into_iter().flatten().filter_map(|node| node.metadata.name).collect());
+    let names = if by_name { filtered.node_names.or(whole) } else { whole.or(filtered.node_names) };
     let failed = filtered.failed.into_iter().flatten().map(|(node, why)| (node, Rejection::unschedulable(why)));
     let hopeless = filtered.unresolvable.into_iter().flatten().map(|(node, why)| (node, Rejection::unresolvable(why)));
-    Ok((names, failed.chain(hopeless).collect()))
+    Ok((names.into_iter().flatten().collect(), failed.chain(hopeless).collect()))
 }
 
 #[cfg(test)]
@@ -315,16 +326,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_read_in_either_case() {
+    fn answers_are_read_in_any_case() {
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
         let check = |answer: Value, expected: &[&str]| {
-            assert_eq!(fitting(answer).expect("an answer").0, names(expected));
+            assert_eq!(fitting(answer, true).expect("an answer").0, names(expected));
         };
         check(json!({"NodeNames": ["a", "b"], "FailedNodes": {"c": "full"}, "Error": ""}), &["a", "b"]);
         check(json!({"nodenames": ["a"], "nodes": null, "failedNodes": null}), &["a"]);
         check(json!({"Nodes": {"items": [{"metadata": {"name": "n"}}]}}), &["n"]);
         check(json!({"Nodes": {"items": null}}), &[]);
-        assert!(fitting(json!({"Error": "broken"})).is_err());
+        assert!(fitting(json!({"Error": "broken"}), true).is_err());
+        let both = json!({"Nodenames": ["a"], "NODES": {"items": [{"metadata": {"name": "b"}}]}});
+        check(both.clone(), &["a"]);
+        assert_eq!(fitting(both, false).expect("an answer").0, names(&["b"]));
     }
 
     #[tokio::test]

@@ -2,8 +2,14 @@
 //! written, and thousands of them stay in memory.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use serde::{Deserialize, Serialize};
+
+/// Only extenders read annotations: here it is enough to know when they change.
+pub fn digest(annotations: Option<&BTreeMap<String, String>>) -> u64 {
+    annotations.map_or(0, |all| BuildHasherDefault::<DefaultHasher>::new().hash_one(all))
+}
 
 /// An immutable set of labels, sorted by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]

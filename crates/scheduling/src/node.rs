@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1 as core;
 use serde::{Deserialize, Serialize};
 
-use crate::labels::Labels;
+use crate::labels::{Labels, digest};
 use crate::pod::{PodInfo, normalized_image};
 use crate::resources::{PODS, Resources};
 use crate::taints::Taint;
@@ -22,6 +22,9 @@ pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 pub struct NodeInfo {
     pub name: Arc<str>,
     pub labels: Labels,
+    /// Their [`digest`].
+    #[serde(default)]
+    pub annotations: u64,
     pub taints: Box<[Taint]>,
     pub unschedulable: bool,
     pub allocatable: Resources,
@@ -47,6 +50,7 @@ impl NodeInfo {
         NodeInfo {
             name: node.metadata.name.as_deref().unwrap_or_default().into(),
             labels: Labels::from(node.metadata.labels.as_ref()),
+            annotations: digest(node.metadata.annotations.as_ref()),
             taints: spec.and_then(|s| s.taints.as_ref()).into_iter().flatten().filter_map(Taint::new).collect(),
             unschedulable: spec.and_then(|s| s.unschedulable).unwrap_or(false),
             allocatable: resources,
@@ -60,6 +64,7 @@ impl NodeInfo {
     /// Whether both describe the node alike, whatever runs there: a heartbeat changes nothing here.
     pub fn same_description(&self, other: &NodeInfo) -> bool {
         self.labels == other.labels
+            && self.annotations == other.annotations
             && self.taints == other.taints
             && self.unschedulable == other.unschedulable
             && self.allocatable == other.allocatable
@@ -70,8 +75,8 @@ impl NodeInfo {
 
     /// This node's pods under another description of the node.
     pub fn redescribed(&self, node: NodeInfo) -> NodeInfo {
-        let NodeInfo { name, labels, taints, unschedulable, allocatable, allowed_pods, images, features, .. } = node;
-        NodeInfo { name, labels, taints, unschedulable, allocatable, allowed_pods, images, features, ..self.clone() }
+        let NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, .. } = self.clone();
+        NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, ..node }
     }
 
     pub fn add_pod(&mut self, pod: Arc<PodInfo>) {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::devices::{Counted, counted};
 use crate::disks::Disk;
-use crate::labels::Labels;
+use crate::labels::{Labels, digest};
 use crate::ports::HostPort;
 use crate::record::RECORD;
 use crate::resources::Requests;
@@ -26,6 +26,9 @@ pub struct PodInfo {
     pub name: Box<str>,
     pub uid: Box<str>,
     pub labels: Labels,
+    /// Their [`digest`].
+    #[serde(default)]
+    pub annotations: u64,
     pub owner: Option<Owner>,
     pub scheduler_name: Box<str>,
     /// The name of its PodGroup.
@@ -186,6 +189,7 @@ impl PodInfo {
             preempted: terminating && preempted(status),
             finished: status.and_then(|s| s.phase.as_deref()).is_some_and(|p| p == "Succeeded" || p == "Failed"),
             is_recorded: pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RECORD)),
+            annotations: digest(pod.metadata.annotations.as_ref()),
             generation: pod.metadata.generation,
             waiting: waiting(status),
             namespace,
@@ -204,6 +208,7 @@ impl PodInfo {
     /// Whether anything differs that decides where the pod can go.
     pub fn wants_differ(&self, other: &PodInfo) -> bool {
         self.labels != other.labels
+            || self.annotations != other.annotations
             || self.gates != other.gates
             || self.device_claims != other.device_claims
             || self.tolerations != other.tolerations

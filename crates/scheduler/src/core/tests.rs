@@ -94,6 +94,24 @@ fn what_extenders_choose_must_still_fit() {
 }
 
 #[test]
+fn extenders_are_asked_again_when_annotations_change() {
+    let mut rig = Rig::new(&["n"]);
+    rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
+    let refuse = |rig: &mut Rig| {
+        let Some(Effect::Consult(asked)) = rig.step() else { panic!("expected a consultation") };
+        rig.core.chosen(asked, Choice::Unfit(Default::default()), rig.now);
+        assert!(rig.step().is_none());
+    };
+    rig.pod(&pod("p", 100, 0));
+    refuse(&mut rig);
+    let noted = NodeInfo { annotations: 1, ..NodeInfo::clone(rig.core.snapshot.node("n").expect("it is there")) };
+    rig.core.node_changed(&noted, rig.now);
+    refuse(&mut rig);
+    rig.pod(&Arc::new(PodInfo { annotations: 1, ..(*pod("p", 100, 0)).clone() }));
+    refuse(&mut rig);
+}
+
+#[test]
 fn an_assumed_pod_counts_until_it_is_seen_bound() {
     let mut rig = Rig::new(&["n"]);
     let first = pod("first", 600, 0);

@@ -1,7 +1,5 @@
 //! `preemptVerb`: each extender is shown the victims on each node, and says which of that it agrees to.
 
-use std::collections::BTreeMap;
-
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
@@ -9,27 +7,20 @@ use kube::api::ListParams;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{ExtenderConfig, Extenders, post};
+use super::{ExtenderConfig, Extenders, folded, post};
 use crate::core::{Plea, Victims};
 
 #[derive(Deserialize)]
 struct Answer {
-    #[serde(rename = "NodeNameToMetaVictims", alias = "nodeNameToMetaVictims")]
-    nodes: Option<BTreeMap<String, OnNode>>,
+    #[serde(rename = "nodenametometavictims")]
+    nodes: Option<Map<String, Value>>,
 }
 
 #[derive(Deserialize)]
 struct OnNode {
-    #[serde(rename = "Pods", alias = "pods")]
-    pods: Option<Vec<Victim>>,
-    #[serde(default, rename = "NumPDBViolations", alias = "numPDBViolations")]
+    pods: Option<Vec<Value>>,
+    #[serde(default, rename = "numpdbviolations")]
     violations: usize,
-}
-
-#[derive(Deserialize)]
-struct Victim {
-    #[serde(rename = "UID", alias = "uid")]
-    uid: String,
 }
 
 impl Extenders {
@@ -77,7 +68,10 @@ impl Extenders {
 }
 
 fn granted(answer: Value) -> anyhow::Result<Victims> {
-    let nodes = serde_json::from_value::<Answer>(answer)?.nodes.into_iter().flatten();
-    let uids = |on: OnNode| (on.pods.into_iter().flatten().map(|victim| victim.uid).collect(), on.violations);
-    Ok(nodes.map(|(node, on)| (node, uids(on))).collect())
+    let uid = |victim| folded(victim)["uid"].as_str().map(str::to_owned).context("a victim has no UID");
+    let read = |(node, on)| {
+        let OnNode { pods, violations } = serde_json::from_value(folded(on))?;
+        Ok((node, (pods.into_iter().flatten().map(uid).collect::<anyhow::Result<_>>()?, violations)))
+    };
+    serde_json::from_value::<Answer>(folded(answer))?.nodes.into_iter().flatten().map(read).collect()
 }
