@@ -41,3 +41,28 @@ impl Writer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_group_that_has_been_scheduled_stays_so() {
+        let (tell, asked) = channel();
+        let service = tower::service_fn(move |_: http::Request<Body>| {
+            tell.send(()).expect("the test listens");
+            std::future::ready(http::Response::builder().status(404).body(Body::empty()))
+        });
+        let writer = Writer::new(kube::Client::new(service, "default"), [].into_iter(), None);
+        for (status, writes) in [("False", 1), ("True", 0)] {
+            let said = json!({"type": SCHEDULED, "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z"});
+            let group = json!({"metadata": {"name": "g"}, "spec": {}, "status": {"conditions": [said]}});
+            writer.tell_group(&serde_json::from_value(group).expect("a group"), Some("no room")).await;
+            assert_eq!(asked.try_iter().count(), writes);
+        }
+    }
+}
