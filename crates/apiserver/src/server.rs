@@ -273,8 +273,7 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
         aggregation::authentication::keep(&api, stop.clone()),
         kubernetes::keep(&api, api.leaving.clone()),
         crate::presence::keep(&api, stop.clone()),
-        kubernetes::keep_addresses(&api, stop.clone()),
-        reconcile::keep_aggregated(api.clone(), stop)
+        kubernetes::keep_addresses(&api, stop)
     );
 }
 

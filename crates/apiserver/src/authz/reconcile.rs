@@ -1,10 +1,7 @@
 //! Brings the built-in roles and bindings up to date at start (adding what is missing, never taking away what an
-//! administrator added; a role with autoupdate "false" is left alone), and keeps aggregated roles filled.
-
-use std::sync::Arc;
+//! administrator added; a role with autoupdate "false" is left alone), and fills aggregated roles once.
 
 use api::{ApiError, meta};
-use daemon::CancellationToken;
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use serde::Serialize;
@@ -20,7 +17,6 @@ use crate::rest::write::{self, Writer};
 use crate::rest::{create, delete};
 use crate::state::Api;
 
-const RETRY: std::time::Duration = std::time::Duration::from_secs(5);
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 pub async fn bootstrap(api: &Api) -> Result<(), ApiError> {
@@ -135,27 +131,13 @@ fn missing_rules(have: &Value, wanted: &Value) -> Vec<Value> {
     typed(wanted).iter().filter(|r| uncovered(r)).map(|r| json!(r)).collect()
 }
 
-/// Fills aggregated roles again whenever a cluster role changes.
-pub async fn keep_aggregated(api: Arc<Api>, stop: CancellationToken) {
-    let mut changed = api.cached("clusterroles").subscribe();
-    loop {
-        changed.borrow_and_update();
-        let is_done = aggregate_all(&api).await;
-        tokio::select! {
-            () = tokio::time::sleep(RETRY), if !is_done => {}
-            () = stop.cancelled() => return,
-            seen = changed.changed() => if seen.is_err() { return },
-        }
-    }
-}
-
-/// Whether all were written. A role that cannot be written holds up neither the others nor the server's start.
-async fn aggregate_all(api: &Api) -> bool {
+/// So that `admin`, `edit` and `view` grant something before a controller manager runs; from then on they are its controller's.
+/// A role that cannot be written holds up neither the others nor the server's start.
+async fn aggregate_all(api: &Api) {
     let kind = api.kind(GROUP, "v1", "clusterroles");
     let entries = api.cached("clusterroles").all();
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
     let user = User::loopback();
-    let mut is_done = true;
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
         let rules = api::rbac::gathered(role, &Vec::from_iter(&roles));
         if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
@@ -166,17 +148,15 @@ async fn aggregate_all(api: &Api) -> bool {
         let target = whole(kind, "", &name);
         let fill = |old: &Value| {
             let mut new = old.clone();
-            // Else its change is on the way here.
             if role.metadata.resource_version.as_deref() == Some(api::meta::resource_version(old)) {
                 new["rules"] = json!(rules);
             }
             Ok(new)
         };
-        let filled = update::update(api, &writer, &target, &fill).await;
-        let filled = filled.inspect_err(|error| tracing::warn!(name, %error, "filling an aggregated cluster role"));
-        is_done &= filled.is_ok();
+        if let Err(error) = update::update(api, &writer, &target, &fill).await {
+            tracing::warn!(name, %error, "filling an aggregated cluster role");
+        }
     }
-    is_done
 }
 
 /// In any order: upstream's controller manager fills those of a ring in another.
