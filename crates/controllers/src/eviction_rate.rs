@@ -51,6 +51,9 @@ pub enum Turn {
     Nobody,
 }
 
+/// How often a kubelet renews its Lease, by default.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+
 /// Nodes that fail together fall silent one after the other, as their heartbeats are spread, and so they come back. So a node is
 /// given up only when its zone has allowed that for a while: by then the others have been counted.
 #[derive(Debug)]
@@ -63,9 +66,9 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Kubelets report five times within the `grace` period, by the defaults of both.
+    /// Kubelets report five times within the `grace` period, by the defaults of both; a shorter one does not hasten them.
     pub fn new(grace: Duration) -> Self {
-        Self { patience: grace / 4, asking: HashMap::new(), last: HashMap::new() }
+        Self { patience: (grace / 4).max(HEARTBEAT), asking: HashMap::new(), last: HashMap::new() }
     }
 
     /// Of a node that asks for no turn now.
@@ -114,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_first_to_fall_silent_waits_for_the_others() {
-        let mut turns = Turns::new(Duration::from_secs(40));
+        let mut turns = Turns::new(Duration::from_secs(8));
         let later = |seconds| Turn::Later(Some(Duration::from_secs(seconds)));
         assert_eq!(turns.take("a", "n1", 0.1, at(0)), later(10));
         assert_eq!(turns.take("a", "n1", 0.0, at(9)), Turn::Later(None), "the zone has turned out unhealthy");
@@ -126,7 +129,7 @@ mod tests {
 
     #[test]
     fn one_after_the_other() {
-        let mut turns = Turns::new(Duration::ZERO);
+        let mut turns = Turns { patience: Duration::ZERO, ..Turns::new(Duration::ZERO) };
         assert_eq!(turns.take("a", "n1", 0.1, at(0)), Turn::Now);
         assert_eq!(turns.take("a", "n1", 0.1, at(1)), Turn::Now, "it is its turn still");
         assert_eq!(turns.take("a", "n2", 0.1, at(2)), Turn::Later(Some(Duration::from_secs(9))));
