@@ -4,24 +4,25 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-use super::{View, identity};
+use super::{Health, View, identity};
 use crate::meta::{Meta, controller_reference};
 use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 
 impl View<'_> {
     /// Comes before any pod is deleted.
     pub(super) fn own_claims(&self, plan: &mut Plan) {
+        let may_shrink = self.may_shrink();
         for template in self.spec.volume_claim_templates.iter().flatten() {
             let prefix = format!("{}-{}", template.name(), self.set.name());
             for claim in self.claims.values().filter(|claim| !claim.deleting()) {
                 let Some(ordinal) = identity::ordinal_of(&prefix, claim.name()) else { continue };
-                plan.ops.extend(self.own(claim, ordinal));
+                plan.ops.extend(self.own(claim, ordinal, may_shrink));
                 plan.events.extend(self.conflict(claim, ordinal));
             }
         }
     }
 
-    fn own(&self, claim: &PersistentVolumeClaim, ordinal: i32) -> Option<Op> {
+    fn own(&self, claim: &PersistentVolumeClaim, ordinal: i32, may_shrink: bool) -> Option<Op> {
         let pod = self.replicas.get(&ordinal).or(self.condemned.get(&ordinal));
         let is_ours =
             |owner: &OwnerReference| owner.uid == self.set.uid() || pod.is_some_and(|pod| owner.uid == pod.uid());
@@ -30,7 +31,9 @@ impl View<'_> {
         // Without a pod nothing but its name says that a claim is the set's.
         let may_own = (pod.is_some() || !ours.is_empty()) && owners.iter().all(|owner| owner.controller != Some(true));
         let wanted = self.owner(self.condemned.get(&ordinal).map(|pod| pod.as_ref())).filter(|_| may_own);
-        if ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid)) {
+        // While the set cannot shrink, a pod that goes for another reason must not take its data along.
+        let is_early = wanted.as_ref().is_some_and(|owner| owner.kind == "Pod") && !may_shrink;
+        if is_early || ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid)) {
             return None;
         }
         owners.extend(wanted);
@@ -46,6 +49,11 @@ impl View<'_> {
             "FailedUpdate",
             message,
         )))
+    }
+
+    fn may_shrink(&self) -> bool {
+        let serves = |ordinal| self.replicas.get(&ordinal).is_some_and(|pod| self.health(pod) == Health::Available);
+        !self.ordered() || identity::ordinals(self.spec).all(serves)
     }
 
     /// Those that must have the right owners before a pod goes.

@@ -141,6 +141,17 @@ fn claims_are_owned_by_what_they_go_with() {
 }
 
 #[test]
+fn a_claim_is_not_tied_to_its_pod_before_the_set_may_shrink() {
+    let spec = json!({"replicas": 1, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
+        "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}});
+    let claims = [Arc::new(object(json!({"metadata": {"name": "d-db-1"}})))];
+    for is_ready in [false, true] {
+        let plan = run(spec.clone(), &[(0, "Running", is_ready, "new"), (1, "Running", true, "new")], &claims);
+        assert_eq!(plan.ops.iter().any(|op| op.target.name == "d-db-1"), is_ready);
+    }
+}
+
+#[test]
 fn pods_that_do_not_serve_are_replaced_in_turn_too() {
     let spec = || json!({"replicas": 2, "podManagementPolicy": "Parallel"});
     check(spec(), &[(0, "Running", false, "old"), (1, "Running", false, "old")], &["delete pods/db-1"]);
