@@ -53,20 +53,21 @@ fn text(head: String, explanation: &Explanation) -> String {
     lines.extend(explanation.anywhere.iter().map(|objection| format!("anywhere  {}", said(objection))));
     let widest = explanation.nodes.iter().map(|opinion| opinion.node.len()).max().unwrap_or(0);
     for opinion in &explanation.nodes {
-        let why = if opinion.against.is_empty() {
-            score(opinion)
-        } else {
-            let all: Vec<String> = opinion.against.iter().map(said).collect();
-            format!("no    {}", all.join("; "))
+        let (mark, verdict) = match (&opinion.against[..], &opinion.scores[..]) {
+            ([], []) => ("-".to_owned(), Vec::new()),
+            ([], _) => (opinion.total().to_string(), vec![scores(opinion)]),
+            (against, _) => ("no".to_owned(), against.iter().map(said).collect()),
         };
+        let all = Vec::from_iter(verdict.into_iter().chain(opinion.remarks.iter().map(said)));
+        let why = format!("{mark:<5} {}", all.join("; "));
         lines.push(format!("{:<widest$}  {why}", opinion.node));
     }
     lines.join("\n") + "\n"
 }
 
-fn score(opinion: &Opinion) -> String {
+fn scores(opinion: &Opinion) -> String {
     let parts: Vec<String> = opinion.scores.iter().map(|(plugin, score)| format!("{plugin} {score}")).collect();
-    format!("{:<5} {}", opinion.total(), parts.join(", "))
+    parts.join(", ")
 }
 
 #[cfg(test)]
@@ -75,15 +76,22 @@ mod tests {
 
     #[test]
     fn nodes_line_up() {
-        let opinion = |node: &str, against: Vec<Objection>, scores| Opinion { node: node.into(), against, scores };
+        let opinion = |node: &str, against: Vec<Objection>, scores| Opinion {
+            node: node.into(),
+            against,
+            scores,
+            ..Opinion::default()
+        };
         let nodes = vec![
             opinion("a", vec![], vec![("NodeResourcesFit", 60), ("ImageLocality", 7)]),
             opinion("long", vec![("TaintToleration", "node(s) had untolerated taint(s)".into())], vec![]),
+            Opinion { remarks: vec![("nominatedNodeName", "not looked at".into())], ..opinion("b", vec![], vec![]) },
         ];
         let explanation = Explanation { anywhere: vec![], nodes };
         let expected = "web has no node.\n\
                         a     67    NodeResourcesFit 60, ImageLocality 7\n\
-                        long  no    TaintToleration: node(s) had untolerated taint(s)\n";
+                        long  no    TaintToleration: node(s) had untolerated taint(s)\n\
+                        b     -     nominatedNodeName: not looked at\n";
         assert_eq!(text("web has no node.".into(), &explanation), expected);
     }
 }

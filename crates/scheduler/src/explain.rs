@@ -51,7 +51,7 @@ pub async fn explain(
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
-    let mut explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod);
+    let mut explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod, None);
     let (group, fellows) = group_of(&pod, &Api::namespaced(client, namespace), &pods).await?;
     explanation.anywhere.extend(beside_plugins(&config, &pod, group.as_ref(), &fellows));
     Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
@@ -100,7 +100,8 @@ pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Exp
     let profile = profile(&config, &record.pod)?;
     let (pod, then, now) = (record.pod.key(), &record.outcome, record.replay(profile));
     ensure!(now == *then, "recorded: {pod} {then}\nreplayed: {pod} {now}\ngive the --config that the scheduler had");
-    Ok((format!("{pod} {now}"), scheduling::explain::explain(profile, &record.snapshot, &record.pod)))
+    let explanation = scheduling::explain::explain(profile, &record.snapshot, &record.pod, Some(record.seed));
+    Ok((format!("{pod} {now}"), explanation))
 }
 
 fn profile<'a>(config: &'a Config, pod: &PodInfo) -> anyhow::Result<&'a Profile> {

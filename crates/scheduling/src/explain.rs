@@ -1,31 +1,40 @@
 //! What every plugin thinks of every node for one pod: all that speaks against a node, not only what was found first, and of
-//! what it consists when nothing does.
+//! what its score consists when nothing does; and what has decided beside that: the share of nodes that is searched, a nomination, the
+//! seed among equals, preemption.
 
 use std::sync::Arc;
 
 use crate::framework::{Cycle, Filter, PreFilter, Rejection};
 use crate::node::NodeInfo;
+use crate::plugins::{default_preemption, volume_binding};
 use crate::pod::PodInfo;
 use crate::profile::Profile;
+use crate::schedule::{Attempt, Nomination, search, select};
 use crate::snapshot::Snapshot;
+use crate::storage::Claims;
 
-/// A plugin and its words.
+const SHARE: &str = "percentageOfNodesToScore";
+
+/// A plugin, or what else has a say, and its words.
 pub type Objection = (&'static str, String);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
     /// What holds the pod back whatever the node.
     pub anywhere: Vec<Objection>,
-    /// The best first; those that do not fit last.
+    /// The chosen one first, then the best; those that do not fit last.
     pub nodes: Vec<Opinion>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Opinion {
     pub node: Arc<str>,
     pub against: Vec<Objection>,
-    /// Weighted; empty for nodes that do not fit.
+    /// Weighted; empty for nodes that do not fit, or were not looked at.
     pub scores: Vec<(&'static str, i64)>,
+    /// What has decided about it beside filters and scores.
+    pub remarks: Vec<Objection>,
+    pub is_chosen: bool,
 }
 
 impl Opinion {
@@ -35,9 +44,87 @@ impl Opinion {
 }
 
 /// The pod itself must not be among the snapshot's. One that has a node is taken as if it had none.
-pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Explanation {
+///
+/// With a `seed` it is the decision that follows from it. Without one, all nodes that fit are scored.
+pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Option<u64>) -> Explanation {
     let pod = &PodInfo { node_name: Box::default(), ..pod.clone() };
     let cycle = Cycle { snapshot, pod };
+    let mut explanation = objections(profile, cycle);
+    let (found, mut attempt) = search(profile, cycle, seed.unwrap_or_default());
+    explanation.tell_of_nomination(cycle, &found);
+    match seed {
+        Some(seed) if !found.is_empty() => explanation.choose(profile, cycle, &found, seed),
+        _ => explanation.score_all(profile, cycle, found.len()),
+    }
+    if found.is_empty() {
+        explanation.make_room(profile, &mut attempt);
+    }
+    explanation.nodes.sort_by_cached_key(|it| (!it.is_chosen, it.against.len(), -it.total(), it.node.clone()));
+    explanation
+}
+
+/// Its nodes are in the snapshot's order while it is being made.
+impl Explanation {
+    fn tell_of_nomination(&mut self, Cycle { snapshot, pod }: Cycle<'_>, found: &[usize]) {
+        let Some(at) = snapshot.place(&pod.nominated_node).or_else(|| snapshot.place(snapshot.nomination(&pod.uid)?))
+        else {
+            return;
+        };
+        let is_taken = found == [at];
+        let why = if is_taken { "it is kept for the pod, and no other is tried" } else { "it is kept for the pod" };
+        self.nodes[at].remarks.push(("nominatedNodeName", why.to_owned()));
+        self.nodes[at].is_chosen = is_taken;
+        if is_taken && snapshot.storage.claims_of(pod) != Claims::Bound {
+            self.anywhere.push((volume_binding::NAME, "its claims are not bound yet".to_owned()));
+        }
+    }
+
+    fn score_all(&mut self, profile: &Profile, cycle: Cycle<'_>, found: usize) {
+        let fitting = Vec::from_iter((0..self.nodes.len()).filter(|at| self.nodes[*at].against.is_empty()));
+        self.score(profile, cycle, &fitting);
+        if (2..fitting.len()).contains(&found) {
+            let why =
+                format!("a decision scores only {found} of the {} nodes that fit, others each time", fitting.len());
+            self.anywhere.push((SHARE, why));
+        }
+    }
+
+    fn choose(&mut self, profile: &Profile, cycle: Cycle<'_>, found: &[usize], seed: u64) {
+        self.score(profile, cycle, found);
+        let totals = Vec::from_iter(found.iter().map(|at| self.nodes[*at].total()));
+        let (chosen, is_nominated) = (*select(found, &totals, seed), self.nodes[found[0]].is_chosen);
+        let best = self.nodes[chosen].total();
+        for (at, opinion) in self.nodes.iter_mut().enumerate().filter(|(_, it)| it.against.is_empty()) {
+            opinion.is_chosen = at == chosen;
+            opinion.remarks.extend(match found.contains(&at) {
+                true => (at != chosen && opinion.total() == best).then(|| ("seed", "as good as the best".to_owned())),
+                false if is_nominated => Some(("nominatedNodeName", "not looked at".to_owned())),
+                false => Some((SHARE, format!("not looked at: the search had found {} that fit", found.len()))),
+            });
+        }
+    }
+
+    fn score(&mut self, profile: &Profile, cycle: Cycle<'_>, places: &[usize]) {
+        let nodes = Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
+        places.iter().zip(scores(profile, cycle, &nodes)).for_each(|(at, scores)| self.nodes[*at].scores = scores);
+    }
+
+    fn make_room(&mut self, profile: &Profile, attempt: &mut Attempt<'_>) {
+        let first = profile.post_filters().find_map(|plugin| Some((plugin.name(), plugin.post_filter(attempt)?)));
+        let Some((plugin, post)) = first else { return };
+        let said = if post.attempted { default_preemption::account(attempt, &post) } else { Vec::new() };
+        if said.is_empty() {
+            self.anywhere.push((plugin, post.message.trim_start_matches("preemption: ").to_owned()));
+        }
+        for (opinion, said) in self.nodes.iter_mut().zip(said) {
+            opinion.is_chosen = post.nomination == Nomination::Set(opinion.node.clone());
+            opinion.remarks.push((plugin, said));
+        }
+    }
+}
+
+/// What the gates and the filters have to say.
+fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> Explanation {
     let mut anywhere: Vec<Objection> = Vec::new();
     anywhere.extend(profile.gate(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
     let mut against: Vec<Vec<Objection>> = snapshot.nodes().iter().map(|_| Vec::new()).collect();
@@ -59,21 +146,9 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Explana
             }
         }
     }
-    let fitting: Vec<&NodeInfo> = snapshot
-        .nodes()
-        .iter()
-        .zip(&against)
-        .filter(|(_, against)| against.is_empty())
-        .map(|(node, _)| &**node)
-        .collect();
-    let mut scores = scores(profile, cycle, &fitting).into_iter();
-    let opinion = |(node, against): (&Arc<NodeInfo>, Vec<Objection>)| {
-        let scores = if against.is_empty() { scores.next().unwrap_or_default() } else { Vec::new() };
-        Opinion { node: node.name.clone(), against, scores }
-    };
-    let mut nodes: Vec<Opinion> = snapshot.nodes().iter().zip(against).map(opinion).collect();
-    nodes.sort_by(|a, b| (a.against.len(), -a.total(), &a.node).cmp(&(b.against.len(), -b.total(), &b.node)));
-    Explanation { anywhere, nodes }
+    let opinion =
+        |(node, against): (&Arc<NodeInfo>, _)| Opinion { node: node.name.clone(), against, ..Opinion::default() };
+    Explanation { anywhere, nodes: snapshot.nodes().iter().zip(against).map(opinion).collect() }
 }
 
 /// Also once the pods have come for which the node is kept.
@@ -111,13 +186,14 @@ mod tests {
 
     use super::*;
     use crate::testing::{cluster, node, pod, sized};
+    use crate::{Outcome, schedule};
 
     #[test]
     fn every_objection_is_told() {
         let full = json!({"spec": {"unschedulable": true}, "status": {"allocatable": {"cpu": "1", "memory": "1Gi", "pods": "110"}}});
         let snapshot =
             cluster([node("a", full), node("b", json!({})), node("c", json!({}))], [("b", sized("x", 1000, 0))]);
-        let explained = explain(&Profile::default(), &snapshot, &sized("p", 2000, 0));
+        let explained = explain(&Profile::default(), &snapshot, &sized("p", 2000, 0), None);
         let names: Vec<&str> = explained.nodes.iter().map(|opinion| &*opinion.node).collect();
         assert_eq!(names, ["c", "b", "a"], "the emptiest first");
         let against: Vec<&str> = explained.nodes[2].against.iter().map(|(plugin, _)| *plugin).collect();
@@ -126,9 +202,49 @@ mod tests {
     }
 
     #[test]
+    fn a_seed_explains_its_own_decision_and_the_nodes_that_it_never_saw() {
+        let nodes = (0..200).map(|n| node(&format!("n{n}"), json!({"metadata": {"labels": {"n": n.to_string()}}})));
+        let term = json!({"weight": 1, "preference": {"matchExpressions": [{"key": "n", "operator": "In", "values": ["150"]}]}});
+        let affinity = json!({"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [term]}});
+        let (snapshot, pod) = (cluster(nodes, []), pod("p", json!({"spec": {"affinity": affinity}})));
+        let (profile, mut missed) = (Profile::default(), 0);
+        for seed in 0..8 {
+            let Outcome::Bind(chosen) = schedule(&profile, &snapshot, &pod, seed).outcome else { panic!("it fits") };
+            let nodes = explain(&profile, &snapshot, &pod, Some(seed)).nodes;
+            assert_eq!((&nodes[0].node, nodes[0].is_chosen), (&chosen, true));
+            let preferred = nodes.iter().find(|opinion| &*opinion.node == "n150").expect("all are told of");
+            assert!(preferred.is_chosen || (preferred.scores.is_empty() && preferred.remarks[0].0 == SHARE));
+            missed += usize::from(!preferred.is_chosen);
+        }
+        assert!((1..8).contains(&missed), "{missed}");
+        assert_eq!(explain(&profile, &snapshot, &pod, None).anywhere[0].0, SHARE);
+    }
+
+    #[test]
+    fn preemption_is_told_node_by_node() {
+        let pods = [("a", sized("mid", 3500, 3)), ("b", sized("low", 3500, 1)), ("c", sized("high", 3500, 9))];
+        let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), pods);
+        let mut pod = sized("p", 2000, 5);
+        let explained = explain(&Profile::default(), &snapshot, &pod, Some(0));
+        assert_eq!(
+            Vec::from_iter(explained.nodes.iter().map(|opinion| &*opinion.remarks[0].1)),
+            [
+                "nominated: evicts default/low",
+                "would evict default/mid, of a higher priority",
+                "no room can be made: No preemption victims found for incoming pod"
+            ]
+        );
+        snapshot.remove_pod("b", "low");
+        snapshot.remove_pod("a", "mid");
+        pod.nominated_node = "b".into();
+        let explained = explain(&Profile::default(), &snapshot, &pod, Some(0));
+        assert_eq!((&*explained.nodes[0].node, &*explained.nodes[1].remarks[0].1), ("b", "not looked at"));
+    }
+
+    #[test]
     fn what_holds_a_pod_back_everywhere() {
         let gated = pod("p", json!({"spec": {"schedulingGates": [{"name": "later"}]}}));
-        let explained = explain(&Profile::default(), &cluster([node("a", json!({}))], []), &gated);
+        let explained = explain(&Profile::default(), &cluster([node("a", json!({}))], []), &gated, None);
         assert_eq!(explained.anywhere[0].0, "SchedulingGates");
     }
 
@@ -139,7 +255,7 @@ mod tests {
         snapshot.nominate("c", sized("heir", all, 0).into());
         let mut bound = PodInfo::clone(&sized("p", 100, 0));
         bound.node_name = "a".into();
-        let explained = explain(&Profile::default(), &snapshot, &bound);
+        let explained = explain(&Profile::default(), &snapshot, &bound, None);
         let against = explained.nodes.iter().map(|opinion| opinion.against.first().map(|(_, why)| &**why));
         assert_eq!(Vec::from_iter(against), [None, None, Some("Insufficient cpu")]);
     }

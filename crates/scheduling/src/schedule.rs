@@ -300,6 +300,12 @@ pub fn decide(
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
 
+/// The places of the nodes that a decision with this seed chooses among, and its attempt as of then.
+pub(crate) fn search<'a>(profile: &'a Profile, cycle: Cycle<'a>, seed: u64) -> (Vec<usize>, Attempt<'a>) {
+    let mut attempt = Attempt::new(cycle, seed);
+    (filter(profile, &mut attempt, None, None, &mut |_| {}), attempt)
+}
+
 /// The end of a cycle in which extenders have refused all [`candidates`]: room may still be made on other nodes.
 pub fn overruled(
     profile: &Profile,
@@ -307,9 +313,9 @@ pub fn overruled(
     seed: u64,
     refused: impl Fn(&str) -> Option<Rejection>,
 ) -> Outcome {
-    let mut attempt = Attempt::new(cycle, seed);
+    let (feasible, mut attempt) = search(profile, cycle, seed);
     let mut may_preempt = true;
-    for at in filter(profile, &mut attempt, None, None, &mut |_| {}) {
+    for at in feasible {
         match refused(&cycle.snapshot.nodes()[at].name) {
             Some(why) => attempt.diagnosis.reject(at, "Extender", &Arc::new(why)),
             // It has become free meanwhile.
@@ -456,7 +462,7 @@ fn total_scores(
     passed: &mut dyn FnMut(Lap),
 ) -> Vec<i64> {
     let nodes: &[&NodeInfo] = &Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
-    let mut totals = vec![0; nodes.len()];
+    let (mut totals, mut scorers) = (vec![0; nodes.len()], Vec::new());
     for (plugin, weight) in profile.scores() {
         let kept = group.as_deref_mut().and_then(|group| group.scores.take(plugin.name(), cycle.snapshot));
         let scorer = match kept {
@@ -464,7 +470,10 @@ fn total_scores(
             None => plugin.pre_score(cycle, nodes),
         };
         passed(Lap::of("PreScore", plugin.name(), if scorer.is_some() { "Success" } else { "Skip" }));
-        let Some(scorer) = scorer else { continue };
+        scorers.extend(scorer.map(|scorer| (plugin, weight, scorer)));
+    }
+    passed(Lap::whole("PreScore", true));
+    for (plugin, weight, scorer) in scorers {
         let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
             Some(class) => {
                 let known = class.scores.entry(plugin.name()).or_default();

@@ -44,7 +44,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     Ok(Box::new(plugin))
 }
 
-const NAME: &str = "DefaultPreemption";
+pub const NAME: &str = "DefaultPreemption";
 
 /// What making room on one node would cost.
 #[derive(Debug)]
@@ -72,6 +72,22 @@ impl Room {
 
     pub fn violations(&self) -> usize {
         self.regret.0
+    }
+
+    /// The first count of its [`Regret`] by which it is worse.
+    fn drawback(&self, best: &Room) -> &'static str {
+        let (own, best) = (self.regret, best.regret);
+        let counts = [
+            (own.0 > best.0, "which breaks more PodDisruptionBudgets"),
+            (own.1 > best.1, "of a higher priority"),
+            (own.2 > best.2, "who are more, or of higher priorities in all"),
+            (own.3 > best.3, "who are more"),
+            (own.4 > best.4, "which has been running longer"),
+        ];
+        counts
+            .into_iter()
+            .find(|(is_worse, _)| *is_worse)
+            .map_or("which is as good, but was found later", |(_, why)| why)
     }
 }
 
@@ -231,6 +247,30 @@ fn split_by_budget(pods: &[Arc<PodInfo>], snapshot: &Snapshot) -> (Vec<Arc<PodIn
         }
         violated
     })
+}
+
+/// For people: what came of each node, in the snapshot's order. Nothing for a pod that may not preempt.
+pub(crate) fn account(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<String> {
+    if ineligible(attempt).is_some() {
+        return Vec::new();
+    }
+    let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.rooms));
+    let mut said = vec!["evicting would not help".to_owned(); nodes.len()];
+    for at in helpful_nodes(attempt).into_iter().map(|at| at as usize) {
+        said[at] = match select_victims(attempt, &nodes[at]) {
+            Ok(room) => {
+                let is_weighed = post.rooms.iter().any(|weighed| weighed.node == room.node);
+                let victims = Vec::from_iter(room.victims.iter().map(|victim| victim.key())).join(", ");
+                match chosen.as_ref().filter(|_| is_weighed) {
+                    Some(chosen) if chosen.node == room.node => format!("nominated: evicts {victims}"),
+                    Some(chosen) => format!("would evict {victims}, {}", room.drawback(chosen)),
+                    None => format!("would evict {victims}, but enough other nodes had been weighed"),
+                }
+            }
+            Err(rejection) => format!("no room can be made: {rejection}"),
+        };
+    }
+    said
 }
 
 /// Of equals the first.
