@@ -410,7 +410,9 @@ impl Core {
             self.metrics.queue(&mut self.queue);
             return;
         }
-        let gated = self.is_gated(&pod);
+        let (begun, gated) = (Instant::now(), self.is_gated(&pod));
+        let status = if gated { "UnschedulableAndUnresolvable" } else { "Success" };
+        self.metrics.point("PreEnqueue", status, &pod.scheduler_name, begun.elapsed());
         if !gated {
             self.recall_nomination(&pod);
         }
@@ -418,6 +420,9 @@ impl Core {
         // Not as soon as it is demoted: it would look again itself, and its next nomination be erased with the last.
         if was_nominated == Some(true) && pod.nominated_node.is_empty() {
             self.wake(Event::AssignedPodDeleted(&pod), now);
+        }
+        if self.queue.get(&pod.uid).is_some_and(|known| known.annotations != pod.annotations) && self.is_shared(&pod) {
+            self.queue.nudge(&pod.uid, now);
         }
         let event = if was_nominated.is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {

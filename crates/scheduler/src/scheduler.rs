@@ -191,7 +191,11 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
 async fn bind(shared: &Shared, writer: &Writer, binding: Binding) {
     let begun = Instant::now();
     let outcome = writer.bind(&binding).await;
-    conclude(&mut shared.core.lock(), &binding, &outcome, begun);
+    let ended = Instant::now();
+    if outcome == Bound::Yes {
+        writer.post_bind(&binding).await;
+    }
+    conclude(&mut shared.core.lock(), &binding, &outcome, [ended - begun, ended.elapsed()]);
     shared.wake.notify_one();
 }
 
@@ -208,9 +212,12 @@ async fn hear(shared: &Shared, writer: &Writer, hearing: Hearing) {
     shared.wake.notify_one();
 }
 
-fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, begun: Instant) {
+fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, [bind, post_bind]: [Duration; 2]) {
     let status = if *outcome == Bound::Yes { "Success" } else { "Error" };
-    core.metrics.point("Bind", status, &binding.pod.scheduler_name, begun.elapsed());
+    core.metrics.point("Bind", status, &binding.pod.scheduler_name, bind);
+    if *outcome == Bound::Yes {
+        core.metrics.point("PostBind", status, &binding.pod.scheduler_name, post_bind);
+    }
     let now = now();
     match outcome {
         Bound::Yes => core.bound(binding, now),

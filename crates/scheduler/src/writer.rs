@@ -78,16 +78,12 @@ impl Writer {
         }
     }
 
-    /// From `preBind` to `postBind`.
+    /// `preBind` and `bind`.
     pub async fn bind(&self, binding: &Binding) -> Bound {
-        let bound = match self.try_bind(binding).await {
+        match self.try_bind(binding).await {
             Ok(bound) => bound,
             Err(why) => Box::pin(self.binding_failed(binding, &why)).await,
-        };
-        if bound == Bound::Yes {
-            self.post_bind(binding).await;
         }
-        bound
     }
 
     async fn try_bind(&self, binding: &Binding) -> Result<Bound, String> {
@@ -104,7 +100,7 @@ impl Writer {
         requests.await.map_err(|why| format!("running Bind plugin {name:?}: {why}"))
     }
 
-    async fn post_bind(&self, binding: &Binding) {
+    pub async fn post_bind(&self, binding: &Binding) {
         let pod = &binding.pod;
         let note = format!("Successfully assigned {} to {}", pod.key(), binding.node);
         self.event(pod, pod, Type::Normal, "Scheduled", note);

@@ -208,7 +208,6 @@ impl PodInfo {
     /// Whether anything differs that decides where the pod can go.
     pub fn wants_differ(&self, other: &PodInfo) -> bool {
         self.labels != other.labels
-            || self.annotations != other.annotations
             || self.gates != other.gates
             || self.device_claims != other.device_claims
             || self.tolerations != other.tolerations

@@ -17,17 +17,7 @@ impl Core {
         let pod = taken.pod.clone();
         let binders = self.binders_of(&pod).expect("only pods with a profile are queued").clone();
         self.give_up_node(&pod, &node, now);
-        for binder in &binders.reserve {
-            match binder.reserve(self, &pod, &node, now) {
-                Ok(None) => {}
-                Ok(Some(effect)) => return effect,
-                Err(why) => {
-                    let message = format!("running Reserve plugin {:?}: {why}", binder.name());
-                    return self.turn_away(pod, &node, Failure::Error, message, now);
-                }
-            }
-        }
-        if let Some(effect) = self.await_permit(&pod, &node, now) {
+        if let Some(effect) = self.reserve(&binders, &pod, &node, now).or_else(|| self.await_permit(&pod, &node, now)) {
             return effect;
         }
         self.end_wait(&pod, "Success", now);
@@ -35,6 +25,17 @@ impl Core {
         let on = self.snapshot.node(&node).filter(|_| self.claims_for(&pod));
         let extended = on.and_then(|on| Some(extended_status(&self.snapshot.devices, &pod, on)?.map(Box::new)));
         Effect::Bind(Binding { volumes: self.volumes_counted_on(&pod), pod, node, taken, started, extended, binders })
+    }
+
+    /// `None`: all is there.
+    fn reserve(&mut self, binders: &Binders, pod: &Arc<PodInfo>, node: &Arc<str>, now: Instant) -> Option<Effect> {
+        let (begun, mut all) = (Instant::now(), binders.reserve.iter());
+        let first = all.find_map(|binder| Some((binder.name(), binder.reserve(self, pod, node, now).transpose()?)));
+        let status = if matches!(first, Some((_, Err(_)))) { "Error" } else { "Success" };
+        self.metrics.point("Reserve", status, &pod.scheduler_name, begun.elapsed());
+        let (name, outcome) = first?;
+        let failed = |why| format!("running Reserve plugin {name:?}: {why}");
+        Some(outcome.unwrap_or_else(|why| self.turn_away(pod.clone(), node, Failure::Error, failed(why), now)))
     }
 
     fn binders_of(&self, pod: &PodInfo) -> Option<&Arc<Binders>> {
@@ -45,11 +46,22 @@ impl Core {
         self.profile(pod)?.objection(Cycle { snapshot: &self.snapshot, pod }, self.snapshot.node(node)?)
     }
 
+    fn timed_objection(&self, pod: &PodInfo, node: &str) -> Option<(&'static str, Permit)> {
+        let (begun, objection) = (Instant::now(), self.objection(pod, node));
+        let status = match objection {
+            Some((_, Permit::Wait(_))) => "Wait",
+            Some((_, Permit::Deny(_))) => "Unschedulable",
+            _ => "Success",
+        };
+        self.metrics.point("Permit", status, &pod.scheduler_name, begun.elapsed());
+        objection
+    }
+
     /// `None`: it may be bound.
     fn await_permit(&mut self, pod: &Arc<PodInfo>, node: &Arc<str>, now: Instant) -> Option<Effect> {
         let since = self.holds.get(&pod.uid).and_then(|hold| hold.permit_asked);
         let waited = since.map_or(Duration::ZERO, |since| now - since);
-        let (plugin, why) = match self.objection(pod, node) {
+        let (plugin, why) = match self.timed_objection(pod, node) {
             None | Some((_, Permit::Allow)) => {
                 since.inspect(|_| self.metrics.permit("Success", waited));
                 return None;
@@ -81,7 +93,9 @@ impl Core {
 
     pub(super) fn unreserve(&self, pod: &PodInfo, node: &str) {
         let binders = self.binders_of(pod).into_iter().flat_map(|binders| binders.reserve.iter().rev());
+        let begun = Instant::now();
         binders.for_each(|binder| binder.unreserve(&pod.uid, node));
+        self.metrics.point("Unreserve", "Success", &pod.scheduler_name, begun.elapsed());
     }
 
     /// Of a pod that has gone, or has been bound: elsewhere, perhaps, than it was assumed.

@@ -109,6 +109,9 @@ fn extenders_are_asked_again_when_annotations_change() {
     refuse(&mut rig);
     rig.pod(&Arc::new(PodInfo { annotations: 1, ..(*pod("p", 100, 0)).clone() }));
     refuse(&mut rig);
+    rig.core.extenders.clear();
+    rig.pod(&pod("p", 100, 0));
+    assert!(rig.step().is_none(), "nobody else reads them");
 }
 
 #[test]

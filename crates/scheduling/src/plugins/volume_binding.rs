@@ -164,8 +164,9 @@ impl Plugin for VolumeBinding {
             Event::ClaimChanged { namespace, name } => {
                 *pod.namespace == *namespace && pod.claims.iter().any(|claim| **claim == *name)
             }
-            Event::VolumesChanged | Event::NodeAdded(_) | Event::NodeUpdated { .. } => true,
-            _ => false,
+            Event::VolumesChanged => true,
+            // A pod that holds a node lets go of one that is cordoned or tainted.
+            _ => event.node_changed(|node| (&node.labels, &node.taints, node.unschedulable)),
         }
     }
 }

@@ -47,8 +47,7 @@ impl Plugin for VolumeZone {
     }
 
     fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
-        let of_node = matches!(event, Event::NodeAdded(_) | Event::NodeUpdated { .. });
-        of_node || matches!(event, Event::ClaimChanged { .. } | Event::VolumesChanged)
+        event.node_changed(|node| &node.labels) || matches!(event, Event::ClaimChanged { .. } | Event::VolumesChanged)
     }
 }
 

@@ -103,7 +103,9 @@ async fn a_pod_passes_the_points_in_their_order() {
     let nowhere =
         tower::service_fn(|_| std::future::pending::<Result<http::Response<kube::client::Body>, std::io::Error>>());
     let writer = Writer::new(kube::Client::new(nowhere, "default"), [].into_iter(), None);
-    assert_eq!(writer.bind(&rig.binding()).await, Bound::Yes);
+    let binding = rig.binding();
+    assert_eq!(writer.bind(&binding).await, Bound::Yes);
+    writer.post_bind(&binding).await;
     rig.pod(&on(&pod("p", 100, 0), "n"));
     assert_eq!(CALLS.take(), ["reserve p", "preBind p", "bind p", "postBind p"]);
 }
