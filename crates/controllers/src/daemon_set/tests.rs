@@ -154,6 +154,15 @@ fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
 }
 
 #[test]
+fn a_new_pod_that_has_brought_its_node_down_stops_the_rollout() {
+    for (surge, next) in [(0, "delete pods/a-old"), (1, "create pods/ds-")] {
+        check_rollout(surge, &["a-old", "b-old", "t"], &[next]);
+        check_rollout(surge, &["a-old", "b-old", "t-unready"], &[]);
+    }
+    check_rollout(1, &["a-old", "b-old", "t-old-unready", "t-unready"], &["delete pods/t-old-unready"]);
+}
+
+#[test]
 fn a_surge_goes_on_when_the_new_pod_becomes_available() {
     let plan = run(&rolling(1), &["a-old", "a-young", "b"], &mut new_backoff());
     assert_eq!(plan.requeue_after, Some(Duration::from_secs(7)));

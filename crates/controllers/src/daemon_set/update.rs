@@ -39,11 +39,12 @@ impl<'a> View<'a> {
         }
         let (stranded, broken): (Vec<_>, Vec<_>) = self.stranded().into_iter().partition(|pod| self.available(pod));
         broken.into_iter().for_each(|pod| self.changes.delete(pod));
+        let wrecked = self.wrecked();
         if self.max_surge() == 0 {
-            self.replace(stranded);
+            self.replace(stranded, wrecked);
         } else {
-            self.surge();
-            let spare = self.spare();
+            self.surge(wrecked);
+            let spare = if wrecked == 0 { self.spare() } else { 0 };
             stranded.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
         }
     }
@@ -51,12 +52,20 @@ impl<'a> View<'a> {
     /// Old pods to which a NoSchedule taint denies a successor. They never count as unavailable: a node that is down
     /// has such a taint, and would hold up all others.
     fn stranded(&self) -> Vec<&'a Arc<Pod>> {
-        let closed = placement::Verdict { should_run: false, should_continue: true };
-        let lone_old = self.nodes.iter().filter_map(|node| {
-            let pair = self.pair(self.by_node.get(node.name())?)?;
-            pair.old.filter(|_| pair.new.is_none() && placement::decide(self.set, node) == closed)
-        });
+        let lone_old = self.on_closed_nodes().filter_map(|pair| pair.old.filter(|_| pair.new.is_none()));
         lone_old.filter(|pod| pods::is_active(pod)).collect()
+    }
+
+    /// New pods that are unavailable behind such a taint. They do count: it may be they that have brought their nodes down, and
+    /// the next node would follow.
+    fn wrecked(&self) -> i32 {
+        self.on_closed_nodes().filter_map(|pair| pair.new).map(|new| i32::from(!self.available(new))).sum()
+    }
+
+    fn on_closed_nodes(&self) -> impl Iterator<Item = Pair<'a>> {
+        let closed = placement::Verdict { should_run: false, should_continue: true };
+        let nodes = self.nodes.iter().filter(move |node| placement::decide(self.set, node) == closed);
+        nodes.filter_map(|node| self.pair(self.by_node.get(node.name())?))
     }
 
     /// How many more nodes keep an available pod than want one.
@@ -75,8 +84,8 @@ impl<'a> View<'a> {
 
     /// Deletes old pods: broken ones at once, others as far as availability allows. Whoever is being deleted,
     /// missing or doubled counts as unavailable.
-    fn replace(&mut self, stranded: Vec<&'a Arc<Pod>>) {
-        let (mut unavailable, mut broken, mut candidates) = (0, Vec::new(), Vec::new());
+    fn replace(&mut self, stranded: Vec<&'a Arc<Pod>>, wrecked: i32) {
+        let (mut unavailable, mut broken, mut candidates) = (wrecked, Vec::new(), Vec::new());
         for node in self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run) {
             let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
             match self.pair(pods) {
@@ -101,8 +110,8 @@ impl<'a> View<'a> {
     }
 
     /// Starts new pods beside the old ones; the placement removes an old pod once its successor is available.
-    fn surge(&mut self) {
-        let (mut surging, mut urgent, mut candidates) = (0, Vec::new(), Vec::new());
+    fn surge(&mut self, wrecked: i32) {
+        let (mut surging, mut urgent, mut candidates) = (wrecked, Vec::new(), Vec::new());
         for node in self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run) {
             let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
             match self.pair(pods) {
