@@ -30,10 +30,11 @@ impl View<'_> {
             claim.meta().owner_references.iter().flatten().cloned().partition(is_ours);
         // Without a pod nothing but its name says that a claim is the set's.
         let may_own = (pod.is_some() || !ours.is_empty()) && owners.iter().all(|owner| owner.controller != Some(true));
-        let wanted = self.owner(self.condemned.get(&ordinal).map(|pod| pod.as_ref())).filter(|_| may_own);
         // While the set cannot shrink, a pod that goes for another reason must not take its data along.
-        let is_early = wanted.as_ref().is_some_and(|owner| owner.kind == "Pod") && !may_shrink;
-        if is_early || ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid)) {
+        let is_due = may_shrink || ours.iter().any(|owner| owner.kind == "Pod");
+        let condemned = self.condemned.get(&ordinal).filter(|_| is_due);
+        let wanted = self.owner(condemned.map(|pod| pod.as_ref())).filter(|_| may_own);
+        if ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid)) {
             return None;
         }
         owners.extend(wanted);
