@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(
             Vec::from_iter(explained.nodes.iter().map(|opinion| &*opinion.remarks[0].1)),
             [
-                "nominated: evicts default/low",
+                "would evict default/low, which is the least harm",
                 "would evict default/mid, of a higher priority",
                 "no room can be made: No preemption victims found for incoming pod"
             ]

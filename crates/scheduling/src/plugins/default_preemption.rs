@@ -262,7 +262,9 @@ pub(crate) fn account(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<Strin
                 let is_weighed = post.rooms.iter().any(|weighed| weighed.node == room.node);
                 let victims = Vec::from_iter(room.victims.iter().map(|victim| victim.key())).join(", ");
                 match chosen.as_ref().filter(|_| is_weighed) {
-                    Some(chosen) if chosen.node == room.node => format!("nominated: evicts {victims}"),
+                    Some(chosen) if chosen.node == room.node => {
+                        format!("would evict {victims}, which is the least harm")
+                    }
                     Some(chosen) => format!("would evict {victims}, {}", room.drawback(chosen)),
                     None => format!("would evict {victims}, but enough other nodes had been weighed"),
                 }
