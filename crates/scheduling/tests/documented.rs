@@ -1,8 +1,12 @@
 //! Where pods may go, by upstream's documentation: the situations that it describes, with the nodes that fit in each, judged by
 //! all default plugins together.
+//!
+//! With `COXSWAIN_CASES=FILE` each case is appended there, for `hack/compare --documented` to show it to upstream's scheduler.
 
+use std::io::Write;
 use std::sync::Arc;
 
+use scheduling::schedule::{Nomination, PostFilter};
 use scheduling::{Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot, candidates};
 use serde_json::{Value, json};
 
@@ -46,29 +50,69 @@ fn on(node: &str, labels: Value) -> Value {
 }
 
 fn check(what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits: &[&str]) {
-    check_in(Snapshot::default(), what, nodes, running, incoming, fits);
+    check_in(&[], what, nodes, running, incoming, fits);
 }
 
-fn check_in(mut snapshot: Snapshot, what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits: &[&str]) {
+/// Among these other objects. A node that fits only after a preemption is given as `evict on NODE`.
+fn check_in(objects: &[Value], what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits: &[&str]) {
+    let mut snapshot = Snapshot::default();
     for namespace in ["default", "other"] {
         snapshot.namespaces_mut().insert(namespace.into(), [("kubernetes.io/metadata.name", namespace)].into());
     }
     nodes.iter().for_each(|node| snapshot.set_node(NodeInfo::new(&object(node))));
+    objects.iter().for_each(|other| add(&mut snapshot, other));
+    let named = |pod: &Value, name: &str| {
+        PodInfo::new(&object(&with(with(pod.clone(), "metadata.name", json!(name)), "metadata.uid", json!(name))))
+    };
     for (at, pod) in running.iter().enumerate() {
-        let name = format!("running-{at}");
-        let pod = with(with(pod.clone(), "metadata.name", json!(name)), "metadata.uid", json!(name));
-        let pod = PodInfo::new(&object(&pod));
+        let pod = named(pod, &format!("running-{at}"));
         snapshot.add_pod(&pod.node_name.clone(), Arc::new(pod));
     }
-    let incoming = with(with(incoming.clone(), "metadata.name", json!("x")), "metadata.uid", json!("x"));
-    let incoming = PodInfo::new(&object(&incoming));
-    let decision = candidates(&Profile::default(), &snapshot, &incoming, 1, &mut Memory::default());
-    let mut found: Vec<String> = match decision.outcome {
+    assert_eq!(feasible(&snapshot, &named(incoming, "x")), fits, "{what}");
+    if let Some(file) = std::env::var_os("COXSWAIN_CASES") {
+        let case = json!({"what": what, "objects": objects, "nodes": nodes, "running": running, "pod": incoming, "fits": fits});
+        let file = std::fs::File::options().create(true).append(true).open(file);
+        file.and_then(|mut file| file.write_all(format!("{case}\n").as_bytes())).expect("the case is written");
+    }
+}
+
+fn feasible(snapshot: &Snapshot, pod: &PodInfo) -> Vec<String> {
+    let profile = Profile::default();
+    let mut found = match candidates(&profile, snapshot, pod, 1, &mut Memory::default()).outcome {
+        _ if profile.gate(pod).is_some() => Vec::new(),
         Outcome::Candidates(nodes) => nodes.into_iter().map(|(name, _)| name.to_string()).collect(),
+        Outcome::Unfit(_, PostFilter { nomination: Nomination::Set(node), .. }) => vec![format!("evict on {node}")],
         _ => Vec::new(),
     };
     found.sort();
-    assert_eq!(found, fits, "{what}");
+    found
+}
+
+fn add(snapshot: &mut Snapshot, other: &Value) {
+    let name: Box<str> = other["metadata"]["name"].as_str().expect("a name").into();
+    let (key, storage) = (("default".into(), name.clone()), &mut snapshot.storage);
+    match other["kind"].as_str().expect("a kind") {
+        "StorageClass" => drop(storage.classes.insert(name, Arc::new(object(other)))),
+        "PersistentVolume" => drop(storage.volumes.insert(name, Arc::new(object(other)))),
+        "PersistentVolumeClaim" => drop(storage.claims.insert(key, Arc::new(object(other)))),
+        "CSINode" => {
+            let driver = &other["spec"]["drivers"][0];
+            storage.limits.insert(name, [(object(&driver["name"]), object(&driver["allocatable"]["count"]))].into());
+        }
+        "DeviceClass" => snapshot.devices.set_class(&name, Some(&object(other))),
+        "ResourceSlice" => snapshot.devices.set_slice(None, Some(&Arc::new(object(other)))),
+        "ResourceClaim" => drop(snapshot.devices.set_claim(&key, Some(Arc::new(object(other))))),
+        kind => panic!("no {kind} is expected"),
+    }
+}
+
+fn of_kind(kind: &str, name: &str, more: Value) -> Value {
+    let named = with(with(more, "kind", json!(kind)), "metadata.name", json!(name));
+    if kind.ends_with("Claim") {
+        with(with(named, "metadata.namespace", json!("default")), "metadata.uid", json!(name))
+    } else {
+        named
+    }
 }
 
 fn object<K: serde::de::DeserializeOwned>(value: &Value) -> K {
@@ -333,35 +377,98 @@ fn a_disk_has_many_readers_or_one_writer() {
 /// https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode and /docs/concepts/storage/storage-limits/
 #[test]
 fn volumes() {
-    let mut snapshot = Snapshot::default();
-    let storage = &mut snapshot.storage;
     let class = json!({"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"});
-    storage.classes.insert("local".into(), Arc::new(object(&class)));
+    let mut objects = vec![of_kind("StorageClass", "local", class)];
     for (name, node) in [("a", "node1"), ("b", "node2"), ("c", "node2")] {
         let near =
             json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [expression(HOST, "In", &[node])]}]}});
-        let volume = json!({"metadata": {"name": name}, "spec": {"storageClassName": "local", "nodeAffinity": near}});
-        storage.volumes.insert(name.into(), Arc::new(object(&volume)));
+        let spec = json!({"storageClassName": "local", "nodeAffinity": near, "local": {"path": "/a"}});
+        objects.push(of_kind("PersistentVolume", name, json!({"spec": spec})));
     }
-    let zoned = json!({"metadata": {"name": "z", "labels": {ZONE: "b"}}, "spec": {"csi": {"driver": "d", "volumeHandle": "z"}}});
-    storage.volumes.insert("z".into(), Arc::new(object(&zoned)));
-    storage.limits.insert("node4".into(), [("d".into(), 0)].into());
+    let zoned = json!({"metadata": {"labels": {ZONE: "b"}}, "spec": {"csi": {"driver": "d", "volumeHandle": "z"}}});
+    let limit = json!({"spec": {"drivers": [{"name": "d", "nodeID": "4", "allocatable": {"count": 0}}]}});
+    objects.extend([of_kind("PersistentVolume", "z", zoned), of_kind("CSINode", "node4", limit)]);
     let waiting = json!({"spec": {"storageClassName": "local"}});
     let bound = json!({"metadata": {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}},
         "spec": {"volumeName": "z", "accessModes": ["ReadWriteOncePod"]}});
     for (name, claim) in [("x", &waiting), ("y", &waiting), ("z", &bound)] {
-        storage.claims.insert(("default".into(), name.into()), Arc::new(object(claim)));
+        objects.push(of_kind("PersistentVolumeClaim", name, claim.clone()));
     }
     let claiming = |names: &[&str]| {
         let volumes = names.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
         pod(json!({}), json!({"volumes": Vec::from_iter(volumes)}))
     };
     let check = |what, running: &[Value], names: &[&str], fits: &[&str]| {
-        check_in(snapshot.clone(), what, &four_nodes(), running, &claiming(names), fits);
+        check_in(&objects, what, &four_nodes(), running, &claiming(names), fits);
     };
     check("where there is a volume", &[], &["x"], &["node1", "node2"]);
     check("where there are two", &[], &["x", "y"], &["node2"]);
     check("in its zone, and below the limit", &[], &["z"], &["node3"]);
     check("one pod's at a time", &[with(claiming(&["z"]), "spec.nodeName", json!("node3"))], &["z"], &[]);
     check("a claim that is not there", &[], &["w"], &[]);
+}
+
+/// https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
+#[test]
+fn devices() {
+    let selector = |expression: &str| json!([{"cel": {"expression": expression}}]);
+    let mut objects =
+        vec![of_kind("DeviceClass", "cat", json!({"spec": {"selectors": selector("device.driver == 'cats.io'")}}))];
+    for (node, colors) in [("node1", &["black"][..]), ("node2", &["white", "white"]), ("node3", &["black", "white"])] {
+        let cat = |(n, color)| json!({"name": format!("cat-{n}"), "attributes": {"color": {"string": color}}});
+        let pool = json!({"name": node, "generation": 1, "resourceSliceCount": 1});
+        let devices = Vec::from_iter(colors.iter().enumerate().map(cat));
+        let spec = json!({"driver": "cats.io", "nodeName": node, "pool": pool, "devices": devices});
+        objects.push(of_kind("ResourceSlice", node, json!({"spec": spec})));
+    }
+    let user = pod(json!({}), json!({"resourceClaims": [{"name": "c", "resourceClaimName": "c"}]}));
+    let asks = |request: Value, constraints: Value, fits: &[&str]| {
+        let devices = json!({"requests": [with(request, "name", json!("r"))], "constraints": constraints});
+        let claim = of_kind("ResourceClaim", "c", json!({"spec": {"devices": devices}}));
+        check_in(&[&objects[..], &[claim]].concat(), &devices.to_string(), &four_nodes(), &[], &user, fits);
+    };
+    let cats = |more: Value| with(more, "deviceClassName", json!("cat"));
+    let of_color =
+        |color: &str| cats(json!({"selectors": selector(&format!("device.attributes['cats.io'].color == '{color}'"))}));
+    asks(json!({"exactly": cats(json!({}))}), json!([]), &["node1", "node2", "node3"]);
+    asks(json!({"exactly": of_color("black")}), json!([]), &["node1", "node3"]);
+    asks(json!({"exactly": of_color("red")}), json!([]), &[]);
+    let two = json!({"exactly": cats(json!({"allocationMode": "ExactCount", "count": 2}))});
+    asks(two.clone(), json!([]), &["node2", "node3"]);
+    asks(two, json!([{"matchAttribute": "cats.io/color"}]), &["node2"]);
+    asks(json!({"exactly": with(of_color("white"), "allocationMode", json!("All"))}), json!([]), &["node2", "node3"]);
+    let either = ["red", "white"].map(|color| with(of_color(color), "name", json!(color)));
+    asks(json!({"firstAvailable": either}), json!([]), &["node2", "node3"]);
+    check_in(&objects, "a claim that is not there", &four_nodes(), &[], &user, &[]);
+}
+
+/// https://kubernetes.io/docs/concepts/scheduling-eviction/pod-scheduling-readiness/
+#[test]
+fn a_gate_keeps_a_pod_from_every_node() {
+    let gated = |gates: Value| pod(json!({}), json!({"schedulingGates": gates}));
+    check("a gate", &four_nodes()[..1], &[], &gated(json!([{"name": "example.com/foo"}])), &[]);
+    check("no gate is left", &four_nodes()[..1], &[], &gated(json!([])), &["node1"]);
+}
+
+/// https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/
+#[test]
+fn room_is_made_for_a_pod_of_higher_priority() {
+    let large = |priority: i32, more: Value| {
+        let containers = json!([{"name": "c", "resources": {"requests": {"cpu": "3"}}}]);
+        pod(
+            json!({"app": format!("of{priority}")}),
+            with(with(more, "priority", json!(priority)), "containers", containers),
+        )
+    };
+    let (nodes, running) =
+        (&four_nodes()[..2], [(5, "node1"), (1, "node2")].map(|(of, node)| large(of, json!({"nodeName": node}))));
+    check("the lowest goes", nodes, &running, &large(9, json!({})), &["evict on node2"]);
+    check("an equal stays", nodes, &running, &large(1, json!({})), &[]);
+    check("not while there is room", &four_nodes()[..3], &running, &large(9, json!({})), &["node3"]);
+    check("one that never preempts", nodes, &running, &large(9, json!({"preemptionPolicy": "Never"})), &[]);
+    let beside = json!({"affinity": near("podAffinity", json!({"app": "of1"}), HOST)});
+    check("not whom it wants beside it", nodes, &running, &large(9, beside), &[]);
+    let apart =
+        json!({"nodeSelector": {HOST: "node1"}, "affinity": near("podAntiAffinity", json!({"app": "of1"}), ZONE)});
+    check("nobody on another node", nodes, &running, &large(9, apart), &[]);
 }
