@@ -267,15 +267,11 @@ fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseS
 
 async fn release(api: &Api<Lease>, election: &Election) {
     let give_back = async {
-        let mut lease = api.get(&election.name).await?;
-        let spec = lease.spec.get_or_insert_default();
-        if spec.holder_identity.as_deref() == Some(&election.identity) {
-            spec.holder_identity = Some(String::new());
-            spec.lease_duration_seconds = Some(1);
-            spec.renew_time = Some(MicroTime(Timestamp::now()));
-            api.replace(&election.name, &PostParams::default(), &lease).await?;
+        match vacate(api, election).await {
+            // A renewal was on its way when the work ended, and has come between. There is only one.
+            Err(kube::Error::Api(status)) if status.code == 409 => vacate(api, election).await,
+            outcome => outcome,
         }
-        Ok::<(), kube::Error>(())
     };
     // Upstream's bound: the API server may be between two leaders of its store. Where there is none this ends at once.
     match tokio::time::timeout(election.renew_deadline, give_back).await {
@@ -283,6 +279,18 @@ async fn release(api: &Api<Lease>, election: &Election) {
         Ok(Err(error)) => tracing::warn!(lease = election.name, %error, "the lease was not given back"),
         Err(_) => tracing::warn!(lease = election.name, "the lease was not given back in time"),
     }
+}
+
+async fn vacate(api: &Api<Lease>, election: &Election) -> kube::Result<()> {
+    let mut lease = api.get(&election.name).await?;
+    let spec = lease.spec.get_or_insert_default();
+    if spec.holder_identity.as_deref() == Some(&election.identity) {
+        spec.holder_identity = Some(String::new());
+        spec.lease_duration_seconds = Some(1);
+        spec.renew_time = Some(MicroTime(Timestamp::now()));
+        api.replace(&election.name, &PostParams::default(), &lease).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -340,6 +348,13 @@ mod tests {
             token.cancel();
         };
         assert!(!run(client, Election::new("x", "me".into()), token.clone(), work).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lease_is_given_back_though_a_last_renewal_comes_between() {
+        let (client, _) = server(|write| write == 1);
+        run(client.clone(), Election::new("x", "me".into()), CancellationToken::new(), |_| async {}).await;
+        assert_eq!(holder(&Api::default_namespaced(client).get("x").await.expect("it is there")), "");
     }
 
     #[tokio::test(start_paused = true)]
