@@ -23,7 +23,10 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("cronjob");
     work.on_self(&mut setup.informers.cron_jobs);
     work.on_owned::<CronJob, Job>(&mut setup.informers.jobs);
-    let local_zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
+    let local_zone = TimeZone::try_system().unwrap_or_else(|error| {
+        tracing::warn!(%error, "the local time zone is not known: CronJobs without a timeZone go by UTC");
+        TimeZone::UTC
+    });
     let shell = Shell { cron_jobs: setup.caches.cron_jobs.clone(), indexes: setup.indexes.clone(), local_zone };
     built(work, setup.flags.concurrent_cron_job_syncs, shell)
 }

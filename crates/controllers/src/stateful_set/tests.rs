@@ -152,6 +152,18 @@ fn a_claim_is_not_tied_to_its_pod_before_the_set_may_shrink() {
 }
 
 #[test]
+fn a_set_that_cannot_shrink_still_lets_go_of_a_claim_that_is_to_be_retained() {
+    let spec = json!({"replicas": 1, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
+        "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Delete"}});
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u", "controller": true});
+    let claims = [Arc::new(object(json!({"metadata": {"name": "d-db-1", "ownerReferences": [owner]}})))];
+    let plan = run(spec, &[(0, "Running", false, "new"), (1, "Running", true, "new")], &claims);
+    let verb = plan.ops.iter().find(|op| op.target.name == "d-db-1").map(|op| &op.verb);
+    let Some(crate::plan::Verb::Update { object, .. }) = verb else { panic!("the claim is not written") };
+    assert_eq!(object["metadata"]["ownerReferences"], json!([]));
+}
+
+#[test]
 fn pods_that_do_not_serve_are_replaced_in_turn_too() {
     let spec = || json!({"replicas": 2, "podManagementPolicy": "Parallel"});
     check(spec(), &[(0, "Running", false, "old"), (1, "Running", false, "old")], &["delete pods/db-1"]);
