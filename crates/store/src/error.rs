@@ -56,6 +56,9 @@ pub enum Refusal {
     TooManyLearners,
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStarted,
+    /// The leader had another change of members to finish. This one is void, and is asked for again; no client hears of it.
+    #[error("etcdserver: another change of members is under way")]
+    ChangeUnderWay,
     #[error("etcdserver: unhealthy cluster")]
     Unhealthy,
     #[error("etcdserver: not leader")]
@@ -91,12 +94,12 @@ pub enum Refusal {
 impl Refusal {
     fn code(self) -> Code {
         use Refusal::{
-            Auth, BadDowngradeTarget, BadDowngradeVersion, BadLeaderTransferee, BadMemberUrls, Compacted, Corrupt,
-            DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption, KeyNotFound, LeaderTransferTimedOut,
-            LearnerNotReady, LeaseExists, LeaseNotFound, LeaseProvided, LeaseTtlTooLarge, MemberExists, MemberNotFound,
-            MemberNotLearner, NoDowngrade, NoLeader, NoLeaderKey, NoSpace, NobodyElected, NotElected, NotEnoughStarted,
-            NotForLearner, NotLeader, PeerUrlExists, RequestTooLarge, SessionExpired, Stopped, TimedOut,
-            TooManyLearners, TooManyOps, TooManyRequests, Unhealthy, ValueProvided,
+            Auth, BadDowngradeTarget, BadDowngradeVersion, BadLeaderTransferee, BadMemberUrls, ChangeUnderWay,
+            Compacted, Corrupt, DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption, KeyNotFound,
+            LeaderTransferTimedOut, LearnerNotReady, LeaseExists, LeaseNotFound, LeaseProvided, LeaseTtlTooLarge,
+            MemberExists, MemberNotFound, MemberNotLearner, NoDowngrade, NoLeader, NoLeaderKey, NoSpace, NobodyElected,
+            NotElected, NotEnoughStarted, NotForLearner, NotLeader, PeerUrlExists, RequestTooLarge, SessionExpired,
+            Stopped, TimedOut, TooManyLearners, TooManyOps, TooManyRequests, Unhealthy, ValueProvided,
         };
         match self {
             EmptyKey | KeyNotFound | ValueProvided | LeaseProvided | TooManyOps | DuplicateKey | InvalidSortOption
@@ -107,7 +110,9 @@ impl Refusal {
             LeaseNotFound | MemberNotFound => Code::NotFound,
             LeaseExists | BadLeaderTransferee | MemberExists | PeerUrlExists | MemberNotLearner | LearnerNotReady
             | TooManyLearners | NotEnoughStarted | NotLeader | NoDowngrade => Code::FailedPrecondition,
-            NoLeader | TimedOut | Stopped | Unhealthy | LeaderTransferTimedOut | NotForLearner => Code::Unavailable,
+            NoLeader | TimedOut | Stopped | Unhealthy | LeaderTransferTimedOut | NotForLearner | ChangeUnderWay => {
+                Code::Unavailable
+            }
             SessionExpired | NotElected | NobodyElected | NoLeaderKey => Code::Unknown,
             Auth(error) => auth_code(error),
         }

@@ -151,11 +151,12 @@ impl Core {
     }
 
     fn apply_command(&mut self, entry: Entry, state: &mut State, answers: &mut Answers) -> Result<()> {
+        let pending = context_id(&entry.context).and_then(|id| self.pending.remove(&id));
         if entry.data.is_empty() {
-            // A new leader's first entry: it carries nothing.
+            // A new leader's first entry, or what is left of a change of members that the leader did not take.
+            answers.extend(pending.map(|pending| (pending.proposal.answer, Err(Refusal::ChangeUnderWay))));
             return Ok(());
         }
-        let pending = context_id(&entry.context).and_then(|id| self.pending.remove(&id));
         let (op, asker) = match pending {
             Some(Pending { proposal, .. }) => (proposal.op, Some(proposal.answer)),
             None => (decode(entry.data)?, None),

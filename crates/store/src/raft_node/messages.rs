@@ -44,6 +44,7 @@ impl Core {
                 self.keep_forwarded(message);
                 return Ok(());
             }
+            self.void_surplus_changes(&mut message.entries);
             // As Raft has it.
             message.term = 0;
         }

@@ -7,6 +7,7 @@ use raft::prelude::{Entry, EntryType, Message, MessageType};
 
 use super::core::{Asked, Core, context_id};
 use super::handle::Proposal;
+use super::ready::is_change;
 use crate::auth::attributed;
 use crate::error::Refusal;
 use crate::leader_watch;
@@ -127,7 +128,8 @@ impl Core {
             ids.push(id);
         }
         let mut ids = ids.into_iter();
-        for entries in by_bytes(entries) {
+        for mut entries in by_bytes(entries) {
+            self.void_surplus_changes(&mut entries);
             let ids: Vec<u64> = ids.by_ref().take(entries.len()).collect();
             let mut message = Message { from: self.config.member_id, entries, ..Message::default() };
             message.set_msg_type(MessageType::MsgPropose);
@@ -136,6 +138,19 @@ impl Core {
             }
         }
         self.shared.status.set_pending(self.pending.len());
+    }
+
+    /// A leader takes one change of members at a time. Raft makes an empty entry of any other, by which nobody can tell whose
+    /// it was; these keep their context, so that who waits is answered.
+    pub(super) fn void_surplus_changes(&self, entries: &mut [Entry]) {
+        let raft = &self.node.raft;
+        if raft.state != StateRole::Leader {
+            return;
+        }
+        let taken = usize::from(!raft.has_pending_conf());
+        for entry in entries.iter_mut().filter(|entry| is_change(entry)).skip(taken) {
+            *entry = Entry { context: std::mem::take(&mut entry.context), ..Entry::default() };
+        }
     }
 
     /// What goes to the leader is for the leader of this term only: so it shows in the end whether it came into a log, and

@@ -1,5 +1,7 @@
 //! Who is a member, and changing it: checked here, so that the asker learns why not, then put through the log.
 
+use std::time::Duration;
+
 use tonic::{Request, Response, Status};
 use url::Url;
 
@@ -15,6 +17,8 @@ use crate::state::Outcome;
 
 /// A learner may be promoted when it has nine tenths of the leader's log; etcd's measure.
 const READY_TENTHS: u64 = 9;
+/// Between two tries of a change of members, each of which leaves an entry in the log.
+const TURN_PAUSE: Duration = Duration::from_millis(20);
 
 pub struct Cluster(pub Context);
 
@@ -90,8 +94,21 @@ fn wanted(kind: Kind, member: pb::Member) -> MemberChange {
     MemberChange { kind: kind.into(), member: Some(member), ..MemberChange::default() }
 }
 
+/// One that comes while the leader is busy with another waits for its turn, and is checked against what that one has made.
 async fn change(context: &Context, asker: Asker, kind: Kind, member: pb::Member) -> Result<Members, Refusal> {
     let wanted = wanted(kind, member);
+    let in_turn = async {
+        loop {
+            match try_change(context, asker.clone(), wanted.clone()).await {
+                Err(Refusal::ChangeUnderWay) => tokio::time::sleep(TURN_PAUSE).await,
+                answer => return answer,
+            }
+        }
+    };
+    tokio::time::timeout(context.node.request_timeout, in_turn).await.map_err(|_| Refusal::TimedOut)?
+}
+
+async fn try_change(context: &Context, asker: Asker, wanted: MemberChange) -> Result<Members, Refusal> {
     {
         let state = context.shared.state.read();
         members::check(&state, &wanted)?;

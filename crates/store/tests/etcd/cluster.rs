@@ -315,6 +315,24 @@ async fn members_come_and_go() {
     assert_eq!(members.members().len(), 2);
 }
 
+/// Raft takes one change of members at a time; the others wait for their turn, and are judged by what has become of it.
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_members_at_once_are_all_answered() {
+    let cluster = Cluster::start(&[]);
+    put_surely(&mut cluster.any().await, "k", "v").await;
+    let mut clients = Vec::new();
+    for n in 0..3 {
+        clients.push(cluster.client(n).await);
+    }
+    let mut asked = tokio::task::JoinSet::new();
+    for mut client in clients.into_iter().cycle().take(9) {
+        let learner = Some(MemberAddOptions::new().with_is_learner());
+        asked.spawn(async move { client.member_add(["http://127.0.0.1:1"], learner).await });
+    }
+    let refused = asked.join_all().await.into_iter().filter(Result::is_err).map(|answer| refusal(answer).1);
+    assert_eq!(refused.collect::<Vec<_>>(), ["etcdserver: Peer URLs already exists"; 8]);
+}
+
 /// Who is left alone knows it after a crash, too: those who were removed do not come back to tell.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_member_starts_without_those_that_were_removed() {

@@ -93,3 +93,61 @@ fn nobody_reads_alone_before_all_that_is_committed_is_applied() {
     persist(&mut core);
     assert_eq!((applied(&core), core.shared.status.is_alone()), (4, true));
 }
+
+fn learner(id: u64) -> Op {
+    let member = pb::Member { id, is_learner: true, ..Default::default() };
+    Op::MemberChange(MemberChange { kind: Kind::Add.into(), member: Some(member), ..Default::default() })
+}
+
+fn delivered(core: &mut Core) -> Vec<Result<(), Refusal>> {
+    let applied = std::mem::take(&mut core.effects.deliveries).into_iter().flat_map(|delivery| match delivery {
+        Delivery::Applied { answers, .. } => answers,
+        _ => Vec::new(),
+    });
+    applied.map(|(_, answer)| answer.map(drop)).collect()
+}
+
+/// A follower may have applied a change, and answered, while the leader still waits for its disk.
+#[test]
+fn who_asks_for_a_change_that_the_leader_cannot_take_yet_is_told() {
+    let mut follower = member(vec![1, 2, 3], 1_000);
+    hear(&mut follower, MessageType::MsgHeartbeat, 1, 0);
+    let (second, _answered) = proposal(learner(5));
+    follower.take(Input::Propose(second)).expect("taken");
+    follower.drive().expect("forwards");
+    let entries = forwarded(&mut follower).into_iter().map(|(.., entry)| entry).collect();
+
+    let mut leader = elected();
+    leader.next_id = 100;
+    hear(&mut leader, MessageType::MsgAppendResponse, 1, 1);
+    let (first, _answered) = proposal(learner(4));
+    leader.take(Input::Propose(first)).expect("taken");
+    leader.drive().expect("proposed");
+    let mut message = Message { from: 2, to: 1, term: 1, entries, ..Message::default() };
+    message.set_msg_type(MessageType::MsgPropose);
+    leader.take(Input::Messages(vec![message])).expect("taken");
+
+    let entries = leader.node.raft.raft_log.all_entries();
+    let mut message = Message { from: 2, to: 1, term: 1, commit: 3, entries, ..Message::default() };
+    message.set_msg_type(MessageType::MsgAppend);
+    follower.take(Input::Messages(vec![message])).expect("taken");
+    follower.drive().expect("goes on");
+    persist(&mut follower);
+    assert_eq!(delivered(&mut follower), [Err(Refusal::ChangeUnderWay)]);
+    assert_eq!(follower.shared.state.read().conf.learners, [4]);
+}
+
+#[test]
+fn of_two_changes_at_once_both_are_answered() {
+    let mut core = leader(1_000);
+    persist(&mut core);
+    let _answered = [4, 5].map(|id| {
+        let (proposal, answered) = proposal(learner(id));
+        core.take(Input::Propose(proposal)).expect("taken");
+        answered
+    });
+    core.drive().expect("proposed");
+    persist(&mut core);
+    persist(&mut core);
+    assert_eq!(delivered(&mut core), [Ok(()), Err(Refusal::ChangeUnderWay)]);
+}
