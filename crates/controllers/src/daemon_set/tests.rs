@@ -150,7 +150,16 @@ fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
         check_rollout(surge, &["a", "b-unready", "t-old"], &[]);
         check_rollout(surge, &["a", "b-unready", "t-old-unready"], &["delete pods/t-old-unready"]);
     }
-    check_rollout(0, &["a-old", "b", "t-old-going"], &["delete pods/a-old"]);
+}
+
+/// The end of the old pod may have brought the node down, or a pod of an earlier attempt.
+#[test]
+fn a_pod_behind_a_taint_counts_as_unavailable_until_it_is_gone() {
+    for pod in ["t-old-going", "t-going", "t-old-unready-going"] {
+        check_rollout(0, &["a-old", "b-old", pod], &[]);
+    }
+    check_rollout(0, &["a-old", "b-old", "t-old-unready"], &["delete pods/t-old-unready"]);
+    check_rollout(0, &["a-old", "b-old"], &["delete pods/a-old"]);
 }
 
 #[test]

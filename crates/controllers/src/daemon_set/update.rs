@@ -37,27 +37,25 @@ impl<'a> View<'a> {
         if self.rolling().is_none() {
             return;
         }
+        if self.max_surge() == 0 {
+            return self.replace();
+        }
         let (stranded, broken): (Vec<_>, Vec<_>) = self.stranded().into_iter().partition(|pod| self.available(pod));
         broken.into_iter().for_each(|pod| self.changes.delete(pod));
         let wrecked = self.wrecked();
-        if self.max_surge() == 0 {
-            self.replace(stranded, wrecked);
-        } else {
-            self.surge(wrecked);
-            let spare = if wrecked == 0 { self.spare() } else { 0 };
-            stranded.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
-        }
+        self.surge(wrecked);
+        let spare = if wrecked == 0 { self.spare() } else { 0 };
+        stranded.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
     }
 
-    /// Old pods to which a NoSchedule taint denies a successor. They never count as unavailable: a node that is down
-    /// has such a taint, and would hold up all others.
+    /// Old pods to which a NoSchedule taint denies a successor.
     fn stranded(&self) -> Vec<&'a Arc<Pod>> {
         let lone_old = self.on_closed_nodes().filter_map(|pair| pair.old.filter(|_| pair.new.is_none()));
         lone_old.filter(|pod| pods::is_active(pod)).collect()
     }
 
-    /// New pods that are unavailable behind such a taint. They do count: it may be they that have brought their nodes down, and
-    /// the next node would follow.
+    /// New pods that are unavailable behind such a taint. They count against maxSurge: it may be they that have brought their
+    /// nodes down, and the next node would follow.
     fn wrecked(&self) -> i32 {
         self.on_closed_nodes().filter_map(|pair| pair.new).map(|new| i32::from(!self.available(new))).sum()
     }
@@ -83,11 +81,15 @@ impl<'a> View<'a> {
     }
 
     /// Deletes old pods: broken ones at once, others as far as availability allows. Whoever is being deleted,
-    /// missing or doubled counts as unavailable.
-    fn replace(&mut self, stranded: Vec<&'a Arc<Pod>>, wrecked: i32) {
-        let (mut unavailable, mut broken, mut candidates) = (wrecked, Vec::new(), Vec::new());
-        for node in self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run) {
+    /// missing or doubled counts as unavailable, also on a node that wants no pod any more: one that is down has such a taint, and
+    /// it may be the rollout that has brought it down.
+    fn replace(&mut self) {
+        let (mut unavailable, mut broken, mut candidates) = (0, Vec::new(), Vec::new());
+        for node in self.nodes {
             let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
+            if pods.is_empty() && !placement::decide(self.set, node).should_run {
+                continue;
+            }
             match self.pair(pods) {
                 Some(Pair { new: Some(new), old: None }) => {
                     unavailable += i32::from(!self.available(new));
@@ -105,7 +107,6 @@ impl<'a> View<'a> {
             }
         }
         let room = usize::try_from(self.max_unavailable() - unavailable).unwrap_or_default();
-        candidates.extend(stranded);
         broken.into_iter().chain(candidates.into_iter().take(room)).for_each(|pod| self.changes.delete(pod));
     }
 
