@@ -55,6 +55,12 @@ impl Tenure {
     pub fn has_lapsed(&self) -> bool {
         self.0.lock().is_some_and(|until| Instant::now() >= until)
     }
+
+    /// Returns when it has, if nobody extends it.
+    async fn lapse(&self) {
+        let until = self.0.lock().unwrap_or_else(Instant::now);
+        tokio::time::sleep_until(until).await;
+    }
 }
 
 impl Election {
@@ -142,9 +148,14 @@ where
     election.extend_tenure(&observed);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone()));
-    // Who is told to stop goes on renewing until its work has ended.
+    // Who is told to stop renews no more: a write that hangs must not keep the standby waiting longer than a death would.
+    let term = async {
+        if token.run_until_cancelled(hold(&api, &election, &mut observed)).await.is_none() {
+            election.tenure.lapse().await;
+        }
+    };
     let is_done = tokio::select! {
-        () = hold(&api, &election, &mut observed) => false,
+        () = term => false,
         () = &mut work => true,
     };
     leading.cancel();
@@ -364,6 +375,20 @@ mod tests {
         let never_ends = |_| std::future::pending();
         assert!(run(client, Election::new("x", "me".into()), CancellationToken::new(), never_ends).await);
         assert!(began.elapsed() >= RENEW_DEADLINE && began.elapsed() <= LEASE_DURATION);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_waits_for_the_work_no_longer_than_the_lease_lasts() {
+        for (lingers, held_by) in [(RETRY_PERIOD, ""), (10 * LEASE_DURATION, "me")] {
+            let ((client, writes), token, began) = (server(|_| false), CancellationToken::new(), Instant::now());
+            let work = |_| async {
+                token.cancel();
+                tokio::time::sleep(lingers).await;
+            };
+            assert!(!run(client.clone(), Election::new("x", "me".into()), token.clone(), work).await);
+            assert!(began.elapsed() <= LEASE_DURATION && writes.load(Ordering::Relaxed) <= 2);
+            assert_eq!(holder(&Api::default_namespaced(client).get("x").await.expect("it is there")), held_by);
+        }
     }
 
     /// Here: on a slow machine a controller manager lost its lease some seconds after each time that it had taken it.

@@ -77,11 +77,12 @@ fn a_leader_that_goes_is_replaced_at_once() {
 }
 
 #[test]
-fn a_leader_that_is_slow_to_go_leads_until_then() {
-    const LINGERS: Duration = Duration::from_secs(10);
-    let slow = |_| match run(takes(|[_, asked]| asked.cancel(), LINGERS)) {
-        took if took < LINGERS => Err(format!("two lead after {took:?}")),
-        _ => Ok(Figures::new()),
-    };
-    assert_eq!(run_all(1..3, slow), Ok(Figures::new()));
+fn a_leader_that_is_slow_to_go_is_waited_for_while_its_lease_lasts() {
+    for (lingers, least, most) in [(700, 700, 900), (10_000, 1_500, 3_000)] {
+        let slow = move |_| match run(takes(|[_, asked]| asked.cancel(), Duration::from_millis(lingers))).as_millis() {
+            took if (least..most).contains(&took) => Ok(Figures::new()),
+            took => Err(format!("the next leads after {took} ms")),
+        };
+        assert_eq!(run_all(1..3, slow), Ok(Figures::new()));
+    }
 }

@@ -3,8 +3,8 @@
 
 use std::io::{PipeReader, PipeWriter, Read as _, Write as _};
 use std::ops::Range;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Once, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -17,6 +17,9 @@ use crate::world::Figures;
 /// Enough for any seed, also when it gets only what other tests leave of the processors.
 const LONGEST: Duration = Duration::from_secs(600);
 
+/// A child's first panic, also of a task that the daemons get over.
+static PANIC: OnceLock<String> = OnceLock::new();
+
 /// What became of a seed.
 pub type Outcome = Result<Figures, String>;
 
@@ -27,6 +30,7 @@ pub fn run_all(
 ) -> Result<Figures, (u64, String)> {
     // Nobody may be about it when a process is forked.
     crate::rules::prepare();
+    keep_childrens_panics();
     let next = AtomicU64::new(seeds.start);
     let failed: Mutex<Option<(u64, String)>> = Mutex::new(None);
     let all = Mutex::new(Figures::new());
@@ -48,6 +52,17 @@ pub fn run_all(
         }
     });
     failed.into_inner().map_or(Ok(all.into_inner()), Err)
+}
+
+/// A child could not set the hook: another test may have been panicking, with the hook's lock, when it was forked.
+fn keep_childrens_panics() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let (parent, tell) = (std::process::id(), std::panic::take_hook());
+        std::panic::set_hook(Box::new(move |panic| {
+            if std::process::id() == parent { tell(panic) } else { drop(PANIC.set(panic.to_string())) }
+        }));
+    });
 }
 
 fn run_one(seed: u64, run: impl Fn(u64) -> Outcome + Send + 'static) -> Outcome {
@@ -76,9 +91,6 @@ fn start(seed: u64, run: impl Fn(u64) -> Outcome + Send + 'static) -> (Pid, Pipe
 fn live(seed: u64, run: impl Fn(u64) -> Outcome + Send + 'static, mut tell: PipeWriter) -> ! {
     alarm::set(LONGEST.as_secs().try_into().expect("minutes"));
     crate::chance::follow(seed);
-    // Also of a task that the daemons get over.
-    static PANIC: OnceLock<String> = OnceLock::new();
-    std::panic::set_hook(Box::new(|panic| drop(PANIC.set(panic.to_string()))));
     // A thread of its own, which knows nothing of what its parent drew.
     let outcome = thread::spawn(move || run(seed)).join();
     let outcome = PANIC.get().cloned().map_or_else(|| outcome.expect("nothing has panicked"), Err);
