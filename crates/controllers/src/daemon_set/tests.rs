@@ -154,8 +154,8 @@ fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
 
 /// The end of the old pod may have brought the node down, or a pod of an earlier attempt.
 #[test]
-fn a_pod_behind_a_taint_counts_as_unavailable_until_it_is_gone() {
-    for pod in ["t-old-going", "t-going", "t-old-unready-going"] {
+fn a_pod_of_a_lost_node_counts_as_unavailable_until_it_is_gone() {
+    for pod in ["t-old-going", "t-going", "t-old-unready-going", "deleted-unready", "deleted-old-going"] {
         check_rollout(0, &["a-old", "b-old", pod], &[]);
     }
     check_rollout(0, &["a-old", "b-old", "t-old-unready"], &["delete pods/t-old-unready"]);

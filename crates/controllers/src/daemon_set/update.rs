@@ -81,15 +81,13 @@ impl<'a> View<'a> {
     }
 
     /// Deletes old pods: broken ones at once, others as far as availability allows. Whoever is being deleted,
-    /// missing or doubled counts as unavailable, also on a node that wants no pod any more: one that is down has such a taint, and
-    /// it may be the rollout that has brought it down.
+    /// missing or doubled counts as unavailable, also on a node that is gone or, as one that is down, wants no pod any
+    /// more: it may be the rollout that has brought it down.
     fn replace(&mut self) {
-        let (mut unavailable, mut broken, mut candidates) = (0, Vec::new(), Vec::new());
-        for node in self.nodes {
-            let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
-            if pods.is_empty() && !placement::decide(self.set, node).should_run {
-                continue;
-            }
+        let empty = self.nodes.iter().filter(|node| !self.by_node.contains_key(node.name()));
+        let missing: i32 = empty.map(|node| i32::from(placement::decide(self.set, node).should_run)).sum();
+        let (mut unavailable, mut broken, mut candidates) = (missing, Vec::new(), Vec::new());
+        for pods in self.by_node.values() {
             match self.pair(pods) {
                 Some(Pair { new: Some(new), old: None }) => {
                     unavailable += i32::from(!self.available(new));
