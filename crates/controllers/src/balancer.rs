@@ -160,12 +160,15 @@ fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, St
     let spec = service.spec.as_ref();
     let others = services.iter().filter(|other| other.uid() != service.uid());
     let pending = reserved.iter().filter(|(uid, _)| *uid != service.uid()).flat_map(|(_, addresses)| addresses);
-    let taken: Vec<IpAddr> = others.flat_map(|other| ingress(other)).chain(pending.copied()).collect();
+    // Whoever serves another class does not drive a service off its address by showing the same.
+    let shown = &ingress(service);
+    let theirs =
+        others.flat_map(|other| ingress(other).into_iter().filter(|it| !(has_class(other) && shown.contains(it))));
+    let taken: Vec<IpAddr> = theirs.chain(pending.copied()).collect();
     let asked = spec.and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|asked| !asked.is_empty());
     let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);
     let asked = asked.map(|asked| granted(asked, &families, pool, &taken)).transpose()?;
-    let held: Vec<IpAddr> =
-        reserved.get(service.uid()).cloned().unwrap_or_else(|| ingress(service)).into_iter().collect();
+    let held = reserved.get(service.uid()).unwrap_or(shown);
     let of_family = |family: &String| {
         let fits = |address: &IpAddr| address.is_ipv4() == (family == "IPv4") && !taken.contains(address);
         let known = held.iter().copied().find(|held| fits(held) && pool.iter().any(|range| range.contains(held)));
@@ -290,6 +293,13 @@ mod tests {
         // It is no load balancer any more.
         check(&[service("a", json!({"type": "ClusterIP"}), &["10.0.0.1"])], &mut reserved(), Some(&[]));
         check(&[service("a", json!({"type": "ClusterIP"}), &["192.0.2.1"])], &mut reserved(), None);
+    }
+
+    #[test]
+    fn another_class_keeps_an_address_from_newcomers_only() {
+        let foreign = service("f", json!({"loadBalancerClass": "example.com/lb"}), &["10.0.0.1"]);
+        check(&[service("a", json!({}), &["10.0.0.1"]), foreign.clone()], &mut Reserved::new(), None);
+        check(&[service("a", json!({}), &[]), foreign], &mut Reserved::new(), Some(&["10.0.0.2"]));
     }
 
     fn node(name: &str, ready: &str, labels: Value) -> Arc<Node> {
