@@ -51,15 +51,25 @@ pub struct Election {
 pub struct Tenure(Arc<Mutex<Option<Instant>>>);
 
 impl Tenure {
+    /// One that nobody extends.
+    pub fn until(end: Instant) -> Self {
+        Self(Arc::new(Mutex::new(Some(end))))
+    }
+
     /// Never without an election.
     pub fn has_lapsed(&self) -> bool {
         self.0.lock().is_some_and(|until| Instant::now() >= until)
     }
 
-    /// Returns when it has, if nobody extends it.
-    async fn lapse(&self) {
-        let until = self.0.lock().unwrap_or_else(Instant::now);
-        tokio::time::sleep_until(until).await;
+    /// Returns when it has.
+    pub async fn lapse(&self) {
+        while !self.has_lapsed() {
+            let until = *self.0.lock();
+            match until {
+                Some(until) => tokio::time::sleep_until(until).await,
+                None => std::future::pending().await,
+            }
+        }
     }
 }
 

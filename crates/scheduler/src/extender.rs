@@ -323,6 +323,8 @@ fn fitting(answer: Value, by_name: bool) -> anyhow::Result<Fitting> {
 
 #[cfg(test)]
 mod tests {
+    use client::leader::Tenure;
+
     use super::*;
 
     #[test]
@@ -349,7 +351,8 @@ mod tests {
         let client = Client::new(tower::service_fn(agree), "default");
         for has_lapsed in [false, true] {
             let open = Extenders { client: client.clone(), all: vec![(ExtenderConfig::default(), client.clone())] };
-            let (config, fenced) = open.behind(|client| crate::fenced(client, move || has_lapsed)).all.remove(0);
+            let tenure = if has_lapsed { Tenure::until(tokio::time::Instant::now()) } else { Tenure::default() };
+            let (config, fenced) = open.behind(|client| crate::fenced(client, tenure.clone())).all.remove(0);
             assert_eq!(post(&config, &fenced, "bind", &json!({})).await.is_err(), has_lapsed);
             assert!(fenced.request::<Value>(http::Request::new(Vec::new())).await.is_ok());
         }

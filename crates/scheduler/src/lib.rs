@@ -87,24 +87,24 @@ fn writers(
     rate: impl Fn() -> Option<Rate> + Send + Sync + 'static,
 ) -> Writers {
     Box::new(move |tenure: Tenure| {
-        let fence = |client| {
-            let tenure = tenure.clone();
-            fenced(client, move || tenure.has_lapsed())
-        };
+        let fence = |client| fenced(client, tenure.clone());
         Writer::new(fence(client.clone()), names.iter().map(String::as_str), rate())
             .with_extenders(extenders.behind(fence))
     })
 }
 
-/// Decisions that still wait for their turn when the lease has run out are not written: the next leader gives the same room away.
-fn fenced(client: kube::Client, has_lapsed: impl Fn() -> bool + Clone + Send + 'static) -> kube::Client {
+/// When the lease has run out the next leader gives the same room away. So decisions that still wait for their turn are not
+/// written, and writes that hang, as in a webhook, are called off.
+fn fenced(client: kube::Client, tenure: Tenure) -> kube::Client {
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let (client, has_lapsed) = (client.clone(), has_lapsed.clone());
+        let (client, tenure) = (client.clone(), tenure.clone());
         async move {
-            if request.method() != http::Method::GET && has_lapsed() {
-                return Err(kube::Error::Service("this scheduler leads no more".into()));
+            let writes = request.method() != http::Method::GET;
+            tokio::select! {
+                biased;
+                () = tenure.lapse(), if writes => Err(kube::Error::Service("this scheduler leads no more".into())),
+                answer = client.send(request) => answer,
             }
-            client.send(request).await
         }
     });
     kube::Client::new(service, "default")
@@ -173,9 +173,11 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::pin::pin;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use kube::client::Body;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -197,5 +199,28 @@ mod tests {
             IS_DOWN.store(false, Ordering::Relaxed);
         };
         contend(&kube::Client::new(service, "default"), &LeaderElection::default(), token, work).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_hangs_is_called_off_with_the_lease() {
+        static IS_DOWN: AtomicBool = AtomicBool::new(false);
+        let service = tower::service_fn(|request: http::Request<Body>| async move {
+            if request.uri() == "/hangs" {
+                std::future::pending::<()>().await;
+            }
+            let lease = if IS_DOWN.load(Ordering::Relaxed) { "" } else { r#"{"metadata": {}}"# };
+            Ok::<_, Infallible>(http::Response::new(Body::from(lease.as_bytes().to_vec())))
+        });
+        let (client, token) = (&kube::Client::new(service, "default"), &CancellationToken::new());
+        let config = &LeaderElection::default();
+        let work = |tenure: Tenure, _| async move {
+            let client = fenced(client.clone(), tenure);
+            let mut write = pin!(client.send(http::Request::post("/hangs").body(Body::empty()).expect("a request")));
+            assert!(timeout(10 * config.lease_duration, &mut write).await.is_err(), "not while it leads");
+            IS_DOWN.store(true, Ordering::Relaxed);
+            assert!(timeout(config.renew_deadline, write).await.is_ok_and(|answer| answer.is_err()));
+            token.cancel();
+        };
+        contend(client, config, token, work).await;
     }
 }
