@@ -1,10 +1,12 @@
 //! The pod's own /etc/hosts.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
+
+use crate::volumes::sub_path::{at_once, open_at_once};
 
 const LOOPBACK: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n";
 
@@ -53,9 +55,13 @@ pub fn render(pod: &Pod, ips: &[String], cluster_domain: &str, host: &str) -> St
 pub fn write(path: &Path, text: &str) -> std::io::Result<()> {
     // They may also have made it of any size.
     let mut found = Vec::new();
-    let _ = std::fs::File::open(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
+    let _ = open_at_once(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
     if found != text.as_bytes() {
-        std::fs::write(path, text)?;
+        match at_once().write(true).create(true).truncate(true).open(path) {
+            // One of them has taken a lease on it, and keeps what it has.
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+            file => file?.write_all(text.as_bytes())?,
+        }
     }
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644))
 }
@@ -92,5 +98,14 @@ mod tests {
         write(file.path(), "a").expect("writable");
         let found = file.path().metadata().expect("there");
         assert_eq!((found.permissions().mode() & 0o777, found.modified().ok()), (0o644, Some(std::time::UNIX_EPOCH)));
+    }
+
+    /// Two pods that did so stopped the whole kubelet.
+    #[test]
+    fn a_containers_lease_is_not_waited_for() {
+        let file = tempfile::NamedTempFile::new().expect("a file").into_temp_path();
+        let _held = crate::volumes::sub_path::leased(&file);
+        write(&file, "a").expect("no reason to keep a container from starting");
+        assert_eq!(file.metadata().expect("there").len(), 0);
     }
 }

@@ -69,7 +69,28 @@ fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
 
 /// For a file of a container's, which may have taken a lease on it: then an open waits for 45 s.
 pub fn open_at_once(path: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)
+    at_once().read(true).open(path)
+}
+
+/// An open with these fails with [`io::ErrorKind::WouldBlock`] instead.
+pub fn at_once() -> std::fs::OpenOptions {
+    let mut options = File::options();
+    options.custom_flags(OFlag::O_NONBLOCK.bits());
+    options
+}
+
+/// Has another process hold a lease on a file, for as long as the answer is kept.
+#[cfg(test)]
+pub fn leased(path: &Path) -> std::process::ChildStdin {
+    use std::process::{Command, Stdio};
+    const HOLD: &str = "$SIG{IO} = 'IGNORE'; open F, $ARGV[0]; fcntl F, 1024, 1 or die $!; syswrite STDOUT, 1; <STDIN>";
+    let mut perl = Command::new("perl");
+    let mut holder =
+        perl.args(["-e", HOLD]).arg(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("perl");
+    holder.stdout.take().expect("piped").read_exact(&mut [0]).expect("it has the lease");
+    let leash = holder.stdin.take().expect("piped");
+    std::thread::spawn(move || holder.wait());
+    leash
 }
 
 /// The beginning of a plain file in a volume; a pipe would hold its reader for ever.

@@ -8,7 +8,7 @@
 //! A reader sees all of the old set or all of the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
@@ -79,7 +79,9 @@ fn is_same(dir: &Path, files: &Files) -> bool {
     let same = |(path, file): (&String, &File)| {
         let path = dir.join(path);
         let mode = std::fs::metadata(&path).map(|m| m.permissions().mode() & 0o777);
-        std::fs::read(&path).is_ok_and(|data| data == file.data) && mode.is_ok_and(|mode| mode & file.mode == file.mode)
+        let mut data = Vec::new();
+        let read = super::sub_path::open_at_once(&path).and_then(|mut found| found.read_to_end(&mut data));
+        read.is_ok() && data == file.data && mode.is_ok_and(|mode| mode & file.mode == file.mode)
     };
     files.iter().all(same) && walk(dir).is_subset(&wanted)
 }
@@ -224,5 +226,13 @@ mod tests {
         make_mount_point(temp.path(), "tls").expect("made");
         write(temp.path(), &files(&[("./a", "1")]), None).expect("written");
         assert!(temp.path().join("a").is_file() && temp.path().join("tls").is_dir());
+    }
+
+    #[test]
+    fn a_file_that_a_container_has_leased_is_replaced_not_waited_for() {
+        let (dir, same) = (tempfile::tempdir().expect("a temporary directory"), files(&[("a", "1")]));
+        write(dir.path(), &same, None).expect("written");
+        let _held = crate::volumes::sub_path::leased(&dir.path().join("a"));
+        assert!(write(dir.path(), &same, None).expect("written"));
     }
 }
