@@ -7,6 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::dns;
 use super::pods::{self, Member, Pods};
 use super::rule::{self, Rule};
 
@@ -51,13 +52,14 @@ impl Filter {
     }
 }
 
-pub fn plan(node_name: &str, policies: &[Arc<NetworkPolicy>], pods: &Pods<'_>) -> Plan {
+/// `servers` are the stand-ins of [`dns`].
+pub fn plan(node_name: &str, policies: &[Arc<NetworkPolicy>], pods: &Pods<'_>, servers: &Pods<'_>) -> Plan {
     let mut specs: Vec<Spec<'_>> = policies.iter().filter_map(|p| Some((&p.metadata, p.spec.as_ref()?))).collect();
     specs.sort_by_key(|(metadata, _)| (&metadata.namespace, &metadata.name));
     let local: Vec<&Member<'_>> = pods.all().filter(|member| member.is_on(node_name)).collect();
     let planned = |direction| {
         let specs: Vec<Spec<'_>> = specs.iter().filter(|(_, spec)| restricts(spec, direction)).copied().collect();
-        (!specs.is_empty()).then(|| (direction, filter(direction, &specs, &local, pods)))
+        (!specs.is_empty()).then(|| (direction, filter(direction, &specs, &local, pods, servers)))
     };
     [Direction::Egress, Direction::Ingress].into_iter().filter_map(planned).collect()
 }
@@ -74,7 +76,13 @@ fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool {
     }
 }
 
-fn filter(direction: Direction, specs: &[Spec<'_>], local: &[&Member<'_>], pods: &Pods<'_>) -> Filter {
+fn filter(
+    direction: Direction,
+    specs: &[Spec<'_>],
+    local: &[&Member<'_>],
+    pods: &Pods<'_>,
+    servers: &Pods<'_>,
+) -> Filter {
     let subject = |m: &&Member<'_>| Subject { name: key(&m.pod.metadata), ips: m.ips.clone(), policies: Vec::new() };
     let mut filter = Filter { pods: local.iter().map(subject).collect(), policies: Vec::new() };
     let mut spent = BTreeMap::new();
@@ -99,7 +107,7 @@ fn filter(direction: Direction, specs: &[Spec<'_>], local: &[&Member<'_>], pods:
                     Vec::new()
                 }
                 Direction::Ingress => ingress(spec, pods::namespace(metadata), &selected, pods),
-                Direction::Egress => egress(spec, pods::namespace(metadata), pods),
+                Direction::Egress => egress(spec, pods::namespace(metadata), pods, servers),
             };
             filter.policies.push(Policy { name: key(metadata), rules });
         }
@@ -127,14 +135,14 @@ fn ingress(spec: &NetworkPolicySpec, namespace: &str, selected: &[&Member<'_>], 
     rules.collect()
 }
 
-fn egress(spec: &NetworkPolicySpec, namespace: &str, pods: &Pods<'_>) -> Vec<Rule> {
+fn egress(spec: &NetworkPolicySpec, namespace: &str, pods: &Pods<'_>, servers: &Pods<'_>) -> Vec<Rule> {
     let rules = spec.egress.iter().flatten().map(|listed| {
         let peers = rule::peers(listed.to.as_deref().unwrap_or_default(), namespace, pods);
         let reached = pods.all().filter(|member| peers.as_ref().is_none_or(|peers| rule::covers(peers, member)));
         let ports = rule::ports(listed.ports.as_deref().unwrap_or_default(), &reached.collect::<Vec<_>>());
         Rule { peers, ports }
     });
-    rules.collect()
+    rules.chain(spec.egress.iter().flatten().filter_map(|listed| dns::egress(listed, namespace, servers))).collect()
 }
 
 fn key(metadata: &ObjectMeta) -> String {

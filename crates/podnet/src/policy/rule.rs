@@ -35,8 +35,15 @@ pub enum Protocol {
     Sctp,
 }
 
+impl Ports {
+    pub fn has(&self, (address, protocol, port): (IpAddr, Protocol, u16)) -> bool {
+        self.named.contains(&(address, protocol, port))
+            || self.numbered.iter().any(|(of, range)| *of == protocol && range.contains(&port))
+    }
+}
+
 impl Protocol {
-    fn parse(text: Option<&str>) -> Option<Self> {
+    pub fn parse(text: Option<&str>) -> Option<Self> {
         match text {
             None | Some("TCP") => Some(Self::Tcp),
             Some("UDP") => Some(Self::Udp),

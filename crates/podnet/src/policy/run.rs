@@ -9,6 +9,7 @@ use std::time::Duration;
 use client::{Change, Informer};
 use daemon::health::Health;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource};
@@ -17,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::dns;
 use super::plan::{Direction, Filter, Plan, plan};
 use super::pods::{self, Pods};
 use super::render::render;
@@ -45,6 +47,7 @@ pub struct Enforcer {
 struct Subjects {
     pods: Informer<Pod>,
     namespaces: Informer<Namespace>,
+    dns: Informer<EndpointSlice>,
     _stop: DropGuard,
 }
 
@@ -130,13 +133,14 @@ impl Enforcer {
             return;
         }
         let subjects = self.subjects.get_or_insert_with(|| self.watcher.subjects());
-        tokio::join!(subjects.pods.synced(), subjects.namespaces.synced());
+        tokio::join!(subjects.pods.synced(), subjects.namespaces.synced(), subjects.dns.synced());
     }
 
     fn plan(&self) -> Plan {
         let Some(subjects) = &self.subjects else { return Plan::new() };
         let (pods, namespaces) = (subjects.pods.list(), subjects.namespaces.list());
-        plan(&self.node_name, &self.policies.list(), &Pods::new(&pods, &namespaces))
+        let servers = Vec::from_iter(subjects.dns.list().iter().map(|slice| dns::stand_in(slice)));
+        plan(&self.node_name, &self.policies.list(), &Pods::new(&pods, &namespaces), &Pods::new(&servers, &namespaces))
     }
 
     /// Returns when there is something to do.
@@ -164,7 +168,10 @@ impl Watcher {
         let pods = self.watch(pods::trim, |old, new| pods::relevant(old) == pods::relevant(new), &token);
         let trim = |namespace: &mut Namespace| pods::trim_metadata(&mut namespace.metadata);
         let namespaces = self.watch(trim, |old, new| old.metadata.labels == new.metadata.labels, &token);
-        Subjects { pods, namespaces, _stop: token.drop_guard() }
+        let (slices, wake) = (Api::namespaced(self.client.clone(), dns::NAMESPACE), self.wake.clone());
+        let dns = Informer::builder(slices, watcher::Config::default().labels(dns::SLICES));
+        let dns = dns.on_change(move |_| wake.notify_one()).start(token.clone());
+        Subjects { pods, namespaces, dns, _stop: token.drop_guard() }
     }
 
     /// Wakes the loop for every change but an update that leaves an object the `same` to us.

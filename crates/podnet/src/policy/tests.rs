@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::dns;
 use super::plan::{Direction, Plan, plan};
 use super::pods::{self, Pods};
 use super::render::render;
@@ -18,6 +19,7 @@ const FAR_WEB: &str = "10.0.1.2";
 const LAB_WEB: &str = "10.0.1.3";
 const LAB_DB: &str = "10.0.1.4";
 const FINISHED: &str = "10.0.1.9";
+const PLANE: &str = "192.168.0.1";
 const HOST: &str = "192.168.0.2";
 
 fn object<K: DeserializeOwned>(value: Value) -> Arc<K> {
@@ -62,9 +64,14 @@ fn cluster() -> Vec<Value> {
 fn planned(specs: &[Value], cluster: Vec<Value>) -> Plan {
     let mut all: Vec<Arc<Pod>> = cluster.into_iter().map(object).collect();
     all.iter_mut().for_each(|pod| pods::trim(Arc::make_mut(pod)));
-    let namespaces = ["shop", "lab"].map(|name| object(json!({"metadata": {"name": name, "labels": {"team": name}}})));
+    let namespaces = ["shop", "lab", "kube-system"]
+        .map(|name| object(json!({"metadata": {"name": name, "labels": {"team": name}}})));
     let policy = |(i, spec)| object(json!({"metadata": {"namespace": "shop", "name": format!("p{i}")}, "spec": spec}));
-    plan("a", &specs.iter().enumerate().map(policy).collect::<Vec<_>>(), &Pods::new(&all, &namespaces))
+    let ports = json!([{"name": "dns-tcp", "port": 53}, {"name": "metrics", "port": 9153}]);
+    let servers =
+        [dns::stand_in(&object(json!({"addressType": "IPv4", "endpoints": [{"addresses": [PLANE]}], "ports": ports})))];
+    let policies = Vec::from_iter(specs.iter().enumerate().map(policy));
+    plan("a", &policies, &Pods::new(&all, &namespaces), &Pods::new(&servers, &namespaces))
 }
 
 fn allows(plan: &Plan, direction: Direction, from: IpAddr, to: IpAddr, port: u16) -> bool {
@@ -73,13 +80,7 @@ fn allows(plan: &Plan, direction: Direction, from: IpAddr, to: IpAddr, port: u16
     let Some(pod) = filter.pods.iter().find(|pod| pod.ips.contains(&own)) else { return false };
     let matches = |rule: &Rule| {
         rule.peers.as_ref().is_none_or(|peers| peers.iter().any(|network| network.contains(&peer)))
-            && rule.ports.as_ref().is_none_or(|ports| {
-                ports.named.contains(&(to, Protocol::Tcp, port))
-                    || ports
-                        .numbered
-                        .iter()
-                        .any(|(protocol, range)| *protocol == Protocol::Tcp && range.contains(&port))
-            })
+            && rule.ports.as_ref().is_none_or(|ports| ports.has((to, Protocol::Tcp, port)))
     };
     pod.policies.is_empty() || pod.policies.iter().flat_map(|index| &filter.policies[*index].rules).any(matches)
 }
@@ -192,4 +193,27 @@ fn ports_count_towards_a_namespaces_bound() {
     };
     check(Direction::Ingress, &up_to(2_000), &[(HOST, DB, 1)], &[]);
     check(Direction::Ingress, &up_to(2_001), &[], &[(HOST, DB, 1)]);
+}
+
+#[test]
+fn a_selector_of_kube_dns_reaches_its_ports_and_nothing_else_of_a_control_plane() {
+    let system = json!({"matchLabels": {"team": "kube-system"}});
+    let to = |selector: Value| json!([{"namespaceSelector": system, "podSelector": selector}]);
+    let usual = to(json!({"matchLabels": {"k8s-app": "kube-dns"}}));
+    for (rule, open) in [
+        (json!({"to": usual, "ports": [{"port": 53}]}), &[53][..]),
+        (json!({"to": usual, "ports": [{"port": "dns-tcp"}]}), &[53]),
+        (json!({"to": usual, "ports": [{"port": 53, "protocol": "UDP"}, {"port": 6443}]}), &[]),
+        (json!({"to": [{"namespaceSelector": {}}]}), &[53, 9153]),
+        (json!({"to": to(app("other"))}), &[]),
+        (json!({"to": [{"podSelector": {}}]}), &[]),
+    ] {
+        let [allowed, denied] = [true, false].map(|is| {
+            Vec::from_iter(
+                [53, 6443, 9153].into_iter().filter(|port| open.contains(port) == is).map(|port| (WEB, PLANE, port)),
+            )
+        });
+        check(Direction::Egress, &[json!({"egress": [rule]})], &allowed, &denied);
+    }
+    check(Direction::Ingress, &[json!({"ingress": [{"from": usual}]})], &[], &[(PLANE, WEB, 53)]);
 }

@@ -62,7 +62,7 @@ fn table(mut spec: Value) -> Option<String> {
     });
     let policy = json!({"metadata": {"namespace": "shop", "name": "long".repeat(63)}, "spec": spec});
     let policy = Arc::new(serde_json::from_value(policy).expect("a NetworkPolicy"));
-    render(&plan("a", &[policy], &Pods::new(&pods, &[])), "cni0")
+    render(&plan("a", &[policy], &Pods::new(&pods, &[]), &Pods::new(&[], &[])), "cni0")
 }
 
 fn probe(kind: Kind, from: &Host, to: &Host, address: &str) -> Probe {

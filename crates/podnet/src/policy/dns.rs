@@ -1,0 +1,50 @@
+//! kube-dns as policies expect it: pods of `kube-system` with the label `k8s-app: kube-dns`.
+//!
+//! It runs on the control planes' own addresses instead, which no selector matches. So for egress each of them stands for such a
+//! pod, of which only the ports of the Service can be reached: the rest of that address is the host's.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, PodIP, PodSpec, PodStatus};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicyEgressRule;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::pods::Pods;
+use super::rule::{self, Ports, Protocol, Rule};
+
+pub const NAMESPACE: &str = "kube-system";
+/// The slices of the addon; where DNS is pods, there are none.
+pub const SLICES: &str = "k8s-app=kube-dns,endpointslice.kubernetes.io/managed-by=addons.coxswain.io";
+
+/// One for each slice, with the addresses of all of its endpoints.
+pub fn stand_in(slice: &EndpointSlice) -> Arc<Pod> {
+    let ports = slice.ports.iter().flatten().filter_map(|port| {
+        let (name, protocol) = (port.name.clone(), port.protocol.clone());
+        Some(ContainerPort { name, protocol, container_port: port.port?, ..ContainerPort::default() })
+    });
+    let container = Container { ports: Some(ports.collect()), ..Container::default() };
+    let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| endpoint.addresses.clone());
+    let (name, namespace) = (slice.metadata.name.clone(), Some(NAMESPACE.to_owned()));
+    let labels = Some([("k8s-app".to_owned(), "kube-dns".to_owned())].into());
+    Arc::new(Pod {
+        metadata: ObjectMeta { name, namespace, labels, ..ObjectMeta::default() },
+        spec: Some(PodSpec { containers: vec![container], ..PodSpec::default() }),
+        status: Some(PodStatus { pod_ips: Some(addresses.map(|ip| PodIP { ip }).collect()), ..PodStatus::default() }),
+    })
+}
+
+/// What a rule of a policy in `namespace` allows of the stand-ins.
+pub fn egress(listed: &NetworkPolicyEgressRule, namespace: &str, servers: &Pods<'_>) -> Option<Rule> {
+    let selectors = Vec::from_iter(listed.to.iter().flatten().filter(|peer| peer.ip_block.is_none()).cloned());
+    let peers = rule::peers(&selectors, namespace, servers).filter(|peers| !peers.is_empty())?;
+    let reached = Vec::from_iter(servers.all().filter(|server| rule::covers(&peers, server)));
+    let allowed = rule::ports(listed.ports.as_deref().unwrap_or_default(), &reached);
+    let mut ports = Ports::default();
+    for (server, port) in reached.iter().flat_map(|server| server.ports().map(move |port| (server, port))) {
+        let (protocol, number) = (Protocol::parse(port.protocol.as_deref())?, u16::try_from(port.container_port).ok()?);
+        let served = server.ips.iter().map(|ip| (*ip, protocol, number));
+        ports.named.extend(served.filter(|served| allowed.as_ref().is_none_or(|allowed| allowed.has(*served))));
+    }
+    (!ports.named.is_empty()).then_some(Rule { peers: Some(peers), ports: Some(ports) })
+}
