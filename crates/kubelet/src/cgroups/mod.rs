@@ -196,6 +196,12 @@ impl Cgroups {
         Level { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
     }
 
+    /// The working set of a pod's own group. It has what no container that runs is charged for, too: the files that one which
+    /// has ended left in a volume in memory.
+    pub fn working_set(&self, pod: &Pod) -> Option<u64> {
+        self.per_qos.then(|| self.hierarchy.working_set(&self.parent(pod))).filter(|bytes| *bytes > 0)
+    }
+
     /// How many processes a pod has.
     pub fn pids(&self, pod: &Pod) -> u64 {
         if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }

@@ -71,6 +71,9 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
         // No container has such a name: it counts for the pod alone.
         let hosts = ctx.settings.pod_dir(uid).join("etc-hosts").metadata();
         usage.containers.insert("/etc/hosts".to_owned(), hosts.map_or(0, |found| found.len()));
+        for (container, last_words) in sizes_in(ctx.settings.pod_dir(uid).join("containers")).await {
+            *usage.containers.entry(container).or_default() += last_words;
+        }
         for container in stats.get(uid).into_iter().flat_map(|usage| &usage.containers) {
             *usage.containers.entry(container.name.clone()).or_default() += container.disk;
         }
@@ -148,7 +151,9 @@ async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usa
         let uid = spec::uid(&pod);
         let mut usage = by_pod.get(uid).cloned().unwrap_or_default();
         match signal {
-            Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => {}
+            Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => {
+                usage.memory = ctx.cgroups.working_set(&pod).unwrap_or(usage.memory);
+            }
             Signal::PidAvailable => usage.pids = ctx.cgroups.pids(&pod),
             _ => {
                 for dir in [ctx.settings.pod_dir(uid), sandbox::log_dir(ctx, &pod)] {

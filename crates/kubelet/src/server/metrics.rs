@@ -40,9 +40,7 @@ const PODS: [Figure<Running>; 2] = [
     ("pod_cpu_usage_seconds_total", "Processor time used by its running containers", |it| {
         it.containers.iter().filter_map(cpu_seconds).reduce(|sum, one| sum + one)
     }),
-    ("pod_memory_working_set_bytes", "Memory that cannot be taken back", |it| {
-        it.containers.iter().filter_map(working_set).reduce(|sum, one| sum + one)
-    }),
+    ("pod_memory_working_set_bytes", "Memory that cannot be taken back", |it| Some(it.working_set? as f64)),
 ];
 
 const THROTTLING: [Figure<Throttling>; 3] = [

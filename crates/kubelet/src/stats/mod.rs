@@ -31,6 +31,8 @@ pub struct Running {
     pub pod: Arc<Pod>,
     pub sandbox: Option<Sandbox>,
     pub containers: Vec<Sample>,
+    /// Of its own group; without one, of its containers.
+    pub working_set: Option<u64>,
 }
 
 /// A container that runs.
@@ -49,7 +51,15 @@ pub async fn running(ctx: &Context, pods: &Pods) -> cri::Result<Vec<Running>> {
         let sample = |container: Container| Some(Sample { stats: stats.remove(&container.id)?, container });
         let containers =
             Vec::from_iter(runtime.containers.into_iter().filter(Container::is_running).filter_map(sample));
-        (sandbox.is_some() || !containers.is_empty()).then_some(Running { entry, pod, sandbox, containers })
+        let each = containers.iter().filter_map(|sample| Some(sample.memory().working_set_bytes?.value));
+        let working_set = ctx.cgroups.working_set(&pod).or_else(|| each.reduce(u64::saturating_add));
+        (sandbox.is_some() || !containers.is_empty()).then_some(Running {
+            entry,
+            pod,
+            sandbox,
+            containers,
+            working_set,
+        })
     };
     Ok(pods.all().into_iter().filter_map(of_pod).collect())
 }

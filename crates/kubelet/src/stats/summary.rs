@@ -70,6 +70,9 @@ async fn pod(ctx: &Arc<Context>, running: &Running, disks: Option<&Disks>) -> Va
     let (Running { entry, pod, .. }, samples) = (running, Vec::from_iter(&running.containers));
     let mut containers = Vec::from_iter(samples.iter().map(|sample| container(sample)));
     let mut stats = total(&samples);
+    stats["memory"]["workingSetBytes"] = json!(running.working_set);
+    // Which is a part of this.
+    stats["memory"]["usageBytes"] = json!(stats["memory"]["usageBytes"].as_u64().max(running.working_set));
     stats["podRef"] = json!({"name": spec::name(pod), "namespace": spec::namespace(pod), "uid": entry.uid});
     stats["startTime"] = json!(running.sandbox.as_ref().map(|sandbox| sandbox.created_at));
     if let Some(disks) = disks {
