@@ -18,7 +18,7 @@ const FOR_EVER: u32 = u32::MAX;
 
 pub struct Addresses(Handle);
 
-fn address(message: &AddressMessage) -> Option<IpAddr> {
+pub(crate) fn address(message: &AddressMessage) -> Option<IpAddr> {
     // Of a link between two, `Address` is the other side.
     let local =
         message.attributes.iter().find_map(|a| if let AddressAttribute::Local(ip) = a { Some(*ip) } else { None });

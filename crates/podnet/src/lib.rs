@@ -7,6 +7,7 @@
 pub mod addresses;
 pub mod arp;
 pub mod balancers;
+mod bridge;
 mod changes;
 pub mod cleanup;
 pub mod cni;

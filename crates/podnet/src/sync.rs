@@ -6,6 +6,7 @@ use anyhow::Context;
 use netfilter::Iptables;
 use tokio::sync::Notify;
 
+use crate::bridge;
 use crate::changes::Changes;
 use crate::cni;
 use crate::config::Config;
@@ -43,8 +44,9 @@ impl Network {
         let (routes, tunnelled) = vxlan::sync(&self.netlink, plan).await;
         self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
+        let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
         self.write_cni()?;
-        tunnelled.and(routed.map_err(anyhow::Error::from))
+        tunnelled.and(routed.map_err(anyhow::Error::from)).and(freed)
     }
 
     /// After a sync that succeeded: is another one due? The cost grows with neither nodes nor Services. Settings and the CNI

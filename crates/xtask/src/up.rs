@@ -302,7 +302,8 @@ fn nodes_ready(wait: &Wait<'_>, nodes: &[Node]) -> anyhow::Result<()> {
         let text = kubectl(wait.cluster, &["get", "nodes", path])?;
         let ready = |node: &Node| {
             let prefix = format!("{}=True=", node.name);
-            text.split_whitespace().find_map(|word| word.strip_prefix(&prefix).map(ToOwned::to_owned))
+            text.split_whitespace()
+                .find_map(|word| word.strip_prefix(&prefix).filter(|range| !range.is_empty()).map(ToOwned::to_owned))
         };
         pods = nodes.iter().filter_map(ready).collect();
         Ok(pods.len() == nodes.len())

@@ -30,6 +30,14 @@ const UNREADY: Duration = Duration::from_millis(500);
 /// does what was last seen of it.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(30);
 
+/// A node is registered once. One that is deleted was meant to go: made again, it would be without its cordon, its taints and
+/// perhaps its pods' range.
+enum Standing {
+    New,
+    Registered,
+    Deleted,
+}
+
 pub struct Registrar {
     ctx: Arc<Context>,
     api: Api<Node>,
@@ -37,6 +45,7 @@ pub struct Registrar {
     published: Option<(Option<String>, Drivers)>,
     announced: Option<String>,
     reported: Option<Instant>,
+    standing: Standing,
     was_ready: bool,
     was_cordoned: bool,
     /// When the runtime last answered, and what.
@@ -59,6 +68,7 @@ impl Registrar {
             published: None,
             announced: None,
             reported: None,
+            standing: Standing::New,
             was_ready: false,
             was_cordoned: false,
             last_seen: None,
@@ -84,20 +94,8 @@ impl Registrar {
 
     async fn sync(&mut self) -> kube::Result<()> {
         let name = self.ctx.settings.node_name.clone();
-        let known = self.ctx.node.get();
-        let is_fetched = known.is_none();
-        let node = match known {
-            Some(node) if self.reported.is_none() => Arc::new(self.reconcile(Node::clone(&node)).await?),
-            Some(node) => node,
-            None => match self.api.get_opt(&name).await? {
-                Some(node) => Arc::new(self.reconcile(node).await?),
-                None if self.ctx.settings.config.register_node => Arc::new(self.create().await?),
-                None => return Ok(()),
-            },
-        };
-        if is_fetched {
-            self.ctx.node.learn(node.clone());
-        }
+        let Some(node) = self.find(&name).await? else { return Ok(()) };
+        self.standing = Standing::Registered;
         // A runtime that hangs is told the next time.
         let _ = tokio::time::timeout(RUNTIME_PATIENCE / 6, self.announce(&node)).await;
         let mut seen = self.observe_patiently().await;
@@ -126,6 +124,26 @@ impl Registrar {
             self.tell(&name, reason);
         }
         self.publish_drivers(&current).await
+    }
+
+    async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
+        let fetched = match self.ctx.node.get() {
+            Some(node) if self.reported.is_none() => return Ok(Some(self.reconcile(Node::clone(&node)).await?.into())),
+            Some(node) => return Ok(Some(node)),
+            None => self.api.get_opt(name).await?,
+        };
+        let node = Arc::new(match (fetched, &self.standing) {
+            (Some(node), _) => self.reconcile(node).await?,
+            (None, Standing::New) if self.ctx.settings.config.register_node => self.create().await?,
+            (None, Standing::Registered) => {
+                tracing::error!(node = name, "this node has been deleted; restart the kubelet to register it again");
+                self.standing = Standing::Deleted;
+                return Ok(None);
+            }
+            (None, _) => return Ok(None),
+        });
+        self.ctx.node.learn(node.clone());
+        Ok(Some(node))
     }
 
     async fn publish_drivers(&mut self, node: &Node) -> kube::Result<()> {

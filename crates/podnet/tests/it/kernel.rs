@@ -150,3 +150,19 @@ fn a_sync_is_due_only_after_a_change() {
         }
     });
 }
+
+#[test]
+fn the_bridge_loses_the_gateways_of_other_ranges() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let config = Config::load(flags(&dir)).expect("a valid configuration");
+    in_namespace(async || {
+        command("ip link add br-test type bridge");
+        for address in ["10.244.7.1/24", "fd00:7::1/64", "10.244.0.1/24", "192.168.3.9/24"] {
+            command(&format!("ip address add {address} dev br-test"));
+        }
+        let mut network = Network::new(config.clone(), Arc::new(Notify::new())).await.expect("a network");
+        network.sync(&plan(&[])).await.expect("synced");
+        let shown = command("ip -brief address show dev br-test scope global");
+        assert_eq!(Vec::from_iter(shown.split_whitespace().skip(2)), ["10.244.0.1/24", "192.168.3.9/24"]);
+    });
+}

@@ -1,0 +1,31 @@
+//! The pods' bridge. The CNI plugin makes it and gives it its addresses, but starts no pod on one that has those of another range.
+
+use anyhow::Context;
+use futures::TryStreamExt;
+use ipnet::IpNet;
+use netlink_packet_route::address::{AddressMessage, AddressScope};
+
+use crate::addresses::address;
+use crate::routes::Netlink;
+
+/// A node that is registered anew may be given another range than it had.
+pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
+    let Some(link) = netlink.link(bridge).await? else { return Ok(()) };
+    let addresses = netlink.handle().address();
+    let all = addresses.get().set_link_index_filter(link.header.index).execute();
+    let all: Vec<AddressMessage> = all.try_collect().await.context("cannot list the bridge's addresses")?;
+    for message in all.into_iter().filter(|message| message.header.scope == AddressScope::Universe) {
+        let Some(own) = address(&message).and_then(|ip| IpNet::new(ip, message.header.prefix_len).ok()) else {
+            continue;
+        };
+        // A gateway has the first address of its range. Others are not the plugin's.
+        let is_gateway =
+            own.subnets(own.max_prefix_len()).into_iter().flatten().nth(1).is_some_and(|it| it.addr() == own.addr());
+        let range = own.trunc();
+        if is_gateway && !pod_cidrs.contains(&range) {
+            addresses.del(message).execute().await.with_context(|| format!("cannot take {own} off {bridge}"))?;
+            tracing::warn!(%range, "this is the node's range no more: pods that still have addresses in it must be deleted");
+        }
+    }
+    Ok(())
+}
