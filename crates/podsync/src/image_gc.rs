@@ -22,7 +22,10 @@ pub struct Ages {
 
 /// Since when images are known, and when they were last used. Lost at a restart, and then counted from there.
 #[derive(Debug, Clone, Default)]
-pub struct Ledger(BTreeMap<String, Times>);
+pub struct Ledger {
+    begun: Option<Timestamp>,
+    images: BTreeMap<String, Times>,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Times {
@@ -33,9 +36,10 @@ struct Times {
 impl Ledger {
     /// Notes what is there, and which of it is in use.
     pub fn note(&mut self, images: &[Image], in_use: &BTreeSet<String>, now: Timestamp) {
-        self.0.retain(|id, _| images.iter().any(|image| image.id == *id));
+        self.begun.get_or_insert(now);
+        self.images.retain(|id, _| images.iter().any(|image| image.id == *id));
         for image in images {
-            let times = self.0.entry(image.id.clone()).or_insert(Times { found: now, used: None });
+            let times = self.images.entry(image.id.clone()).or_insert(Times { found: now, used: None });
             if in_use.contains(&image.id) {
                 times.used = Some(now);
             }
@@ -47,14 +51,16 @@ impl Ledger {
         let older = |since: Timestamp, age: Duration| {
             now.duration_since(since) >= SignedDuration::try_from(age).unwrap_or(SignedDuration::MAX)
         };
-        let known = images.iter().filter_map(|image| Some((self.0.get(&image.id)?, image)));
+        let known = images.iter().filter_map(|image| Some((self.images.get(&image.id)?, image)));
         let mut idle: Vec<_> = known.filter(|(times, _)| times.used != Some(now)).collect();
         idle.sort_by_key(|(times, _)| (times.used, times.found));
         let mut freed = 0;
         let mut chosen = Vec::new();
         for (times, image) in idle {
             let expired = !ages.maximum.is_zero() && older(times.used.unwrap_or(times.found), ages.maximum);
-            if expired || (freed < wanted && older(times.found, ages.minimum)) {
+            // What was there from the first is old: else a kubelet that starts on a full disk would end pods, and keep images.
+            let is_old = self.begun == Some(times.found) || older(times.found, ages.minimum);
+            if expired || (freed < wanted && is_old) {
                 freed += image.bytes;
                 chosen.push(image);
             }
@@ -94,6 +100,15 @@ mod tests {
         check(u64::MAX, 0, &["b", "c"]);
         check(0, 15, &["b", "c"]);
         check(0, 30, &[]);
+    }
+
+    #[test]
+    fn what_is_found_at_the_start_may_go_at_once_if_room_is_wanted() {
+        let (images, mut ledger, now) =
+            ([Image { id: "a".into(), bytes: 1 }], Ledger::default(), Timestamp::UNIX_EPOCH);
+        ledger.note(&images, &BTreeSet::new(), now);
+        let ages = Ages { minimum: Duration::from_secs(120), maximum: Duration::from_secs(600) };
+        assert_eq!([0, 1].map(|wanted| ledger.choose(&images, wanted, ages, now).len()), [0, 1]);
     }
 
     #[test]

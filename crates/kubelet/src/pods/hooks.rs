@@ -33,9 +33,14 @@ pub async fn run(
             )),
         };
     }
+    let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
+    // Upstream takes the field, and fails every hook that has it.
+    if let Some(tcp) = &handler.tcp_socket {
+        let host = tcp.host.as_deref().filter(|host| !host.is_empty()).or(pod_ip).unwrap_or_default();
+        return http::connect(host, http::port(container, &tcp.port)?, timeout).await.map(drop);
+    }
     if let Some(action) = &handler.http_get {
         let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
-        let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
         let asking = http::Asking { action, user_agent: http::HOOK_AGENT, timeout };
         if http_get(&target, &asking).await? == Way::WithoutTls {
             let host = target.authority();
