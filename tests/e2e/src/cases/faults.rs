@@ -64,6 +64,11 @@ pub fn a_runtime_that_hangs_makes_its_node_not_ready(c: &Cluster) -> anyhow::Res
 pub fn a_node_goes_on_without_its_api_server(c: &Cluster) -> anyhow::Result<()> {
     let away = std::env::var("COXSWAIN_AWAY").ok().and_then(|seconds| seconds.parse().ok()).unwrap_or(600);
     ["steady", "crashing"].into_iter().try_for_each(|name| on_second_node(c, name))?;
+    let volumes =
+        "volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: t, expirationSeconds: 600}}]}}]";
+    let holder = client("holder").replace("spec:\n", &format!("spec:\n  nodeName: node-2\n  {volumes}\n"));
+    c.apply(&(holder + "    volumeMounts: [{name: v, mountPath: /v}]"))?;
+    let token = eventually(PATIENCE, || c.k("exec holder -- cat /v/t"))?;
     let steady = containers(c, "pod steady")?;
     let crashing = task_pid(c, "node-2", &containers(c, "pod crashing")?[0])?;
     c.kill("kube-apiserver")?;
@@ -78,7 +83,12 @@ pub fn a_node_goes_on_without_its_api_server(c: &Cluster) -> anyhow::Result<()> 
     c.await_json("node node-2", READY, "True")?;
     ensure!(containers(c, "pod steady")? == steady, "the container was replaced");
     on_second_node(c, "later")?;
-    c.k("delete pod steady crashing later").map(drop)
+    // A token is renewed after four fifths of its life; the kubelet tries that again at least every two minutes.
+    eventually(3 * PATIENCE, || {
+        ensure!(away < 480 || c.k("exec holder -- cat /v/t")? != token, "the token is still the same");
+        Ok(())
+    })?;
+    c.k("delete pod steady crashing later holder").map(drop)
 }
 
 pub fn a_corrupt_image_is_refused_until_it_is_whole(c: &Cluster) -> anyhow::Result<()> {

@@ -50,6 +50,32 @@ pub fn a_pod_stays_within_what_it_was_given(c: &Cluster) -> anyhow::Result<()> {
     c.k("delete namespace/guarded pod/escape --wait=false").map(drop)
 }
 
+/// One container swaps a directory and a link for ever, while others are started with that as their subPath.
+pub fn a_link_that_comes_and_goes_leads_nowhere(c: &Cluster) -> anyhow::Result<()> {
+    const VICTIMS: usize = 6;
+    let container = |name: &str, script: &str, more: &str| {
+        format!(
+            "  - {{name: {name}, image: 'busybox:1.36', command: [sh, -c, '{script}'], volumeMounts: [{{name: v, mountPath: /v{more}}}]}}\n"
+        )
+    };
+    let swap = "cd /v; mkdir d; touch d/inside; ln -s / l; while :; do mv -T d x; mv -T x d; rmdir x; mv -T l x; mv -T x l; done";
+    let victim = |n| container(&format!("v{n}"), "test ! -e /v/proc", ", subPath: x");
+    c.apply(&format!(
+        "apiVersion: v1\nkind: Pod\nmetadata: {{name: race}}\nspec:\n  restartPolicy: Never\n  terminationGracePeriodSeconds: 0\n  \
+         volumes: [{{name: v, emptyDir: {{}}}}]\n  containers:\n{}{}",
+        container("swapper", swap, ""),
+        String::from_iter((0..VICTIMS).map(victim))
+    ))?;
+    let ends = eventually(PATIENCE, || {
+        let ends = c.k("get pod race -o=jsonpath={..state.terminated.reason}/{..state.waiting.reason}")?;
+        let count = ends.split(['/', ' ']).filter(|end| !["", "ContainerCreating"].contains(end)).count();
+        ensure!(count == VICTIMS, "{ends}");
+        Ok(ends)
+    })?;
+    ensure!(!ends.split(['/', ' ']).any(|end| end == "Error"), "one has seen the node's root: {ends}");
+    c.k("delete pod race").map(drop)
+}
+
 /// With the pod's own token, neither through the API server nor at the kubelet.
 fn reaches_no_other_pod(c: &Cluster) -> anyhow::Result<()> {
     let token = c.k("exec escape -c plain -- cat /var/run/secrets/kubernetes.io/serviceaccount/token")?;

@@ -18,10 +18,13 @@ mod policies;
 mod pressure;
 mod rules;
 mod services;
+mod settings;
 mod sizes;
 mod storage;
 mod streams;
 mod survival;
+mod traffic;
+mod upkeep;
 mod workloads;
 
 use crate::harness::Case;
@@ -35,6 +38,10 @@ macro_rules! cases {
 cases![FAULTS:
     faults::a_corrupt_image_is_refused_until_it_is_whole,
     faults::a_pod_that_fills_the_disk_is_evicted,
+    upkeep::a_pod_is_held_to_its_share_of_the_disk,
+    upkeep::who_has_the_memory_goes_first_after_a_soft_threshold,
+    upkeep::logs_are_rotated_and_images_collected,
+    upkeep::a_deleted_node_comes_back_with_its_kubelet_and_another_range,
     faults::pods_end_by_their_priority_before_a_shutdown,
     faults::pods_come_back_after_a_reboot,
     faults::fifty_pods_outlive_their_kubelet_and_their_runtime,
@@ -51,6 +58,10 @@ cases![ALL:
     services::ranges_are_added_and_taken_away,
     services::one_node_answers_for_a_balancer,
     policies::only_whom_a_policy_names_gets_through,
+    traffic::a_service_says_which_endpoints_are_taken,
+    traffic::a_balancer_takes_its_sources_and_tells_where_it_has_endpoints,
+    traffic::dns_has_every_kind_of_record,
+    traffic::egress_is_kept_to_dns_and_a_block,
     namespaces::the_same_pod_in_three_namespaces,
     namespaces::a_context_with_a_default_namespace,
     pods::two_containers_share_an_empty_dir,
@@ -62,6 +73,10 @@ cases![ALL:
     pods::one_container_makes_all_begin_again,
     pods::probes_decide_readiness_and_restarts,
     pods::static_pods_are_mirrored,
+    settings::a_pod_is_confined_as_it_asks,
+    settings::a_pod_shares_with_its_node_what_it_asks_for,
+    settings::a_container_leaves_last_words_or_is_not_started,
+    settings::probes_speak_grpc_and_hooks_tcp,
     lifecycle::variables_come_from_a_file_and_reach_probes,
     lifecycle::who_leaves_politely_when_its_probe_fails_is_restarted,
     lifecycle::a_sidecar_hears_of_the_end_with_the_others,
@@ -75,6 +90,7 @@ cases![ALL:
     sizes::a_pod_takes_the_room_of_one_that_was_deleted_by_force,
     pods::an_image_that_cannot_be_had_is_said_so,
     hostile::a_pod_stays_within_what_it_was_given,
+    hostile::a_link_that_comes_and_goes_leads_nowhere,
     hostile::a_private_image_is_not_for_the_neighbours,
     hostile::no_number_is_too_large_for_a_node,
     streams::logs_follow,

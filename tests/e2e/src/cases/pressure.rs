@@ -17,16 +17,13 @@ pub fn a_node_that_runs_out_ends_pods(c: &Cluster) -> anyhow::Result<()> {
     c.apply(&pinned)?;
     c.k("wait pod/greedy --for=condition=Ready --timeout=60s")?;
     // More than any host has free.
-    let mut kubelet = restarted(c, "  memory.available: 100Mi", "  memory.available: 99.9%")?;
-    let ended = eventually(PATIENCE, || {
-        let status = c.k("get pod greedy -o=jsonpath={.status}")?;
-        contains(&status, &["Evicted", "The node was low on resource: memory.", "DisruptionTarget", "\"Failed\""])
-    });
-    let pressed = c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "True");
-    kubelet.kill()?;
-    kubelet.wait()?;
-    c.xtask_up(&[])?;
-    ended.and(pressed)?;
+    under(c, "  memory.available: 100Mi", "  memory.available: 99.9%", || {
+        eventually(PATIENCE, || {
+            let status = c.k("get pod greedy -o=jsonpath={.status}")?;
+            contains(&status, &["Evicted", "The node was low on resource: memory.", "DisruptionTarget", "\"Failed\""])
+        })?;
+        c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "True")
+    })?;
     c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "False")?;
     c.k("uncordon node-2")?;
     c.k("delete pod greedy").map(drop)
@@ -54,20 +51,25 @@ pub fn a_guaranteed_container_has_a_processor_to_itself(c: &Cluster) -> anyhow::
     };
     c.apply(&pinned("sharer", "{}"))?;
     c.k("wait pod/sharer --for=condition=Ready --timeout=60s")?;
-    let mut kubelet = restarted(c, "failSwapOn:", "cpuManagerPolicy: static\nreservedSystemCPUs: '0'\nfailSwapOn:")?;
-    let seen = (|| {
+    under(c, "failSwapOn:", "cpuManagerPolicy: static\nreservedSystemCPUs: '0'\nfailSwapOn:", || {
         c.apply(&pinned("loner", "{limits: {cpu: 1, memory: 32Mi}}").replace("cpu: 1,", "cpu: '1',"))?;
         c.k("wait pod/loner --for=condition=Ready --timeout=60s")?;
         let (own, shared) = (allowed("loner")?, allowed("sharer")?);
         ensure!(own.count_ones() == 1 && own != 1 && own & shared == 0, "{own:b} and {shared:b}");
         c.k("delete pod loner")?;
         eventually(PATIENCE, || (allowed("sharer")? & own != 0).then_some(()).context("it is not given back"))
-    })();
+    })?;
+    c.k("delete pod sharer").map(drop)
+}
+
+/// Looks at something while the second node's kubelet has another line in its configuration.
+pub fn under(c: &Cluster, line: &str, other: &str, look: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let mut kubelet = restarted(c, line, other)?;
+    let seen = look();
     kubelet.kill()?;
     kubelet.wait()?;
     c.xtask_up(&[])?;
-    seen?;
-    c.k("delete pod sharer").map(drop)
+    seen
 }
 
 /// The node's kubelet again, with another line in its configuration.

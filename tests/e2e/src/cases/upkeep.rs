@@ -1,0 +1,104 @@
+//! What a kubelet does by the clock, or once in a node's life; too slow for every run: `hack/test faults`.
+
+use anyhow::ensure;
+
+use super::client;
+use super::pressure::under;
+use crate::cluster::{Cluster, PATIENCE, contains, eventually};
+
+fn doing(name: &str, script: &str, volume: &str) -> String {
+    let command = format!("[sh, -c, '{script}; sleep infinity']\n    volumeMounts: [{{name: v, mountPath: /v}}]");
+    let more = format!("spec:\n  nodeName: node-2\n  volumes: [{{name: v, emptyDir: {{{volume}}}}}]\n");
+    client(name).replace("[sleep, infinity]", &command).replace("spec:\n", &more)
+}
+
+pub fn a_pod_is_held_to_its_share_of_the_disk(c: &Cluster) -> anyhow::Result<()> {
+    let limited = "    resources: {limits: {ephemeral-storage: 1Mi}}\n";
+    let fill = |path: &str| format!("head -c 3000000 /dev/zero >>{path}");
+    c.apply(&doing("volume", &fill("/v/all"), "sizeLimit: 1Mi"))?;
+    c.apply(&(doing("words", &fill("/dev/termination-log"), "") + limited))?;
+    c.apply(&(doing("within", "echo little >/v/all", "sizeLimit: 1Mi") + limited))?;
+    c.await_json("pod volume words", "{.items[*].status.reason}", "Evicted Evicted")?;
+    c.await_json("pod within", "{.status.phase}", "Running")?;
+    c.k("delete pod volume words within").map(drop)
+}
+
+/// The files of a container that has ended are in no container's account.
+pub fn who_has_the_memory_goes_first_after_a_soft_threshold(c: &Cluster) -> anyhow::Result<()> {
+    let fills = "[{name: i, image: 'busybox:1.36', command: [dd, if=/dev/zero, of=/v/all, bs=1M, count=64], \
+                 volumeMounts: [{name: v, mountPath: /v}]}]";
+    c.apply(&format!("{}  initContainers: {fills}\n", doing("hoarder", "true", "medium: Memory")))?;
+    c.apply(&doing("bystander", "head -c 8000000 /dev/zero >/v/all", "medium: Memory"))?;
+    c.k("wait pod/hoarder pod/bystander --for=condition=Ready --timeout=60s")?;
+    let soft = "evictionSoft: {memory.available: 99.9%}\nevictionSoftGracePeriod: {memory.available: 5s}\n";
+    under(c, "failSwapOn:", &format!("{soft}failSwapOn:"), || {
+        let first = eventually(PATIENCE, || {
+            let events = "get events --field-selector=reason=Evicted --sort-by=.metadata.resourceVersion";
+            let evicted = c.k(&format!("{events} -o=jsonpath={{..involvedObject.name}}"))?;
+            let ours = evicted.split(' ').find(|name| ["hoarder", "bystander"].contains(name));
+            ours.map(str::to_owned).ok_or_else(|| anyhow::anyhow!("nobody is evicted"))
+        })?;
+        ensure!(first == "hoarder", "{first} went first");
+        Ok(())
+    })?;
+    c.k("delete pod hoarder bystander")?;
+    c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "False")
+}
+
+pub fn logs_are_rotated_and_images_collected(c: &Cluster) -> anyhow::Result<()> {
+    const IMAGES: &str = "get node node-2 -o=jsonpath={.status.images}";
+    c.apply(
+        &client("brief").replace("busybox:1.36", "coxswain/web:v2").replace("spec:\n", "spec:\n  nodeName: node-2\n"),
+    )?;
+    c.apply(&doing("talker", "while sleep 0.2; do seq 500; done", ""))?;
+    c.k("wait pod/brief pod/talker --for=condition=Ready --timeout=60s")?;
+    eventually(PATIENCE, || contains(&c.k(IMAGES)?, &["web:v2"]))?;
+    let brief = c.k("get pod brief -o=jsonpath={.metadata.uid}")?;
+    c.k("delete pod brief")?;
+    eventually(PATIENCE, || {
+        ensure!(!c.dir().join("nodes/node-2/kubelet/pods").join(&brief).exists(), "its remains are still there");
+        Ok(())
+    })?;
+    let uid = c.k("get pod talker -o=jsonpath={.metadata.uid}")?;
+    let logs = c.dir().join(format!("nodes/node-2/pod-logs/default_talker_{uid}/shell"));
+    let tight = "imageGCHighThresholdPercent: 1\nimageGCLowThresholdPercent: 0\n\
+                 containerLogMaxSize: 10Ki\ncontainerLogMaxFiles: 3\ncontainerLogMonitorInterval: 3s";
+    under(c, "imageGCHighThresholdPercent: 100", tight, || {
+        eventually(PATIENCE, || {
+            let images = c.k(IMAGES)?;
+            ensure!(!images.contains("web:v2") && images.contains("busybox") && images.contains("pause"), "{images}");
+            Ok(())
+        })?;
+        let mut packed = std::collections::BTreeSet::new();
+        eventually(PATIENCE, || {
+            let files = Vec::from_iter(std::fs::read_dir(&logs)?.flatten().map(|file| file.path()));
+            packed.extend(files.iter().filter(|file| file.extension().is_some_and(|is| is == "gz")).cloned());
+            ensure!(packed.len() > 2 && files.len() <= 3, "{files:?} after {packed:?}");
+            Ok(())
+        })?;
+        eventually(PATIENCE, || contains(&c.k("logs talker")?, &["499\n500\n"]))
+    })?;
+    c.k("delete pod talker").map(drop)
+}
+
+pub fn a_deleted_node_comes_back_with_its_kubelet_and_another_range(c: &Cluster) -> anyhow::Result<()> {
+    let run = |name: &str| {
+        c.apply(&client(name).replace("spec:\n", "spec:\n  nodeName: node-2\n"))?;
+        c.k(&format!("wait pod/{name} --for=condition=Ready --timeout=60s"))?;
+        c.k(&format!("get pod {name} -o=jsonpath={{.status.podIP}}"))
+    };
+    run("before")?;
+    c.k("delete pod before")?;
+    let range = c.k("get node node-2 -o=jsonpath={.spec.podCIDR}")?;
+    c.k("delete node node-2")?;
+    eventually(PATIENCE, || contains(&c.log("node-2.kubelet")?, &["this node has been deleted"]))?;
+    c.refused(&["get", "node", "node-2"])?;
+    c.apply(&format!("apiVersion: v1\nkind: Node\nmetadata: {{name: heir}}\nspec: {{podCIDR: {range}}}\n"))?;
+    c.stop("node-2.kubelet")?;
+    c.xtask_up(&[])?;
+    let address = run("after")?;
+    ensure!(!address.starts_with(range.trim_end_matches("0/24")), "{address} is in {range}");
+    c.apply(&client("neighbour").replace("spec:\n", "spec:\n  nodeName: node-1\n"))?;
+    eventually(PATIENCE, || c.k(&format!("exec neighbour -- ping -c1 -W1 {address}")))?;
+    c.k("delete node/heir pod/after pod/neighbour").map(drop)
+}
