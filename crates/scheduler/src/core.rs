@@ -34,7 +34,7 @@ use crate::queue::{Backoff, Failure, Order, Place, Queue, Taken};
 use crate::records::Records;
 pub use consultation::{Choice, Consultation};
 pub use devices::{Claimed, Claiming};
-pub use groups::{Grouping, Groups};
+pub use groups::{Grouping, Groups, SCHEDULED};
 pub use hearing::Hearing;
 pub use plea::{Plea, Victims};
 pub use volumes::Selection;
@@ -49,6 +49,8 @@ pub enum Effect {
     Consult(Consultation),
     Plead(Plea),
     Group(Grouping),
+    /// Enough of its pods are bound.
+    Scheduled(Arc<k8s_openapi::api::scheduling::v1alpha2::PodGroup>),
     Hear(Hearing),
 }
 
@@ -163,6 +165,9 @@ impl Core {
         }
         if let Some(report) = self.withdraw_nomination() {
             return Some(Effect::Report(report));
+        }
+        if let Some(group) = self.scheduled_group(now) {
+            return Some(Effect::Scheduled(group));
         }
         let taken = self.next(now)?;
         let effect = if let Some(why) = self.waits_in_vain(&taken.pod, now) {
@@ -330,6 +335,7 @@ impl Core {
         self.metrics.attempt("scheduled", &binding.pod.scheduler_name, elapsed);
         self.metrics.scheduled(&binding.taken, now);
         self.queue.remove(&binding.pod.uid);
+        self.note_bound(&binding.pod, now);
         self.metrics.queue(&mut self.queue);
     }
 
@@ -364,7 +370,9 @@ impl Core {
 
     /// When something is due even if nothing happens.
     pub fn deadline(&self) -> Option<Instant> {
-        self.queue.deadline()
+        // Without a free slot nothing can be told, and the end of a write wakes the loop.
+        let telling = self.next_telling().filter(|_| self.queue.slots.free() > 0);
+        self.queue.deadline().into_iter().chain(telling).min()
     }
 
     fn wake(&mut self, event: Event<'_>, now: Instant) {

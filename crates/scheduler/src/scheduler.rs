@@ -96,6 +96,7 @@ fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> Held {
             let namespace = group.metadata.namespace.as_deref().unwrap_or_default();
             return slots.take(namespace, effects.len().clamp(1, MEMBERS_AT_ONCE), now);
         }
+        Effect::Scheduled(group) => return slots.take(group.metadata.namespace.as_deref().unwrap_or_default(), 1, now),
     };
     slots.take(&pod.namespace, 1, now)
 }
@@ -160,7 +161,14 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             {
                 futures::future::join_all(some).await;
             }
-            writer.tell_group(&group, refusal.as_deref()).await;
+            if refusal.is_some() {
+                writer.tell_group(&group, refusal.as_deref()).await;
+            }
+        }
+        Effect::Scheduled(group) => {
+            if !writer.tell_group(&group, None).await {
+                shared.core.lock().group_not_told(&group, now());
+            }
         }
         Effect::Claim(claiming) => {
             let outcomes = writer.claim(&claiming).await;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::schedule::{Nomination, PostFilter};
@@ -19,11 +19,14 @@ use super::trial::Seat;
 use super::{Choice, Core, Effect, Hearing, Report};
 use crate::queue::{Failure, Place, Taken};
 
+/// The type of a group's condition.
+pub const SCHEDULED: &str = "PodGroupScheduled";
 const INCOMPLETE: &str = "pod group is missing or has too few pods";
 const AWAITS_CLAIMS: &str = "pod group is waiting for its claims";
 const MIXED: &str = "the pods of its group name different schedulers";
 /// Whose hints wake a member that waits for that.
 const FOR_CLAIMS: [&str; 1] = ["VolumeBinding"];
+const TELL_AGAIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Groups {
@@ -32,6 +35,8 @@ pub struct Groups {
     by_name: HashMap<Key, Group>,
     /// The uids of members whose status may name a node that is kept for them no longer.
     to_review: BTreeSet<Box<str>>,
+    /// Those that may have enough pods bound and not say so yet, each with when that is looked at.
+    to_tell: BTreeMap<Key, Instant>,
 }
 
 #[derive(Default)]
@@ -41,9 +46,11 @@ struct Group {
     members: BTreeMap<Box<str>, Box<str>>,
     /// For its next trial.
     heard: Hearing,
+    /// That it is scheduled, since its object last changed.
+    is_told: bool,
 }
 
-/// What is to be done for the members of a group, and what the group is to say afterwards.
+/// What is to be done for the members of a group, and what the group is to say afterwards if it is refused.
 #[derive(Debug)]
 pub struct Grouping {
     pub group: Arc<PodGroup>,
@@ -66,6 +73,11 @@ impl Groups {
     }
 }
 
+fn says_scheduled(group: &PodGroup) -> bool {
+    let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|said| said.type_ == SCHEDULED && said.status == "True")
+}
+
 fn key_of(pod: &PodInfo) -> Option<Key> {
     let name = pod.group.clone()?;
     Some((pod.namespace.clone(), name))
@@ -82,7 +94,53 @@ impl Core {
     }
 
     pub fn group_changed(&mut self, key: Key, object: Option<Arc<PodGroup>>, now: Instant) {
-        self.change_group(key, |group| group.object = object, now);
+        self.change_group(key.clone(), |group| (group.object, group.is_told) = (object, false), now);
+        self.tell_at(key, now);
+    }
+
+    pub(super) fn note_bound(&mut self, pod: &PodInfo, now: Instant) {
+        if let Some(key) = key_of(pod) {
+            self.tell_at(key, now);
+        }
+    }
+
+    /// The group could not be told that it is scheduled.
+    pub fn group_not_told(&mut self, group: &PodGroup, now: Instant) {
+        let [namespace, name] =
+            [&group.metadata.namespace, &group.metadata.name].map(|of| of.as_deref().unwrap_or_default());
+        let key: Key = (namespace.into(), name.into());
+        if let Some(group) = self.groups.as_mut().and_then(|groups| groups.by_name.get_mut(&key)) {
+            group.is_told = false;
+            self.tell_at(key, now + TELL_AGAIN);
+        }
+    }
+
+    fn tell_at(&mut self, key: Key, at: Instant) {
+        let Some(groups) = &mut self.groups else { return };
+        let group = groups.by_name.get(&key).filter(|group| !group.is_told);
+        if group.and_then(|group| group.object.as_deref()).is_some_and(|object| !says_scheduled(object)) {
+            groups.to_tell.insert(key, at);
+        } else {
+            groups.to_tell.remove(&key);
+        }
+    }
+
+    pub(super) fn next_telling(&self) -> Option<Instant> {
+        self.groups.as_ref()?.to_tell.values().min().copied()
+    }
+
+    /// The next group that is to say that it is scheduled: enough of its pods are bound, by this scheduler or an earlier one.
+    pub(super) fn scheduled_group(&mut self, now: Instant) -> Option<Arc<PodGroup>> {
+        let groups = self.groups.as_mut()?;
+        loop {
+            let (key, _) = groups.to_tell.extract_if(.., |_, at| *at <= now).next()?;
+            let Some((quorum, group)) = groups.quorum(&key).zip(groups.by_name.get_mut(&key)) else { continue };
+            let is_bound = |uid: &str| self.placements.contains_key(uid) && self.queue.place(uid).is_none();
+            if group.members.keys().filter(|uid| is_bound(uid)).count() >= quorum {
+                group.is_told = true;
+                return group.object.clone();
+            }
+        }
     }
 
     pub(super) fn note_member(&mut self, pod: &PodInfo, is_member: bool, now: Instant) {

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use scheduling::devices::Step;
 use scheduling::schedule::Nomination;
+use scheduling::snapshot::Key;
 use scheduling::{Outcome, PodInfo};
 
 use super::volumes::{self, Promises};
@@ -49,6 +51,7 @@ struct Supposed {
     victims: Vec<Arc<PodInfo>>,
     steps: Vec<Step>,
     volumes: Promises,
+    claims: Vec<(Key, Arc<PersistentVolumeClaim>)>,
 }
 
 impl Core {
@@ -119,15 +122,16 @@ impl Core {
     fn suppose(&mut self, pod: &Arc<PodInfo>, node: &Arc<str>, victims: &[Arc<PodInfo>]) -> Supposed {
         let steps = self.device_steps(pod, node).unwrap_or_default();
         self.suppose_devices(&steps, true);
+        let claims = self.suppose_selected(pod, node);
         let volumes = self.promise(self.matches(pod, node));
         let kept = self.snapshot.nomination(&pod.uid).map(Box::from);
         self.snapshot.remove_nomination(&pod.uid);
         let victims = victims.iter().filter_map(|victim| self.snapshot.remove_pod(node, &victim.uid)).collect();
         self.snapshot.add_pod(node, unyielding(pod));
-        Supposed { pod: pod.clone(), node: node.clone(), kept, victims, steps, volumes }
+        Supposed { pod: pod.clone(), node: node.clone(), kept, victims, steps, volumes, claims }
     }
 
-    fn take_back(&mut self, Supposed { pod, node, kept, victims, steps, volumes }: Supposed) {
+    fn take_back(&mut self, Supposed { pod, node, kept, victims, steps, volumes, claims }: Supposed) {
         self.snapshot.remove_pod(&node, &pod.uid);
         victims.into_iter().for_each(|victim| self.snapshot.add_pod(&node, victim));
         if let Some(kept) = kept {
@@ -135,6 +139,7 @@ impl Core {
         }
         self.suppose_devices(&steps, false);
         volumes::take_back(&mut self.snapshot.storage, &volumes);
+        self.snapshot.storage.claims.extend(claims.into_iter().rev());
     }
 
     fn suppose_devices(&mut self, steps: &[Step], are_taken: bool) {

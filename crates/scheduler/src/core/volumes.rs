@@ -40,6 +40,10 @@ fn name(volume: &PersistentVolume) -> Box<str> {
     volume.metadata.name.as_deref().unwrap_or_default().into()
 }
 
+fn select(claim: &mut Arc<PersistentVolumeClaim>, node: &str) {
+    Arc::make_mut(claim).metadata.annotations.get_or_insert_default().insert(SELECTED_NODE.into(), node.into());
+}
+
 impl Core {
     /// The pod is woken when one of its claims changes.
     pub(crate) fn await_claims(
@@ -84,8 +88,23 @@ impl Core {
     fn suppose_told(&mut self, key: Key, node: &str) -> Option<String> {
         let claim = self.snapshot.storage.claims.get_mut(&key)?;
         self.told.insert(key, claim.clone());
-        Arc::make_mut(claim).metadata.annotations.get_or_insert_default().insert(SELECTED_NODE.into(), node.into());
+        select(claim, node);
         claim.metadata.resource_version.clone()
+    }
+
+    /// In a trial: the claims for which there is no volume yet follow the pod. Returns them as they were.
+    pub(super) fn suppose_selected(&mut self, pod: &PodInfo, node: &str) -> Vec<(Key, Arc<PersistentVolumeClaim>)> {
+        let Claims::Tell(untold) = self.volume_claims(pod) else { return Vec::new() };
+        let found = self.matches(pod, node);
+        let is_matched = |name: &str| found.iter().any(|(claim, _)| claim.metadata.name.as_deref() == Some(name));
+        let suppose = |name| {
+            let key = (pod.namespace.clone(), name);
+            let claim = self.snapshot.storage.claims.get_mut(&key)?;
+            let seen = claim.clone();
+            select(claim, node);
+            Some((key, seen))
+        };
+        untold.into_iter().filter(|name| !is_matched(name)).filter_map(suppose).collect()
     }
 
     pub(super) fn matches(&self, pod: &PodInfo, node: &str) -> Vec<Match> {

@@ -8,18 +8,18 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::Writer;
-
-const SCHEDULED: &str = "PodGroupScheduled";
+use crate::core::SCHEDULED;
 
 impl Writer {
     /// Sets the condition, unless it says so already. It tells of the first scheduling only: once true, it stays so.
-    pub async fn tell_group(&self, group: &PodGroup, refusal: Option<&str>) {
+    /// False if it is still to be written.
+    pub async fn tell_group(&self, group: &PodGroup, refusal: Option<&str>) -> bool {
         let (status, reason) = if refusal.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
         let message = refusal.unwrap_or_default();
         let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let said = conditions.find(|said| said.type_ == SCHEDULED);
         if said.is_some_and(|said| said.status == "True" || (said.status == status && said.message == message)) {
-            return;
+            return true;
         }
         let said = said.filter(|said| said.status == status);
         let since = said.map_or_else(|| Time(Timestamp::now()), |said| said.last_transition_time.clone());
@@ -35,9 +35,12 @@ impl Writer {
         self.turn().await;
         let groups = Api::<PodGroup>::namespaced(self.client.clone(), namespace);
         match groups.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
-            Err(error) => tracing::warn!(namespace, name, %error, "cannot update the status of a group"),
+            Ok(_) => true,
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => true,
+            Err(error) => {
+                tracing::warn!(namespace, name, %error, "cannot update the status of a group");
+                false
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 fn rig(nodes: &[&str], min_count: usize) -> Rig {
     let mut rig = Rig::new(nodes);
     rig.core.groups = Some(Groups::new(true));
-    let group = json!({"metadata": {}, "spec": {"schedulingPolicy": {"gang": {"minCount": min_count}}}});
+    let group = json!({"metadata": {"namespace": "default", "name": "g"}, "spec": {"schedulingPolicy": {"gang": {"minCount": min_count}}}});
     let group = Arc::new(serde_json::from_value(group).expect("a group"));
     rig.core.group_changed(("default".into(), "g".into()), Some(group), rig.now);
     rig
@@ -272,4 +272,44 @@ fn a_member_leaves_another_its_nomination_whatever_their_priorities() {
         assert!(grouping(&mut rig).1.iter().all(|report| report.demoted.is_empty()));
         assert_eq!(["x", "y"].map(|uid| rig.core.snapshot.nomination(uid)), [Some("a"), Some(promised)]);
     }
+}
+
+#[test]
+fn members_that_share_a_claim_need_room_where_its_volume_is_to_be_made() {
+    for (milli_cpu, fits) in [(600, false), (400, true)] {
+        let mut rig = rig(&["a", "b"], 2);
+        let class = json!({"provisioner": "p", "volumeBindingMode": "WaitForFirstConsumer"});
+        rig.core
+            .snapshot
+            .storage
+            .classes
+            .insert("late".into(), Arc::new(serde_json::from_value(class).expect("a class")));
+        let claim = serde_json::from_value(json!({"spec": {"storageClassName": "late"}})).expect("a claim");
+        let key = ("default".into(), "data".into());
+        rig.core.claim_changed(key.clone(), Some(Arc::new(claim)), rig.now);
+        for name in ["x", "y"] {
+            rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*member(name, milli_cpu)).clone() }));
+        }
+        rig.step();
+        assert_eq!(api::volumes::selected_node(&rig.core.snapshot.storage.claims[&key]).is_some(), fits);
+        assert_eq!(rig.milli_cpu("a").max(rig.milli_cpu("b")), if fits { 800 } else { 0 });
+    }
+}
+
+#[test]
+fn a_group_is_told_when_enough_are_bound_and_until_it_has_heard() {
+    let mut rig = rig(&["a", "b"], 2);
+    ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
+    for binding in grouping(&mut rig).0 {
+        assert!(rig.step().is_none());
+        rig.core.bound(&binding, rig.now);
+    }
+    let Some(Effect::Scheduled(group)) = rig.step() else { panic!("expected the group to be told") };
+    rig.core.group_not_told(&group, rig.now);
+    assert!(rig.step().is_none());
+    rig.now = rig.core.deadline().expect("it is tried again");
+    assert!(matches!(rig.step(), Some(Effect::Scheduled(_))) && rig.step().is_none());
+    // As a scheduler finds it that takes over.
+    rig.core.group_changed(("default".into(), "g".into()), Some(group), rig.now);
+    assert!(matches!(rig.step(), Some(Effect::Scheduled(_))));
 }
