@@ -130,8 +130,12 @@ pub fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
-/// As [`time`]. People write the last day of 9999 for "never", which is a day beyond the last `Timestamp`.
+/// As [`time`]. People write the last day of 9999 for "never", which is a day beyond the last `Timestamp`; and Go
+/// reads any number of digits behind the point.
 pub fn deadline(text: &str) -> Option<Timestamp> {
+    let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
+    let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
+    let text = &if digits > 9 { format!("{whole}.{}{}", &rest[..9], &rest[digits..]) } else { text.to_owned() };
     time(text).or_else(|| time(&format!("9998{}", text.strip_prefix("9999")?)))
 }
 
@@ -223,6 +227,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_deadline_may_be_more_exact_than_a_clock() {
+        assert_eq!(deadline("2030-01-01T00:00:00.1234567891+01:00"), time("2029-12-31T23:00:00.123456789Z"));
+    }
 
     #[test]
     fn absent_reads_as_empty() {

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::volumes::{
-    LOCAL, NO_PROVISIONER, PROVISIONED_BY, candidates, claim_ref, class_of, is_bound, selected_node, volume_name,
-};
+use api::volumes::{NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde::Deserialize;
@@ -130,13 +128,13 @@ fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolume
     Some(storage.capacities.values().filter(enough).map(|capacity| &capacity.nodes).collect())
 }
 
-/// As upstream, only labels count. Volumes of our own provisioner name their node, since a label need not be one node's alone.
+/// As upstream, only labels count. But a directory of a host may name its node, as those of our own provisioner do: a label need not
+/// be one node's alone.
 fn places(volume: &PersistentVolume) -> Places {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let is_ours =
-        volume.metadata.annotations.as_ref().and_then(|all| all.get(PROVISIONED_BY)).is_some_and(|by| by == LOCAL);
+    let is_of_a_host = volume.spec.as_ref()?.host_path.is_some();
     let terms = affinity.node_selector_terms.iter().map(NodeTerm::new);
-    terms.map(|term| if is_ours { Some(term) } else { term.without_fields() }).collect()
+    terms.map(|term| if is_of_a_host { Some(term) } else { term.without_fields() }).collect()
 }
 
 fn reaches(places: &Places, node: &NodeInfo) -> bool {
@@ -245,9 +243,8 @@ mod tests {
         let of = |value: Value| Arc::new(serde_json::from_value(value).expect("a claim"));
         storage.claims.insert(("default".into(), "x".into()), of(claim));
         let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["a"]}]}]);
-        let metadata = json!({"name": "v", "annotations": {super::PROVISIONED_BY: super::LOCAL}});
-        let volume = json!({"metadata": metadata, "spec": {"capacity": {"storage": "1Gi"}, "storageClassName": "c",
-            "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}});
+        let volume = json!({"metadata": {"name": "v"}, "spec": {"capacity": {"storage": "1Gi"}, "storageClassName": "c",
+            "hostPath": {"path": "/v"}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}});
         storage.volumes.insert("v".into(), Arc::new(serde_json::from_value(volume).expect("a volume")));
         let class = json!({"metadata": {"name": "c"}, "provisioner": provisioner, "volumeBindingMode": mode});
         storage.classes.insert("c".into(), Arc::new(serde_json::from_value(class).expect("a class")));
