@@ -48,6 +48,8 @@ struct Group {
     heard: Hearing,
     /// That it is scheduled, since its object last changed.
     is_told: bool,
+    /// The uids of those that were bound here before it said so; they may have ended since.
+    bound: BTreeSet<Box<str>>,
 }
 
 /// What is to be done for the members of a group, and what the group is to say afterwards if it is refused.
@@ -66,16 +68,21 @@ impl Groups {
 
     /// How many pods it asks for; `None` while it is not there, or they are fewer.
     fn quorum(&self, key: &Key) -> Option<usize> {
-        let group = self.by_name.get(key)?;
-        let gang = group.object.as_ref()?.spec.scheduling_policy.gang.as_ref().filter(|_| self.gangs);
-        let count = gang.map_or(1, |gang| usize::try_from(gang.min_count).unwrap_or(1));
-        (group.members.len() >= count).then_some(count)
+        self.min_count(key).filter(|count| self.by_name[key].members.len() >= *count)
+    }
+
+    fn min_count(&self, key: &Key) -> Option<usize> {
+        let gang = self.by_name.get(key)?.object.as_ref()?.spec.scheduling_policy.gang.as_ref().filter(|_| self.gangs);
+        Some(gang.map_or(1, |gang| usize::try_from(gang.min_count).unwrap_or(1)))
     }
 }
 
-fn says_scheduled(group: &PodGroup) -> bool {
-    let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|said| said.type_ == SCHEDULED && said.status == "True")
+impl Group {
+    fn is_to_be_told(&self) -> bool {
+        let Some(object) = self.object.as_ref().filter(|_| !self.is_told) else { return false };
+        let mut conditions = object.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        !conditions.any(|said| said.type_ == SCHEDULED && said.status == "True")
+    }
 }
 
 fn key_of(pod: &PodInfo) -> Option<Key> {
@@ -94,12 +101,20 @@ impl Core {
     }
 
     pub fn group_changed(&mut self, key: Key, object: Option<Arc<PodGroup>>, now: Instant) {
-        self.change_group(key.clone(), |group| (group.object, group.is_told) = (object, false), now);
+        let change = |group: &mut Group| {
+            let was = std::mem::replace(&mut group.object, object);
+            let is_same = was.zip(group.object.as_ref()).is_some_and(|(was, is)| was.metadata.uid == is.metadata.uid);
+            group.bound.retain(|_| is_same);
+            group.is_told = false;
+        };
+        self.change_group(key.clone(), change, now);
         self.tell_at(key, now);
     }
 
     pub(super) fn note_bound(&mut self, pod: &PodInfo, now: Instant) {
-        if let Some(key) = key_of(pod) {
+        let (Some(key), Some(group)) = (key_of(pod), self.group_mut(pod)) else { return };
+        if group.is_to_be_told() {
+            group.bound.insert(pod.uid.clone());
             self.tell_at(key, now);
         }
     }
@@ -117,8 +132,7 @@ impl Core {
 
     fn tell_at(&mut self, key: Key, at: Instant) {
         let Some(groups) = &mut self.groups else { return };
-        let group = groups.by_name.get(&key).filter(|group| !group.is_told);
-        if group.and_then(|group| group.object.as_deref()).is_some_and(|object| !says_scheduled(object)) {
+        if groups.by_name.get(&key).is_some_and(Group::is_to_be_told) {
             groups.to_tell.insert(key, at);
         } else {
             groups.to_tell.remove(&key);
@@ -134,9 +148,10 @@ impl Core {
         let groups = self.groups.as_mut()?;
         loop {
             let (key, _) = groups.to_tell.extract_if(.., |_, at| *at <= now).next()?;
-            let Some((quorum, group)) = groups.quorum(&key).zip(groups.by_name.get_mut(&key)) else { continue };
+            let Some((count, group)) = groups.min_count(&key).zip(groups.by_name.get_mut(&key)) else { continue };
             let is_bound = |uid: &str| self.placements.contains_key(uid) && self.queue.place(uid).is_none();
-            if group.members.keys().filter(|uid| is_bound(uid)).count() >= quorum {
+            let by_others = group.members.keys().filter(|uid| is_bound(uid) && !group.bound.contains(*uid));
+            if group.bound.len() + by_others.count() >= count {
                 group.is_told = true;
                 return group.object.clone();
             }

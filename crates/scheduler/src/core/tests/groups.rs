@@ -275,25 +275,41 @@ fn a_member_leaves_another_its_nomination_whatever_their_priorities() {
 }
 
 #[test]
-fn members_that_share_a_claim_need_room_where_its_volume_is_to_be_made() {
-    for (milli_cpu, fits) in [(600, false), (400, true)] {
+fn members_that_share_a_claim_need_room_where_its_volume_will_be() {
+    for (provisioner, mode, milli_cpu, fullest) in [
+        ("p", "ReadWriteOnce", 600, 0),
+        ("p", "ReadWriteOnce", 400, 800),
+        ("p", "ReadWriteMany", 600, 600),
+        (api::volumes::LOCAL, "ReadWriteMany", 600, 0),
+    ] {
         let mut rig = rig(&["a", "b"], 2);
-        let class = json!({"provisioner": "p", "volumeBindingMode": "WaitForFirstConsumer"});
+        let class = json!({"provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer"});
         rig.core
             .snapshot
             .storage
             .classes
             .insert("late".into(), Arc::new(serde_json::from_value(class).expect("a class")));
-        let claim = serde_json::from_value(json!({"spec": {"storageClassName": "late"}})).expect("a claim");
+        let claim = json!({"spec": {"storageClassName": "late", "accessModes": [mode]}});
         let key = ("default".into(), "data".into());
-        rig.core.claim_changed(key.clone(), Some(Arc::new(claim)), rig.now);
+        rig.core.claim_changed(key.clone(), Some(Arc::new(serde_json::from_value(claim).expect("a claim"))), rig.now);
         for name in ["x", "y"] {
             rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*member(name, milli_cpu)).clone() }));
         }
         rig.step();
-        assert_eq!(api::volumes::selected_node(&rig.core.snapshot.storage.claims[&key]).is_some(), fits);
-        assert_eq!(rig.milli_cpu("a").max(rig.milli_cpu("b")), if fits { 800 } else { 0 });
+        assert_eq!(api::volumes::selected_node(&rig.core.snapshot.storage.claims[&key]).is_some(), fullest > 0);
+        assert_eq!(rig.milli_cpu("a").max(rig.milli_cpu("b")), fullest, "{provisioner} {mode} {milli_cpu}");
     }
+}
+
+#[test]
+fn a_member_that_ends_before_the_last_is_bound_has_been_bound() {
+    let mut rig = rig(&["a", "b"], 2);
+    ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
+    let (bindings, _) = grouping(&mut rig);
+    rig.core.bound(&bindings[0], rig.now);
+    rig.core.pod_deleted(&bindings[0].pod, rig.now);
+    rig.core.bound(&bindings[1], rig.now);
+    assert!(matches!(rig.step(), Some(Effect::Scheduled(_))));
 }
 
 #[test]
