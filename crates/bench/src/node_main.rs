@@ -10,8 +10,9 @@ use anyhow::{Context, Result};
 use clap::Parser;
 use cri::v1::{
     ContainerConfig, ContainerFilter, ContainerMetadata, ContainerStatusRequest, CreateContainerRequest, ImageSpec,
-    LinuxPodSandboxConfig, ListContainersRequest, PodSandboxConfig, PodSandboxMetadata, PodSandboxStatusRequest,
-    RemovePodSandboxRequest, RunPodSandboxRequest, StartContainerRequest, StopPodSandboxRequest,
+    LinuxPodSandboxConfig, LinuxSandboxSecurityContext, ListContainersRequest, PodSandboxConfig, PodSandboxMetadata,
+    PodSandboxStatusRequest, RemovePodSandboxRequest, RunPodSandboxRequest, SecurityProfile, StartContainerRequest,
+    StopPodSandboxRequest, security_profile::ProfileType,
 };
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
@@ -35,6 +36,15 @@ struct Flags {
     /// How long the kubelet is watched at rest
     #[arg(long, default_value_t = 30)]
     seconds: u64,
+}
+
+/// Neither has a log, mounts, masked paths or a cgroup of its own, as a pod has.
+#[derive(Clone, Copy, Debug)]
+enum Floor {
+    /// Nothing but names, an image and a command.
+    Plain,
+    /// And the seccomp profile that every kubelet asks for a sandbox, which runc compiles each time.
+    Confined,
 }
 
 struct Node {
@@ -115,16 +125,19 @@ impl Node {
     }
 
     /// The three calls that no kubelet can do without. Returns the sandbox, and how long they took.
-    async fn floor(&self, name: &str) -> Result<(String, f64)> {
+    async fn floor(&self, name: &str, floor: Floor) -> Result<(String, f64)> {
         let began = Timestamp::now();
+        let name = format!("{name}-{floor:?}");
+        let seccomp = SecurityProfile { profile_type: ProfileType::RuntimeDefault.into(), ..Default::default() };
+        let confined = LinuxSandboxSecurityContext { seccomp: Some(seccomp), ..Default::default() };
+        let security_context = matches!(floor, Floor::Confined).then_some(confined);
         let sandbox = Some(PodSandboxConfig {
-            metadata: Some(PodSandboxMetadata {
-                name: name.into(),
-                uid: name.into(),
-                namespace: "floor".into(),
-                attempt: 0,
+            metadata: Some(PodSandboxMetadata { name: name.clone(), uid: name, namespace: "floor".into(), attempt: 0 }),
+            linux: Some(LinuxPodSandboxConfig {
+                cgroup_parent: self.cgroup.clone(),
+                security_context,
+                ..Default::default()
             }),
-            linux: Some(LinuxPodSandboxConfig { cgroup_parent: self.cgroup.clone(), ..Default::default() }),
             ..PodSandboxConfig::default()
         });
         let request = RunPodSandboxRequest { config: sandbox.clone(), runtime_handler: String::new() };
@@ -151,14 +164,17 @@ impl Node {
 
     /// In turns, so that both meet the same machine.
     async fn one_by_one(&self) -> Result<()> {
-        let (mut ours, mut floors, mut stages, mut sandboxes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let (mut ours, mut floors, mut stages, mut sandboxes) =
+            (Vec::new(), [Vec::new(), Vec::new()], Vec::new(), Vec::new());
         for name in (0..self.flags.pods).map(|nth| format!("single-{nth}")) {
-            let (sandbox, floor) = self.floor(&name).await?;
+            for (floor, times) in [Floor::Plain, Floor::Confined].into_iter().zip(&mut floors) {
+                let (sandbox, took) = self.floor(&name, floor).await?;
+                times.push(took);
+                sandboxes.push(sandbox);
+            }
             let took = self.start(std::slice::from_ref(&name)).await?[0];
             stages.push(self.stages(&name, Timestamp::now() - Duration::from_secs_f64(took / 1e3), took).await?);
             ours.push(took);
-            floors.push(floor);
-            sandboxes.push(sandbox);
         }
         let mut line = row("one by one", ours, floors);
         for (at, stage) in ["until_sandbox", "until_created", "until_started", "until_seen"].into_iter().enumerate() {
@@ -171,8 +187,13 @@ impl Node {
 
     async fn at_once(&self) -> Result<()> {
         let names: Vec<String> = (0..AT_ONCE).map(|nth| format!("many-{nth}")).collect();
-        let (sandboxes, floors) = try_join_all(names.iter().map(|name| self.floor(name))).await?.into_iter().unzip();
-        self.remove(sandboxes).await?;
+        let mut floors = [Vec::new(), Vec::new()];
+        for (floor, times) in [Floor::Plain, Floor::Confined].into_iter().zip(&mut floors) {
+            let sandboxes;
+            (sandboxes, *times) =
+                try_join_all(names.iter().map(|name| self.floor(name, floor))).await?.into_iter().unzip();
+            self.remove(sandboxes).await?;
+        }
         say(&row("50 at once", self.start(&names).await?, floors));
         self.clear().await
     }
@@ -201,11 +222,13 @@ impl Node {
     }
 }
 
-fn row(name: &str, ours: Vec<f64>, floors: Vec<f64>) -> Value {
-    let [p50, floor_p50] = [&ours, &floors].map(|all| quantile(all.clone(), 0.5));
-    let (p99, floor_p99, ratio) =
-        (quantile(ours, 0.99), quantile(floors, 0.99), (p50 / floor_p50 * 100.0).round() / 100.0);
-    json!({"row": name, "unit": "ms", "p50": p50, "p99": p99, "floor_p50": floor_p50, "floor_p99": floor_p99, "ratio": ratio})
+fn row(name: &str, ours: Vec<f64>, floors: [Vec<f64>; 2]) -> Value {
+    let p50 = quantile(ours.clone(), 0.5);
+    let [floor, confined] = floors.map(|all| {
+        let floor = quantile(all.clone(), 0.5);
+        json!({"p50": floor, "p99": quantile(all, 0.99), "ratio": (p50 / floor * 100.0).round() / 100.0})
+    });
+    json!({"row": name, "unit": "ms", "p50": p50, "p99": quantile(ours, 0.99), "floor": floor, "floor_with_seccomp": confined})
 }
 
 #[tokio::main(flavor = "current_thread")]

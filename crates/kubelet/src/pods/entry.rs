@@ -60,6 +60,7 @@ pub struct Entry {
     /// Pods that are to have its room, by their uids.
     heirs: Mutex<BTreeMap<String, Weak<Entry>>>,
     wake: Notify,
+    updated: Notify,
 }
 
 impl Entry {
@@ -79,6 +80,7 @@ impl Entry {
             eviction: Mutex::default(),
             heirs: Mutex::default(),
             wake: Notify::new(),
+            updated: Notify::new(),
         }
     }
 
@@ -88,7 +90,7 @@ impl Entry {
 
     pub fn update(&self, change: impl FnOnce(&mut Desired)) {
         change(&mut self.desired.lock());
-        self.wake();
+        self.updated.notify_one();
     }
 
     pub fn evict(&self, reason: Reason, grace_seconds: i64) {
@@ -106,6 +108,11 @@ impl Entry {
 
     pub async fn woken(&self) {
         self.wake.notified().await;
+    }
+
+    /// By its source, which is no reason to ask the runtime anew: most often it is the echo of our own status.
+    pub async fn updated(&self) {
+        self.updated.notified().await;
     }
 
     pub fn view(&self) -> View {

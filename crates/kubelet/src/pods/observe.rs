@@ -25,6 +25,8 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 /// Remembers what can no longer change, to ask for less.
 #[derive(Default)]
 pub struct Observer {
+    /// Until something may have changed it.
+    last: Option<PodRuntime>,
     exited: BTreeMap<String, Container>,
     addresses: BTreeMap<String, Vec<String>>,
 }
@@ -38,7 +40,14 @@ fn selector(uid: &str) -> HashMap<String, String> {
 }
 
 impl Observer {
+    pub fn forget(&mut self) {
+        self.last = None;
+    }
+
     pub async fn observe(&mut self, ctx: &Context, uid: &str) -> cri::Result<PodRuntime> {
+        if let Some(last) = &self.last {
+            return Ok(last.clone());
+        }
         let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
         let sandboxes = ctx.cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) });
         let filter = ContainerFilter { label_selector: selector(uid), ..ContainerFilter::default() };
@@ -55,7 +64,7 @@ impl Observer {
         self.exited.retain(|id, _| alive.contains(&id));
         runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
         runtime.containers.sort_by_key(|c| std::cmp::Reverse((c.created_at, c.restart_count)));
-        Ok(runtime)
+        Ok(self.last.insert(runtime).clone())
     }
 
     async fn sandbox(&mut self, ctx: &Context, found: PodSandbox) -> cri::Result<Option<Sandbox>> {

@@ -29,7 +29,7 @@ const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
 pub enum Note {
     Volumes(Volumes),
     Launching(Start),
-    /// It runs, and its postStart hook, if it has one, is to come.
+    /// It runs, and its postStart hook is to come.
     Running,
     /// It runs, and its hook is through.
     Started(String),
@@ -237,7 +237,9 @@ impl Launch<'_> {
         started.map_err(|e| self.fail("RunContainerError", e.message()))?;
         log_links::ensure(ctx, pod, &self.container.name, &id, self.start.restart_count);
         self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
-        self.starter.note(Note::Running).await;
+        if self.container.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some()) {
+            self.starter.note(Note::Running).await;
+        }
         // Another pod may have been given processors while this container was being made.
         Box::pin(crate::devices::cpus::confine(ctx)).await;
         self.post_start(&id).await

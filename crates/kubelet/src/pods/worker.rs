@@ -1,7 +1,7 @@
 //! One task per pod: observe, plan, report, act, wait.
 //!
-//! The worker acts on state only; what wakes it carries no meaning. It never waits for anything
-//! slow: jobs and kills are tasks of their own, whose end wakes it again.
+//! The worker acts on state only; what wakes it tells no more than whether the runtime is to be asked anew.
+//! It never waits for anything slow: jobs and kills are tasks of their own, whose end wakes it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,18 +152,23 @@ impl Worker {
             }
         };
         tokio::select! {
+            () = self.entry.updated() => return,
             () = self.entry.woken() => {}
             () = timer => {}
-            Some(note) = self.notes.1.recv() => self.take_note(note),
+            Some(note) = self.notes.1.recv() => return self.take_note(note),
             Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => match done {
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 done => self.take_done(done.ok()),
             },
         }
+        self.observer.forget();
     }
 
     fn take_note(&mut self, note: Note) {
         let now = Timestamp::now();
+        if !matches!(note, Note::Launching(_)) {
+            self.observer.forget();
+        }
         match note {
             Note::Volumes(volumes) => self.take_volumes(volumes),
             Note::Launching(start) => {
@@ -483,6 +488,9 @@ impl Worker {
     }
 
     async fn collect(&mut self, pod: &Pod, runtime: &PodRuntime, plan: &mut Plan) {
+        if !plan.remove_containers.is_empty() || !plan.remove_sandboxes.is_empty() {
+            self.observer.forget();
+        }
         for id in plan.remove_containers.drain(..) {
             remove_container(&self.ctx, &id).await;
             if let Some(container) = runtime.containers.iter().find(|c| c.id == id) {
@@ -528,6 +536,7 @@ impl Worker {
 
     /// Nothing runs any more. Resources go; the pod itself only when its source wants it gone.
     async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> Next {
+        self.observer.forget();
         let desired = self.entry.desired();
         if desired.removed {
             self.pods.make_way(&self.ctx, &self.entry);
