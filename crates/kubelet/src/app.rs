@@ -189,12 +189,17 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
             client::Change::Deleted(_) => ctx.node.forget(),
             _ => ctx.node.learn(change.object().clone()),
         }
+        // Their addresses may be of ranges that it has no more.
+        pods.wake_all();
         return ctx.node.report();
     };
     ctx.node.follow(old, new.clone());
     let [was, is] = [old, new].map(|node| node.status.as_ref());
     if old.spec != new.spec || was.map(|of| &of.capacity) != is.map(|of| &of.capacity) {
         ctx.node.report();
+    }
+    if old.spec.as_ref().map(|of| &of.pod_cidrs) != new.spec.as_ref().map(|of| &of.pod_cidrs) {
+        pods.wake_all();
     }
     if was.map(|of| &of.volumes_attached) != is.map(|of| &of.volumes_attached) {
         pods.mark_waiting();

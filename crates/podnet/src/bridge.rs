@@ -24,7 +24,7 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
         let range = own.trunc();
         if is_gateway && !pod_cidrs.contains(&range) {
             addresses.del(message).execute().await.with_context(|| format!("cannot take {own} off {bridge}"))?;
-            tracing::warn!(%range, "this is the node's range no more: pods that still have addresses in it must be deleted");
+            tracing::info!(%range, "took a range off the bridge that is the node's no more");
         }
     }
     Ok(())

@@ -8,6 +8,7 @@ mod env_file;
 pub mod hosts;
 pub mod isolation;
 pub mod log_links;
+pub mod ranges;
 pub mod sandbox;
 pub mod security;
 pub mod services;

@@ -27,10 +27,11 @@ pub fn labels(pod: &Pod) -> HashMap<String, String> {
     all
 }
 
-fn annotations(pod: &Pod) -> HashMap<String, String> {
+fn annotations(ctx: &Context, pod: &Pod) -> HashMap<String, String> {
     let own: BTreeMap<String, String> = pod.metadata.annotations.clone().unwrap_or_default();
     let mut all: HashMap<String, String> = own.into_iter().collect();
     all.entry(labels::CONFIG_SOURCE.into()).or_insert_with(|| "api".into());
+    all.insert(super::ranges::ANNOTATION.into(), super::ranges::of_node(ctx));
     all
 }
 
@@ -113,7 +114,7 @@ pub fn config(ctx: &Context, pod: &Pod, attempt: u32) -> PodSandboxConfig {
         dns_config: Some(resolver(ctx, pod).0),
         port_mappings: ports(pod),
         labels: labels(pod),
-        annotations: annotations(pod),
+        annotations: annotations(ctx, pod),
         linux: Some(linux(ctx, pod)),
     }
 }

@@ -1,6 +1,7 @@
 //! Ends pods when the node runs out of memory, disk or process ids: one after the other, until it has enough again.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +71,7 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
         };
         // No container has such a name: it counts for the pod alone.
         let hosts = ctx.settings.pod_dir(uid).join("etc-hosts").metadata();
-        usage.containers.insert("/etc/hosts".to_owned(), hosts.map_or(0, |found| found.len()));
+        usage.containers.insert("/etc/hosts".to_owned(), hosts.map_or(0, |found| found.blocks() * 512));
         for (container, last_words) in sizes_in(ctx.settings.pod_dir(uid).join("containers")).await {
             *usage.containers.entry(container).or_default() += last_words;
         }

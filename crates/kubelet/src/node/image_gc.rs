@@ -22,6 +22,8 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
     let config = &ctx.settings.config;
     let (high, low) = (config.image_gc_high_threshold_percent, config.image_gc_low_threshold_percent);
     let work = async {
+        // Until then the images of pods that are still to start would seem to be nobody's.
+        pods.sources_become_ready().await;
         loop {
             // Also to learn what is in use.
             let level = pressure::image_disk(&ctx).await;

@@ -46,6 +46,8 @@ pub struct Registrar {
     announced: Option<String>,
     reported: Option<Instant>,
     standing: Standing,
+    /// The uid of the node whose labels have been put right.
+    reconciled: Option<String>,
     was_ready: bool,
     was_cordoned: bool,
     /// When the runtime last answered, and what.
@@ -60,6 +62,12 @@ pub fn node_reference(name: &str) -> ObjectReference {
     reference(&node)
 }
 
+/// Nearly every workload of the system selects by these, so they come back when they are taken off.
+fn tells_its_platform(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    labels.is_some_and(|all| all.contains_key("kubernetes.io/os") && all.contains_key("kubernetes.io/arch"))
+}
+
 impl Registrar {
     pub fn new(ctx: Arc<Context>, client: kube::Client) -> Registrar {
         Registrar {
@@ -69,6 +77,7 @@ impl Registrar {
             announced: None,
             reported: None,
             standing: Standing::New,
+            reconciled: None,
             was_ready: false,
             was_cordoned: false,
             last_seen: None,
@@ -96,6 +105,7 @@ impl Registrar {
         let name = self.ctx.settings.node_name.clone();
         let Some(node) = self.find(&name).await? else { return Ok(()) };
         self.standing = Standing::Registered;
+        self.reconciled.clone_from(&node.metadata.uid);
         // A runtime that hangs is told the next time.
         let _ = tokio::time::timeout(RUNTIME_PATIENCE / 6, self.announce(&node)).await;
         let mut seen = self.observe_patiently().await;
@@ -128,7 +138,9 @@ impl Registrar {
 
     async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
         let fetched = match self.ctx.node.get() {
-            Some(node) if self.reported.is_none() => return Ok(Some(self.reconcile(Node::clone(&node)).await?.into())),
+            Some(node) if node.metadata.uid != self.reconciled || !tells_its_platform(&node) => {
+                return Ok(Some(self.reconcile(Node::clone(&node)).await?.into()));
+            }
             Some(node) => return Ok(Some(node)),
             None => self.api.get_opt(name).await?,
         };

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::Change;
@@ -41,7 +40,7 @@ pub struct Pods {
     /// Held while one is admitted or refused.
     pub(super) admitting: Mutex<()>,
     /// Every source has said once which pods there are.
-    sources_ready: AtomicBool,
+    sources_ready: tokio::sync::watch::Sender<bool>,
 }
 
 fn key(pod: &Pod) -> (String, String) {
@@ -163,11 +162,16 @@ impl Pods {
     }
 
     pub fn sources_are_ready(&self) -> bool {
-        self.sources_ready.load(Ordering::Acquire)
+        *self.sources_ready.borrow()
+    }
+
+    pub async fn sources_become_ready(&self) {
+        // The sender is `self`: it cannot be gone.
+        let _ = self.sources_ready.subscribe().wait_for(|ready| *ready).await;
     }
 
     pub fn set_sources_ready(&self) {
-        self.sources_ready.store(true, Ordering::Release);
+        self.sources_ready.send_replace(true);
     }
 
     pub fn get(&self, uid: &str) -> Option<Arc<Entry>> {

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::LinuxContainerUser;
 use podsync::{Container, Exit, PodRuntime, Sandbox, State, labels};
 
 use crate::container::config::termination_file;
+use crate::container::ranges;
 use crate::context::Context;
 use crate::pods::resizer::Resized;
 use crate::server::logs::tail;
@@ -78,6 +79,10 @@ impl Observer {
             }
             None => Vec::new(),
         };
+        // Without an address it is made anew.
+        let had = found.annotations.get(ranges::ANNOTATION);
+        let is_lost = had.is_some_and(|had| ranges::are_given_up(&ips, had, &ranges::of_node(ctx)));
+        let ips = if is_lost { Vec::new() } else { ips };
         Ok(Some(Sandbox {
             attempt: found.metadata.map_or(0, |m| m.attempt),
             created_at: timestamp(found.created_at).unwrap_or_default(),

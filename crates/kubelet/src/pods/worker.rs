@@ -496,6 +496,8 @@ impl Worker {
             if let Some(container) = runtime.containers.iter().find(|c| c.id == id) {
                 let logs = crate::container::sandbox::log_dir(&self.ctx, pod).join(&container.name);
                 crate::server::logs::remove(&logs, container.restart_count);
+                let dir = self.ctx.settings.pod_dir(&self.entry.uid);
+                let _ = std::fs::remove_file(config::termination_file(&dir, &container.name, container.restart_count));
             }
         }
         for id in plan.remove_sandboxes.drain(..) {

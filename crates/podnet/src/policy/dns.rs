@@ -36,9 +36,9 @@ pub fn stand_in(slice: &EndpointSlice) -> Arc<Pod> {
 
 /// What a rule of a policy in `namespace` allows of the stand-ins.
 pub fn egress(listed: &NetworkPolicyEgressRule, namespace: &str, servers: &Pods<'_>) -> Option<Rule> {
-    let selectors = Vec::from_iter(listed.to.iter().flatten().filter(|peer| peer.ip_block.is_none()).cloned());
-    let peers = rule::peers(&selectors, namespace, servers).filter(|peers| !peers.is_empty())?;
-    let reached = Vec::from_iter(servers.all().filter(|server| rule::covers(&peers, server)));
+    let peers = rule::peers(listed.to.as_deref().unwrap_or_default(), namespace, servers);
+    let reached =
+        Vec::from_iter(servers.all().filter(|server| peers.as_ref().is_none_or(|it| rule::covers(it, server))));
     let allowed = rule::ports(listed.ports.as_deref().unwrap_or_default(), &reached);
     let mut ports = Ports::default();
     for (server, port) in reached.iter().flat_map(|server| server.ports().map(move |port| (server, port))) {
@@ -46,5 +46,5 @@ pub fn egress(listed: &NetworkPolicyEgressRule, namespace: &str, servers: &Pods<
         let served = server.ips.iter().map(|ip| (*ip, protocol, number));
         ports.named.extend(served.filter(|served| allowed.as_ref().is_none_or(|allowed| allowed.has(*served))));
     }
-    (!ports.named.is_empty()).then_some(Rule { peers: Some(peers), ports: Some(ports) })
+    (!ports.named.is_empty()).then_some(Rule { peers, ports: Some(ports) })
 }

@@ -205,6 +205,7 @@ fn a_selector_of_kube_dns_reaches_its_ports_and_nothing_else_of_a_control_plane(
         (json!({"to": usual, "ports": [{"port": "dns-tcp"}]}), &[53]),
         (json!({"to": usual, "ports": [{"port": 53, "protocol": "UDP"}, {"port": 6443}]}), &[]),
         (json!({"to": [{"namespaceSelector": {}}]}), &[53, 9153]),
+        (json!({"ports": [{"port": "dns-tcp"}]}), &[53]),
         (json!({"to": to(app("other"))}), &[]),
         (json!({"to": [{"podSelector": {}}]}), &[]),
     ] {

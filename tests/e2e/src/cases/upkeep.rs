@@ -51,12 +51,19 @@ pub fn logs_are_rotated_and_images_collected(c: &Cluster) -> anyhow::Result<()> 
         &client("brief").replace("busybox:1.36", "coxswain/web:v2").replace("spec:\n", "spec:\n  nodeName: node-2\n"),
     )?;
     c.apply(&doing("talker", "while sleep 0.2; do seq 500; done", ""))?;
-    c.k("wait pod/brief pod/talker --for=condition=Ready --timeout=60s")?;
-    eventually(PATIENCE, || contains(&c.k(IMAGES)?, &["web:v2"]))?;
-    let brief = c.k("get pod brief -o=jsonpath={.metadata.uid}")?;
-    c.k("delete pod brief")?;
+    // Its image is to stay, though no container is made of it yet.
+    let waits = "  initContainers: [{name: i, image: 'busybox:1.36', command: [sleep, infinity]}]\n";
+    c.apply(&(doing("later", "true", "").replace("busybox:1.36", "coxswain/web:v1") + waits))?;
+    c.apply(&doing("puller", "true", "").replace("busybox:1.36", "coxswain/web:v1"))?;
+    c.k("wait pod/brief pod/puller pod/talker --for=condition=Ready --timeout=60s")?;
+    eventually(PATIENCE, || contains(&c.k(IMAGES)?, &["web:v1", "web:v2"]))?;
+    let gone = c.k("get pod brief puller -o=jsonpath={.items[*].metadata.uid}")?;
+    c.k("delete pod brief puller")?;
     eventually(PATIENCE, || {
-        ensure!(!c.dir().join("nodes/node-2/kubelet/pods").join(&brief).exists(), "its remains are still there");
+        ensure!(
+            !gone.split(' ').any(|uid| c.dir().join("nodes/node-2/kubelet/pods").join(uid).exists()),
+            "their remains are still there"
+        );
         Ok(())
     })?;
     let uid = c.k("get pod talker -o=jsonpath={.metadata.uid}")?;
@@ -66,7 +73,7 @@ pub fn logs_are_rotated_and_images_collected(c: &Cluster) -> anyhow::Result<()> 
     under(c, "imageGCHighThresholdPercent: 100", tight, || {
         eventually(PATIENCE, || {
             let images = c.k(IMAGES)?;
-            ensure!(!images.contains("web:v2") && images.contains("busybox") && images.contains("pause"), "{images}");
+            ensure!(!images.contains("web:v2"), "{images}");
             Ok(())
         })?;
         let mut packed = std::collections::BTreeSet::new();
@@ -76,9 +83,10 @@ pub fn logs_are_rotated_and_images_collected(c: &Cluster) -> anyhow::Result<()> 
             ensure!(packed.len() > 2 && files.len() <= 3, "{files:?} after {packed:?}");
             Ok(())
         })?;
+        contains(&c.k(IMAGES)?, &["busybox", "pause", "web:v1"])?;
         eventually(PATIENCE, || contains(&c.k("logs talker")?, &["499\n500\n"]))
     })?;
-    c.k("delete pod talker").map(drop)
+    c.k("delete pod talker later").map(drop)
 }
 
 pub fn a_deleted_node_comes_back_with_its_kubelet_and_another_range(c: &Cluster) -> anyhow::Result<()> {
@@ -88,7 +96,6 @@ pub fn a_deleted_node_comes_back_with_its_kubelet_and_another_range(c: &Cluster)
         c.k(&format!("get pod {name} -o=jsonpath={{.status.podIP}}"))
     };
     run("before")?;
-    c.k("delete pod before")?;
     let range = c.k("get node node-2 -o=jsonpath={.spec.podCIDR}")?;
     c.k("delete node node-2")?;
     eventually(PATIENCE, || contains(&c.log("node-2.kubelet")?, &["this node has been deleted"]))?;
@@ -97,8 +104,14 @@ pub fn a_deleted_node_comes_back_with_its_kubelet_and_another_range(c: &Cluster)
     c.stop("node-2.kubelet")?;
     c.xtask_up(&[])?;
     let address = run("after")?;
-    ensure!(!address.starts_with(range.trim_end_matches("0/24")), "{address} is in {range}");
+    eventually(PATIENCE, || {
+        let both = c.k("get pod before after -o=jsonpath={..podIP}")?;
+        ensure!(both.split(' ').count() == 2 && !both.contains(range.trim_end_matches("0/24")), "{both} and {range}");
+        Ok(())
+    })?;
+    c.k("label node node-2 kubernetes.io/os-")?;
+    c.await_json("node node-2", r"{.metadata.labels.kubernetes\.io/os}", "linux")?;
     c.apply(&client("neighbour").replace("spec:\n", "spec:\n  nodeName: node-1\n"))?;
     eventually(PATIENCE, || c.k(&format!("exec neighbour -- ping -c1 -W1 {address}")))?;
-    c.k("delete node/heir pod/after pod/neighbour").map(drop)
+    c.k("delete node/heir pod/before pod/after pod/neighbour").map(drop)
 }
