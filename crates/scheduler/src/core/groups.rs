@@ -165,6 +165,10 @@ impl Core {
                 group.members.insert(pod.uid.clone(), pod.scheduler_name.clone());
             } else {
                 group.members.remove(&pod.uid);
+                // One that is deleted may be replaced.
+                if !pod.finished {
+                    group.bound.remove(&pod.uid);
+                }
             }
         };
         self.change_group(key.clone(), change, now);

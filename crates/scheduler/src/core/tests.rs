@@ -374,3 +374,22 @@ fn of_all_victims_only_its_own_last_wakes_a_preemptor() {
         assert_eq!(rig.binding().pod.uid, report.pod.uid);
     }
 }
+
+#[test]
+fn a_pod_that_could_evict_but_for_its_claim_is_woken_by_that() {
+    let mut rig = Rig::new(&["a"]);
+    let class = json!({"provisioner": api::volumes::NO_PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer"});
+    rig.core.snapshot.storage.classes.insert("late".into(), Arc::new(serde_json::from_value(class).expect("a class")));
+    let claim = |rig: &mut Rig, claim: Value| {
+        let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
+        rig.core.claim_changed(("default".into(), "data".into()), Some(claim), rig.now);
+    };
+    claim(&mut rig, json!({"spec": {"storageClassName": "late"}}));
+    rig.pod(&Arc::new(PodInfo { node_name: "a".into(), ..(*pod("low", 600, 0)).clone() }));
+    rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*pod("high", 600, 10)).clone() }));
+    assert!(matches!(rig.step(), Some(Effect::Report(report)) if report.victims.is_empty()));
+    rig.core.snapshot.storage.volumes.insert("v".into(), Arc::default());
+    claim(&mut rig, json!({"metadata": {"annotations": {api::volumes::BOUND: "yes"}}, "spec": {"volumeName": "v"}}));
+    rig.now += 2 * SECOND;
+    assert!(matches!(rig.step(), Some(Effect::Report(report)) if report.victims.len() == 1));
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::volumes::{LOCAL, SELECTED_NODE, claim_ref, class_of, is_bound, selected_node, volume_name};
+use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::Resource as _;
 use scheduling::plugins::volume_binding::{Match, NAME, matches};
@@ -92,20 +92,14 @@ impl Core {
         claim.metadata.resource_version.clone()
     }
 
-    /// In a trial: the claims whose volumes are still to be made, and for one node, follow the pod. Returns them as they were.
+    /// In a trial: the claims whose volumes are still to be made follow the pod. Returns them as they were.
     pub(super) fn suppose_selected(&mut self, pod: &PodInfo, node: &str) -> Vec<(Key, Arc<PersistentVolumeClaim>)> {
         let Claims::Tell(untold) = self.volume_claims(pod) else { return Vec::new() };
         let found = self.matches(pod, node);
         let is_matched = |name: &str| found.iter().any(|(claim, _)| claim.metadata.name.as_deref() == Some(name));
         let suppose = |name| {
             let key = (pod.namespace.clone(), name);
-            let Storage { claims, classes, .. } = &mut self.snapshot.storage;
-            let claim = claims.get_mut(&key)?;
-            let is_local = classes.get(class_of(claim)).is_some_and(|class| class.provisioner == LOCAL);
-            let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
-            if !is_local && modes.any(|mode| mode.ends_with("Many")) {
-                return None;
-            }
+            let claim = self.snapshot.storage.claims.get_mut(&key)?;
             let seen = claim.clone();
             select(claim, node);
             Some((key, seen))

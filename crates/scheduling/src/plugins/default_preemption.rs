@@ -191,7 +191,11 @@ fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Room, Re
     potential.iter().for_each(|victim| attempt.remove_pod(victim, &mut emptied));
     let result = match attempt.fits(&emptied) {
         Ok(()) => Ok(spare(attempt, &mut emptied, &potential)),
-        Err((_, rejection)) => Err(rejection),
+        Err((plugin, rejection)) => {
+            // The filter before it has hidden it so far. What it waits for may be all that keeps the pod from evicting.
+            attempt.diagnosis.plugins.insert(plugin);
+            Err(rejection)
+        }
     };
     restore(attempt, &mut emptied, &potential);
     let (victims, violations) = result?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::volumes::{NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
+use api::volumes::{LOCAL, NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde::Deserialize;
@@ -65,7 +65,7 @@ impl<'a> Needs<'a> {
         // That one is missing is told before what another waits for.
         pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
-            need(storage, usable(storage, pod, name)?, &mut needs)?;
+            need(storage, pod, usable(storage, pod, name)?, &mut needs)?;
         }
         // Each takes the smallest that will do, which leaves the most for those after it.
         needs.waiting.sort_by_key(|waiting| bytes(waiting.claim));
@@ -188,7 +188,12 @@ fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc
     }
 }
 
-fn need<'a>(storage: &'a Storage, claim: &'a Arc<PersistentVolumeClaim>, needs: &mut Needs<'a>) -> Result<(), String> {
+fn need<'a>(
+    storage: &'a Storage,
+    pod: &PodInfo,
+    claim: &'a Arc<PersistentVolumeClaim>,
+    needs: &mut Needs<'a>,
+) -> Result<(), String> {
     if is_bound(claim) {
         let found = storage
             .volumes
@@ -210,6 +215,10 @@ fn need<'a>(storage: &'a Storage, claim: &'a Arc<PersistentVolumeClaim>, needs: 
     } else if selected.is_some() && made_by.is_some() {
         free.clear();
     }
+    // A gang cannot send one member ahead to have the volume made: the others wait on their own nodes, which it is hoped to reach.
+    let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
+    let is_shared = pod.group.is_some() && class.provisioner != LOCAL && modes.any(|mode| mode.ends_with("Many"));
+    let selected = selected.filter(|_| !is_shared);
     let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
     needs.waiting.push(Waiting { claim, selected, free, made_by, room: room(storage, class, claim) });
     Ok(())

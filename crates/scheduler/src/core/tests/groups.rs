@@ -296,20 +296,26 @@ fn members_that_share_a_claim_need_room_where_its_volume_will_be() {
             rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*member(name, milli_cpu)).clone() }));
         }
         rig.step();
+        // As when the watch tells of the selected node.
+        rig.core.claim_changed(key.clone(), rig.core.snapshot.storage.claims.get(&key).cloned(), rig.now);
+        rig.now += 2 * SECOND;
+        rig.step();
         assert_eq!(api::volumes::selected_node(&rig.core.snapshot.storage.claims[&key]).is_some(), fullest > 0);
         assert_eq!(rig.milli_cpu("a").max(rig.milli_cpu("b")), fullest, "{provisioner} {mode} {milli_cpu}");
     }
 }
 
 #[test]
-fn a_member_that_ends_before_the_last_is_bound_has_been_bound() {
-    let mut rig = rig(&["a", "b"], 2);
-    ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
-    let (bindings, _) = grouping(&mut rig);
-    rig.core.bound(&bindings[0], rig.now);
-    rig.core.pod_deleted(&bindings[0].pod, rig.now);
-    rig.core.bound(&bindings[1], rig.now);
-    assert!(matches!(rig.step(), Some(Effect::Scheduled(_))));
+fn a_member_that_goes_before_the_last_is_bound_counts_if_it_has_finished() {
+    for finished in [true, false] {
+        let mut rig = rig(&["a", "b"], 2);
+        ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
+        let (bindings, _) = grouping(&mut rig);
+        rig.core.bound(&bindings[0], rig.now);
+        rig.core.pod_deleted(&PodInfo { finished, ..(*bindings[0].pod).clone() }, rig.now);
+        rig.core.bound(&bindings[1], rig.now);
+        assert_eq!(matches!(rig.step(), Some(Effect::Scheduled(_))), finished);
+    }
 }
 
 #[test]
