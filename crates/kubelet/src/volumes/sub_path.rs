@@ -83,7 +83,9 @@ pub fn at_once() -> std::fs::OpenOptions {
 #[cfg(test)]
 pub fn leased(path: &Path) -> std::process::ChildStdin {
     use std::process::{Command, Stdio};
-    const HOLD: &str = "$SIG{IO} = 'IGNORE'; open F, $ARGV[0]; fcntl F, 1024, 1 or die $!; syswrite STDOUT, 1; <STDIN>";
+    // Until it has called exec, a child of another test may have the file open, too.
+    const HOLD: &str = "$SIG{IO} = 'IGNORE'; open F, $ARGV[0]; until (fcntl F, 1024, 1) { $!{EAGAIN} or die $! } \
+                        syswrite STDOUT, 1; <STDIN>";
     let mut perl = Command::new("perl");
     let mut holder =
         perl.args(["-e", HOLD]).arg(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("perl");
