@@ -165,8 +165,8 @@ impl Core {
                 group.members.insert(pod.uid.clone(), pod.scheduler_name.clone());
             } else {
                 group.members.remove(&pod.uid);
-                // One that is deleted may be replaced.
-                if !pod.finished {
+                // One that is deleted may be replaced. One that has finished just leaves the watch, as it was before.
+                if pod.terminating {
                     group.bound.remove(&pod.uid);
                 }
             }

@@ -50,7 +50,7 @@ struct Waiting<'a> {
     free: Vec<(&'a Arc<PersistentVolume>, Places)>,
     /// The class that a new one can be made by.
     made_by: Option<&'a StorageClass>,
-    /// Where there is room for a new one; `None`: its driver does not say.
+    /// Where there is room for a new one; `None`: its driver does not say, or it is being made already.
     room: Option<Vec<&'a Selector>>,
 }
 
@@ -99,9 +99,8 @@ impl Waiting<'_> {
         if !self.made_by.is_some_and(|class| allows(class, node)) {
             return Err(NONE);
         }
-        // The volume that is being made there may be what has taken the room.
         let is_full = |room: &Vec<&Selector>| !room.iter().any(|nodes| nodes.matches(&node.labels));
-        if self.selected.is_none() && self.room.as_ref().is_some_and(is_full) {
+        if self.room.as_ref().is_some_and(is_full) {
             return Err("node(s) did not have enough free storage");
         }
         Ok(())
@@ -215,12 +214,14 @@ fn need<'a>(
     } else if selected.is_some() && made_by.is_some() {
         free.clear();
     }
+    // The volume that is being made may be what has taken the room.
+    let room = room(storage, class, claim).filter(|_| selected.is_none());
     // A gang cannot send one member ahead to have the volume made: the others wait on their own nodes, which it is hoped to reach.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = pod.group.is_some() && class.provisioner != LOCAL && modes.any(|mode| mode.ends_with("Many"));
     let selected = selected.filter(|_| !is_shared);
     let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
-    needs.waiting.push(Waiting { claim, selected, free, made_by, room: room(storage, class, claim) });
+    needs.waiting.push(Waiting { claim, selected, free, made_by, room });
     Ok(())
 }
 
@@ -316,6 +317,15 @@ mod tests {
             found(&snapshot),
             [None, Some("node(s) did not have enough free storage".into()), Some(NONE.into())]
         );
+        let claim = Arc::make_mut(snapshot.storage.claims.values_mut().next().expect("one"));
+        claim.metadata.annotations = Some([(api::volumes::SELECTED_NODE.into(), "b".into())].into());
+        claim.spec.get_or_insert_default().access_modes = Some(vec!["ReadWriteMany".into()]);
+        snapshot.storage.capacities.clear();
+        for (group, on_another) in [(None, Some(NONE.into())), (Some("g".into()), None)] {
+            let member = crate::PodInfo { group, ..claiming.clone() };
+            let found = verdicts("VolumeBinding", Value::Null, &snapshot, &member);
+            assert_eq!(found, [on_another, None, Some(NONE.into())], "while it is being made");
+        }
     }
 
     #[test]
