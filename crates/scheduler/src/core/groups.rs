@@ -161,14 +161,11 @@ impl Core {
     pub(super) fn note_member(&mut self, pod: &PodInfo, is_member: bool, now: Instant) {
         let Some(key) = key_of(pod) else { return };
         let change = |group: &mut Group| {
-            if is_member {
-                group.members.insert(pod.uid.clone(), pod.scheduler_name.clone());
-            } else {
+            if !is_member {
                 group.members.remove(&pod.uid);
-                // One that is deleted may be replaced. One that has finished just leaves the watch, as it was before.
-                if pod.terminating {
-                    group.bound.remove(&pod.uid);
-                }
+            } else if group.members.insert(pod.uid.clone(), pod.scheduler_name.clone()).is_none() {
+                // It may be the replacement of one that has gone, and the two must not count together.
+                group.bound.retain(|uid| group.members.contains_key(uid));
             }
         };
         self.change_group(key.clone(), change, now);

@@ -46,11 +46,13 @@ struct Needs<'a> {
 struct Waiting<'a> {
     claim: &'a Arc<PersistentVolumeClaim>,
     selected: Option<&'a str>,
+    /// The pod may have another node than the selected one.
+    is_shared: bool,
     /// The volumes that it could have, the best first.
     free: Vec<(&'a Arc<PersistentVolume>, Places)>,
     /// The class that a new one can be made by.
     made_by: Option<&'a StorageClass>,
-    /// Where there is room for a new one; `None`: its driver does not say, or it is being made already.
+    /// Where there is room for a new one; `None`: its driver does not say.
     room: Option<Vec<&'a Selector>>,
 }
 
@@ -76,7 +78,7 @@ impl<'a> Needs<'a> {
     fn matches(&self, node: &NodeInfo) -> Result<Vec<Match>, &'static str> {
         let mut matches: Vec<Match> = Vec::new();
         for waiting in &self.waiting {
-            if waiting.selected.is_some_and(|selected| *selected != *node.name) {
+            if !waiting.is_shared && waiting.selected.is_some_and(|selected| *selected != *node.name) {
                 return Err(NONE);
             }
             let is_free = |volume| matches.iter().all(|(_, taken)| !Arc::ptr_eq(taken, volume));
@@ -100,7 +102,7 @@ impl Waiting<'_> {
             return Err(NONE);
         }
         let is_full = |room: &Vec<&Selector>| !room.iter().any(|nodes| nodes.matches(&node.labels));
-        if self.room.as_ref().is_some_and(is_full) {
+        if self.selected != Some(&*node.name) && self.room.as_ref().is_some_and(is_full) {
             return Err("node(s) did not have enough free storage");
         }
         Ok(())
@@ -123,8 +125,13 @@ fn bytes(claim: &PersistentVolumeClaim) -> Option<i64> {
 fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolumeClaim) -> Option<Vec<&'a Selector>> {
     storage.measured.get(&*class.provisioner)?;
     let bytes = bytes(claim)?;
-    let enough = |capacity: &&Capacity| *capacity.class == *class_of(claim) && capacity.largest >= Some(bytes);
-    Some(storage.capacities.values().filter(enough).map(|capacity| &capacity.nodes).collect())
+    // The volume that is being made may be what has taken the room: then it is enough that the driver has storage there.
+    let is_being_made = selected_node(claim).is_some();
+    let enough = |capacity: &&Capacity| {
+        *capacity.class == *class_of(claim) && (is_being_made || capacity.largest >= Some(bytes))
+    };
+    let room = Vec::from_iter(storage.capacities.values().filter(enough).map(|capacity| &capacity.nodes));
+    (!is_being_made || !room.is_empty()).then_some(room)
 }
 
 /// As upstream, only labels count. But a directory of a host may name its node, as those of our own provisioner do: a label need not
@@ -214,14 +221,12 @@ fn need<'a>(
     } else if selected.is_some() && made_by.is_some() {
         free.clear();
     }
-    // The volume that is being made may be what has taken the room.
-    let room = room(storage, class, claim).filter(|_| selected.is_none());
     // A gang cannot send one member ahead to have the volume made: the others wait on their own nodes, which it is hoped to reach.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = pod.group.is_some() && class.provisioner != LOCAL && modes.any(|mode| mode.ends_with("Many"));
-    let selected = selected.filter(|_| !is_shared);
+    let room = room(storage, class, claim);
     let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
-    needs.waiting.push(Waiting { claim, selected, free, made_by, room });
+    needs.waiting.push(Waiting { claim, selected, is_shared, free, made_by, room });
     Ok(())
 }
 
@@ -320,12 +325,16 @@ mod tests {
         let claim = Arc::make_mut(snapshot.storage.claims.values_mut().next().expect("one"));
         claim.metadata.annotations = Some([(api::volumes::SELECTED_NODE.into(), "b".into())].into());
         claim.spec.get_or_insert_default().access_modes = Some(vec!["ReadWriteMany".into()]);
-        snapshot.storage.capacities.clear();
+        snapshot.storage.capacities.values_mut().for_each(|capacity| capacity.largest = Some(0));
         for (group, on_another) in [(None, Some(NONE.into())), (Some("g".into()), None)] {
             let member = crate::PodInfo { group, ..claiming.clone() };
             let found = verdicts("VolumeBinding", Value::Null, &snapshot, &member);
             assert_eq!(found, [on_another, None, Some(NONE.into())], "while it is being made");
         }
+        snapshot.storage.capacities.retain(|(_, zone), _| &**zone == "c");
+        let found =
+            verdicts("VolumeBinding", Value::Null, &snapshot, &crate::PodInfo { group: Some("g".into()), ..claiming });
+        assert!(found[0].is_some() && found[1].is_none(), "not where the driver has no storage: {found:?}");
     }
 
     #[test]

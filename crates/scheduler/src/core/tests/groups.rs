@@ -306,15 +306,18 @@ fn members_that_share_a_claim_need_room_where_its_volume_will_be() {
 }
 
 #[test]
-fn a_member_that_goes_before_the_last_is_bound_counts_if_it_has_finished() {
-    for terminating in [true, false] {
+fn a_member_that_goes_before_the_last_is_bound_counts_unless_it_is_replaced() {
+    for is_replaced in [true, false] {
         let mut rig = rig(&["a", "b"], 2);
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
         let (bindings, _) = grouping(&mut rig);
         rig.core.bound(&bindings[0], rig.now);
-        rig.core.pod_deleted(&PodInfo { terminating, ..(*bindings[0].pod).clone() }, rig.now);
+        rig.core.pod_deleted(&bindings[0].pod, rig.now);
+        if is_replaced {
+            rig.pod(&member("z", 600));
+        }
         rig.core.bound(&bindings[1], rig.now);
-        assert_eq!(matches!(rig.step(), Some(Effect::Scheduled(_))), !terminating);
+        assert_eq!(matches!(rig.step(), Some(Effect::Scheduled(_))), !is_replaced);
     }
 }
 
