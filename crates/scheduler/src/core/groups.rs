@@ -161,11 +161,10 @@ impl Core {
     pub(super) fn note_member(&mut self, pod: &PodInfo, is_member: bool, now: Instant) {
         let Some(key) = key_of(pod) else { return };
         let change = |group: &mut Group| {
-            if !is_member {
+            if is_member {
+                group.members.insert(pod.uid.clone(), pod.scheduler_name.clone());
+            } else {
                 group.members.remove(&pod.uid);
-            } else if group.members.insert(pod.uid.clone(), pod.scheduler_name.clone()).is_none() {
-                // It may be the replacement of one that has gone, and the two must not count together.
-                group.bound.retain(|uid| group.members.contains_key(uid));
             }
         };
         self.change_group(key.clone(), change, now);
@@ -256,6 +255,10 @@ impl Core {
 
     pub(super) fn try_group(&mut self, first: Taken, now: Instant) -> Effect {
         let (pod, started) = (first.pod.clone(), Instant::now());
+        // Who has gone does not count together with those who are seated now: they may have its room.
+        if let Some(group) = self.group_mut(&pod) {
+            group.bound.retain(|uid| group.members.contains_key(uid));
+        }
         let (group, quorum) = self.group_of(&pod).expect("the pod goes with its group");
         let (object, lacking) = (group.object.clone().expect("it is there"), self.lacking(group, quorum));
         let others: Vec<_> = group.members.keys().filter(|uid| !self.has_seat(uid)).cloned().collect();

@@ -306,17 +306,20 @@ fn members_that_share_a_claim_need_room_where_its_volume_will_be() {
 }
 
 #[test]
-fn a_member_that_goes_before_the_last_is_bound_counts_unless_it_is_replaced() {
+fn a_member_that_has_gone_counts_with_those_it_was_seated_with_but_not_with_its_replacement() {
     for is_replaced in [true, false] {
         let mut rig = rig(&["a", "b"], 2);
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
-        let (bindings, _) = grouping(&mut rig);
+        let (mut bindings, _) = grouping(&mut rig);
         rig.core.bound(&bindings[0], rig.now);
-        rig.core.pod_deleted(&bindings[0].pod, rig.now);
         if is_replaced {
             rig.pod(&member("z", 600));
         }
-        rig.core.bound(&bindings[1], rig.now);
+        rig.core.pod_deleted(&bindings[0].pod, rig.now);
+        if is_replaced {
+            bindings = grouping(&mut rig).0;
+        }
+        rig.core.bound(bindings.last().expect("somebody is seated"), rig.now);
         assert_eq!(matches!(rig.step(), Some(Effect::Scheduled(_))), !is_replaced);
     }
 }
