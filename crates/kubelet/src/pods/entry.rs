@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use daemon::CancellationToken;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::Mutex;
 use podsync::{PodRuntime, Probed, Reason};
@@ -48,6 +49,8 @@ pub struct Entry {
     /// How often probes have ended how: by container, kind and result.
     pub probed: Mutex<BTreeMap<(String, String, &'static str), u64>>,
     view: Mutex<View>,
+    /// Cancelled by the first view: until then there is only the status that the pod came with.
+    unseen: CancellationToken,
     /// The status that the API server last took, and the version that the object had then.
     pub written: Mutex<Option<(PodStatus, u64)>>,
     /// Where its volumes are, while they are set up.
@@ -74,6 +77,7 @@ impl Entry {
             probes,
             probed: Mutex::default(),
             view: Mutex::new(view),
+            unseen: CancellationToken::new(),
             written: Mutex::default(),
             volumes: Mutex::default(),
             measured: Measurements::default(),
@@ -119,9 +123,15 @@ impl Entry {
         self.view.lock().clone()
     }
 
+    /// Returns when the runtime has been asked about it.
+    pub async fn seen(&self) {
+        self.unseen.cancelled().await;
+    }
+
     pub fn set_view(&self, view: View) {
         let runs = view.runtime.any_running();
         *self.view.lock() = view;
+        self.unseen.cancel();
         if !runs {
             std::mem::take(&mut *self.heirs.lock()).values().filter_map(Weak::upgrade).for_each(|heir| heir.wake());
         }

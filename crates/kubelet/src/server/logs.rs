@@ -241,13 +241,13 @@ pub async fn serve(
     pod: &str,
     container: &str,
 ) -> Response<Body> {
-    match try_serve(server, request, namespace, pod, container) {
+    match try_serve(server, request, namespace, pod, container).await {
         Ok(response) => response,
         Err(refusal) => *refusal,
     }
 }
 
-fn try_serve(
+async fn try_serve(
     server: &Server,
     request: &Request<Incoming>,
     namespace: &str,
@@ -256,7 +256,7 @@ fn try_serve(
 ) -> Result<Response<Body>, Box<Response<Body>>> {
     let query = Query::of(request.uri());
     let options = Options::of(&query, Timestamp::now())?;
-    let entry = request::pod(server, namespace, pod, None)?;
+    let entry = request::pod(server, namespace, pod, None).await?;
     let desired = entry.desired();
     if spec::container(&desired.pod, container).is_none() {
         let message = format!("container {container:?} not found in pod {pod:?}");

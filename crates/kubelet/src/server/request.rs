@@ -10,6 +10,9 @@ use crate::server::Server;
 use crate::server::body::{Body, text};
 use std::sync::Arc;
 
+/// How long a request waits for the runtime's first word of a pod.
+const FIRST_LOOK: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Query parameters; repeated ones keep their order.
 #[derive(Debug, Default)]
 pub struct Query(BTreeMap<String, Vec<String>>);
@@ -42,9 +45,17 @@ impl Query {
     }
 }
 
-pub fn pod(server: &Server, namespace: &str, name: &str, uid: Option<&str>) -> Result<Arc<Entry>, Box<Response<Body>>> {
+/// A kubelet that has just started knows its pods before it knows their containers, and would deny that these run.
+pub async fn pod(
+    server: &Server,
+    namespace: &str,
+    name: &str,
+    uid: Option<&str>,
+) -> Result<Arc<Entry>, Box<Response<Body>>> {
     let found = server.pods.find(namespace, name, uid);
-    found.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found"))))
+    let entry = found.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found"))))?;
+    let _ = tokio::time::timeout(FIRST_LOOK, entry.seen()).await;
+    Ok(entry)
 }
 
 /// The running instance of a container.

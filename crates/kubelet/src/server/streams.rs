@@ -66,7 +66,7 @@ async fn try_exec_or_attach(
     let (namespace, pod, uid, container) = target(parts).ok_or_else(not_found)?;
     let query = Query::of(request.uri());
     let streams = streams(&query)?;
-    let entry = request::pod(server, namespace, pod, uid)?;
+    let entry = request::pod(server, namespace, pod, uid).await?;
     let instance = request::running(&entry, container)?;
     let failed = |error: cri::Error| refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     let Streams { stdin, stdout, stderr, tty } = streams;
@@ -151,7 +151,7 @@ async fn try_port_forward(
         [_, namespace, pod, uid] => (*namespace, *pod, Some(*uid)),
         _ => return Err(refuse(StatusCode::NOT_FOUND, "404 page not found\n")),
     };
-    let entry = request::pod(server, namespace, pod, uid)?;
+    let entry = request::pod(server, namespace, pod, uid).await?;
     let view = entry.view();
     let host = podsync::pod::host_network(&entry.desired().pod);
     let sandbox = view.runtime.current_sandbox(host).map(|s| s.id.clone());
@@ -194,7 +194,7 @@ pub async fn run(server: &Server, request: &Request<Incoming>, parts: &[&str]) -
     let outcome = async {
         let not_found = || refuse(StatusCode::NOT_FOUND, "404 page not found\n");
         let (namespace, pod, uid, container) = target(parts).ok_or_else(not_found)?;
-        let entry = request::pod(server, namespace, pod, uid)?;
+        let entry = request::pod(server, namespace, pod, uid).await?;
         let instance = request::running(&entry, container)?;
         let words = query.get("cmd").unwrap_or_default().split(' ').map(ToOwned::to_owned).collect();
         let ran = server.ctx.cri.exec_sync(&instance.id, words, Duration::ZERO).await;
