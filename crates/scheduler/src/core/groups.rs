@@ -255,10 +255,6 @@ impl Core {
 
     pub(super) fn try_group(&mut self, first: Taken, now: Instant) -> Effect {
         let (pod, started) = (first.pod.clone(), Instant::now());
-        // Who has gone does not count together with those who are seated now: they may have its room.
-        if let Some(group) = self.group_mut(&pod) {
-            group.bound.retain(|uid| group.members.contains_key(uid));
-        }
         let (group, quorum) = self.group_of(&pod).expect("the pod goes with its group");
         let (object, lacking) = (group.object.clone().expect("it is there"), self.lacking(group, quorum));
         let others: Vec<_> = group.members.keys().filter(|uid| !self.has_seat(uid)).cloned().collect();
@@ -364,6 +360,10 @@ impl Core {
 
     /// Who found no node is on his own from now on.
     fn admit(&mut self, members: Vec<Taken>, seats: Vec<Seat>, started: Instant, now: Instant) -> Vec<Effect> {
+        // Who has gone does not count together with those who are seated now: they may have its room.
+        if let Some(group) = members.first().and_then(|taken| self.group_mut(&taken.pod)) {
+            group.bound.retain(|uid| group.members.contains_key(uid));
+        }
         let mut effects = Vec::new();
         for (taken, seat) in members.into_iter().zip(seats) {
             let pod = taken.pod.clone();

@@ -312,13 +312,9 @@ fn a_member_that_has_gone_counts_with_those_it_was_seated_with_but_not_with_its_
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
         let (mut bindings, _) = grouping(&mut rig);
         rig.core.bound(&bindings[0], rig.now);
-        if is_replaced {
-            rig.pod(&member("z", 600));
-        }
+        rig.pod(&member("z", if is_replaced { 600 } else { 2_000 }));
         rig.core.pod_deleted(&bindings[0].pod, rig.now);
-        if is_replaced {
-            bindings = grouping(&mut rig).0;
-        }
+        bindings.extend(grouping(&mut rig).0);
         rig.core.bound(bindings.last().expect("somebody is seated"), rig.now);
         assert_eq!(matches!(rig.step(), Some(Effect::Scheduled(_))), !is_replaced);
     }
