@@ -11,12 +11,26 @@ use cri::v1::{
 use k8s_openapi::api::core::v1::Pod;
 use podsync::labels;
 
+use crate::container::config::termination_file;
 use crate::context::Context;
 use crate::pods::Pods;
 use crate::volumes;
 
 /// Nobody waits for what the container still has to say.
 const ORPHAN_GRACE_SECONDS: i64 = 1;
+
+/// Removes the instances and sandboxes that a plan has no more use for, with their logs and last words.
+pub async fn collect(ctx: &Context, pod: &Pod, runtime: &podsync::PodRuntime, plan: &podsync::Plan) {
+    for container in runtime.containers.iter().filter(|container| plan.remove_containers.contains(&container.id)) {
+        let (name, instance) = (&container.name, container.restart_count);
+        remove_container(ctx, &container.id).await;
+        crate::server::logs::remove(&crate::container::sandbox::log_dir(ctx, pod).join(name), instance);
+        let _ = std::fs::remove_file(termination_file(&ctx.settings.pod_dir(podsync::pod::uid(pod)), name, instance));
+    }
+    for id in &plan.remove_sandboxes {
+        remove_sandbox(ctx, id).await;
+    }
+}
 
 pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &String>) {
     if !pods.sources_are_ready() {

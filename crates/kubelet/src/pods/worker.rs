@@ -20,7 +20,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::container::config;
 use crate::context::Context;
 use crate::pods::entry::View;
-use crate::pods::housekeeping::{remove_container, remove_remains, remove_sandbox};
+use crate::pods::housekeeping::{collect, remove_remains};
 use crate::pods::observe::Observer;
 use crate::pods::starter::{Note, Starter};
 use crate::pods::{Entry, Pods, admission, killer, publish, resizer};
@@ -387,7 +387,10 @@ impl Worker {
         if !plan.stop_sandboxes.is_empty() && !self.stopping {
             self.stop_sandboxes(std::mem::take(&mut plan.stop_sandboxes));
         }
-        self.collect(pod, runtime, plan).await;
+        if !plan.remove_containers.is_empty() || !plan.remove_sandboxes.is_empty() {
+            self.observer.forget();
+            collect(&self.ctx, pod, runtime, plan).await;
+        }
         if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty()) {
             self.start(pod, runtime, job);
         }
@@ -485,24 +488,6 @@ impl Worker {
             }
             Done::Stopped(stopped)
         });
-    }
-
-    async fn collect(&mut self, pod: &Pod, runtime: &PodRuntime, plan: &mut Plan) {
-        if !plan.remove_containers.is_empty() || !plan.remove_sandboxes.is_empty() {
-            self.observer.forget();
-        }
-        for id in plan.remove_containers.drain(..) {
-            remove_container(&self.ctx, &id).await;
-            if let Some(container) = runtime.containers.iter().find(|c| c.id == id) {
-                let logs = crate::container::sandbox::log_dir(&self.ctx, pod).join(&container.name);
-                crate::server::logs::remove(&logs, container.restart_count);
-                let dir = self.ctx.settings.pod_dir(&self.entry.uid);
-                let _ = std::fs::remove_file(config::termination_file(&dir, &container.name, container.restart_count));
-            }
-        }
-        for id in plan.remove_sandboxes.drain(..) {
-            remove_sandbox(&self.ctx, &id).await;
-        }
     }
 
     /// Volumes made of API objects follow those; so they must after a restart of the kubelet.
