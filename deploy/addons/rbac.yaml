@@ -38,7 +38,7 @@ metadata:
     k8s-app: kube-dns
 rules:
 - apiGroups: [""]
-  resources: [services, namespaces, nodes]
+  resources: [services, namespaces, nodes, pods]
   verbs: [list, watch]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]

@@ -33,6 +33,9 @@ pub struct Flags {
     /// Domains with name servers of their own, as corp.example=10.1.0.53; name a domain again for a further server
     #[arg(long, value_delimiter = ',')]
     pub stub_domains: Vec<String>,
+    /// Walk a pod's search path for it, with the search domains of --resolv-conf; watches all pods
+    #[arg(long)]
+    pub autopath: bool,
     /// The address of the metrics and health server; empty to disable
     #[arg(long, default_value = "0.0.0.0:9153")]
     pub metrics_bind_address: String,
@@ -48,6 +51,8 @@ pub struct Config {
     pub cluster_domain: Name,
     pub upstreams: Vec<SocketAddr>,
     pub stubs: Vec<(Name, SocketAddr)>,
+    /// The hosts' search domains, if paths are walked.
+    pub autopath: Option<Vec<Name>>,
     pub metrics_address: Option<SocketAddr>,
 }
 
@@ -58,9 +63,11 @@ impl Config {
         ensure!(!bind_addresses.is_empty(), "--bind-address: at least one is needed");
         let metrics = &flags.metrics_bind_address;
         let parsed = || metrics.parse().with_context(|| format!("--metrics-bind-address: invalid address {metrics:?}"));
+        let resolv_conf = read(&flags.resolv_conf);
         Ok(Self {
             cluster_domain: domain(&flags.cluster_domain)?,
-            upstreams: upstreams(&flags.resolv_conf, &bind_addresses)?,
+            upstreams: upstreams(&resolv_conf, &bind_addresses),
+            autopath: flags.autopath.then(|| resolv_conf::searches(&resolv_conf)),
             stubs: flags
                 .stub_domains
                 .iter()
@@ -94,20 +101,19 @@ fn domain(text: &str) -> anyhow::Result<Name> {
     Ok(name.to_lowercase())
 }
 
-/// Our own addresses are left out: a question must not come back to us forever.
-fn upstreams(resolv_conf: &str, own: &[SocketAddr]) -> anyhow::Result<Vec<SocketAddr>> {
-    if resolv_conf.is_empty() {
-        return Ok(Vec::new());
+fn read(path: &str) -> String {
+    if path.is_empty() {
+        return String::new();
     }
-    let text = match std::fs::read_to_string(resolv_conf) {
-        Ok(text) => text,
-        Err(error) => {
-            tracing::warn!(%error, path = resolv_conf, "no name servers for other names: they are refused");
-            return Ok(Vec::new());
-        }
-    };
-    let servers = resolv_conf::name_servers(&text).into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT));
-    Ok(servers.filter(|server| !own.iter().any(|bound| receives(*bound, *server))).collect())
+    let warn =
+        |error: &std::io::Error| tracing::warn!(%error, path, "no name servers for other names: they are refused");
+    std::fs::read_to_string(path).inspect_err(warn).unwrap_or_default()
+}
+
+/// Our own addresses are left out: a question must not come back to us forever.
+fn upstreams(resolv_conf: &str, own: &[SocketAddr]) -> Vec<SocketAddr> {
+    let servers = resolv_conf::name_servers(resolv_conf).into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT));
+    servers.filter(|server| !own.iter().any(|bound| receives(*bound, *server))).collect()
 }
 
 /// A socket on `::` takes both families, one on 0.0.0.0 only its own.

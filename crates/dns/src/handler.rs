@@ -1,11 +1,13 @@
 //! One question in, one answer out.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Edns, Header, HeaderCounts, Message, MessageType, Metadata, OpCode, ResponseCode};
-use hickory_proto::rr::{DNSClass, LowerName, Name, Record, RecordType};
+use hickory_proto::rr::rdata::CNAME;
+use hickory_proto::rr::{DNSClass, LowerName, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 use hickory_server::net::runtime::Time;
 use hickory_server::net::xfer::Protocol;
@@ -13,16 +15,19 @@ use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseI
 use hickory_server::zone_handler::MessageResponseBuilder;
 use parking_lot::RwLock;
 
+use crate::autopath::Autopath;
 use crate::cache::Dnssec;
 use crate::clients::Clients;
 use crate::forward::{Error, Forwarder};
 use crate::index::Index;
 use crate::metrics::{Metrics, Source};
-use crate::records::Entry;
+use crate::records::{Entry, TTL};
 use crate::zone::{Answer, answer};
 
 /// An alias may lead to an alias.
 const MAX_ALIASES: usize = 8;
+/// For all of a search path; then the pod walks it by itself, with its own patience.
+const WALK_TIMEOUT: Duration = Duration::from_secs(1);
 /// What a client over UDP gets at most, however much it offers to take: more would travel in fragments.
 const UDP_PAYLOAD: u16 = 1232;
 const UDP_PAYLOAD_MIN: u16 = 512;
@@ -38,6 +43,7 @@ pub struct Handler {
     pub(crate) clients: Arc<Clients>,
     /// Before the first full list, a name that is not known may well exist.
     synced: Arc<AtomicBool>,
+    autopath: Option<Arc<Autopath>>,
     metrics: Metrics,
 }
 
@@ -77,7 +83,12 @@ impl Handler {
         synced: Arc<AtomicBool>,
         metrics: Metrics,
     ) -> Self {
-        Self { index, forwarder, clients, synced, metrics }
+        Self { index, forwarder, clients, synced, autopath: None, metrics }
+    }
+
+    #[must_use]
+    pub fn with_autopath(self, autopath: Option<Arc<Autopath>>) -> Self {
+        Self { autopath, ..self }
     }
 
     async fn reply(&self, request: &Request) -> (Reply, RecordType) {
@@ -101,7 +112,35 @@ impl Handler {
         if info.query.query_class() != DNSClass::IN || matches!(record_type, RecordType::AXFR | RecordType::IXFR) {
             return refused(ResponseCode::Refused);
         }
-        (self.resolve(info.query.name(), record_type, dnssec(request)).await, record_type)
+        let reply = self.resolve(info.query.name(), record_type, dnssec(request)).await;
+        if reply.code == ResponseCode::NXDomain && self.autopath.is_some() {
+            let walk = Box::pin(self.walk(info.src.ip(), info.query.name(), record_type));
+            return (tokio::time::timeout(WALK_TIMEOUT, walk).await.ok().flatten().unwrap_or(reply), record_type);
+        }
+        (reply, record_type)
+    }
+
+    /// What the first name of the rest of the client's search path that exists has, behind an alias.
+    ///
+    /// Where that has nothing of the type there is no alias: some resolvers search on after an empty answer, and none after an alias.
+    async fn walk(&self, client: IpAddr, asked: &Name, record_type: RecordType) -> Option<Reply> {
+        let exists = |name: &Name| self.look_up(&LowerName::new(name), record_type).0 != Answer::NxDomain;
+        for name in self.autopath.as_ref()?.after(client, asked, exists) {
+            let reply = self.resolve(&LowerName::new(&name), record_type, Dnssec::default()).await;
+            match reply.code {
+                ResponseCode::NXDomain => continue,
+                ResponseCode::NoError => self.metrics.walked(),
+                _ => return None,
+            }
+            let found = self.sections(&reply, record_type).answers;
+            if found.is_empty() {
+                return Some(Reply::ours(reply.code, Body::Absent(Box::new(self.index.read().soa().clone()))));
+            }
+            let alias = Record::from_rdata(asked.clone(), TTL, RData::CNAME(CNAME(name)));
+            let records = std::iter::once(alias).chain(found.into_iter().cloned()).collect();
+            return Some(Reply::ours(reply.code, Body::Records(records)));
+        }
+        None
     }
 
     async fn resolve(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {

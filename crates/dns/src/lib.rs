@@ -4,6 +4,7 @@
 //! without IO; [`handler`] serves the answers over UDP and TCP and hands other names to [`forward`]. Names are answered
 //! from memory, so the API server may be away.
 
+pub mod autopath;
 pub mod cache;
 pub mod clients;
 pub mod cluster;

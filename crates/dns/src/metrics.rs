@@ -53,6 +53,7 @@ pub struct Metrics {
     requests: Family<Request, Counter>,
     responses: Family<Response, Counter>,
     durations: Family<Took, Histogram, fn() -> Histogram>,
+    walks: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 impl Metrics {
@@ -62,6 +63,7 @@ impl Metrics {
             requests: Family::default(),
             responses: Family::default(),
             durations: Family::new_with_constructor(histogram),
+            walks: Family::default(),
         };
         let registry = registry.sub_registry_with_prefix("coredns");
         let dns = registry.sub_registry_with_prefix("dns");
@@ -73,7 +75,12 @@ impl Metrics {
         let cache = registry.sub_registry_with_prefix("cache");
         cache.register("hits", "The count of cache hits", cache_hits.clone());
         cache.register("misses", "The count of cache misses", cache_misses.clone());
+        registry.register("autopath_success", "Search paths that were walked to a name", metrics.walks.clone());
         metrics
+    }
+
+    pub fn walked(&self) {
+        self.walks.get_or_create(&[("server", SERVER)]).inc();
     }
 
     pub fn request(&self, record_type: RecordType, tcp: bool, ipv4: bool) {

@@ -1,6 +1,8 @@
-//! The name servers of a resolv.conf.
+//! The name servers and search domains of a resolv.conf.
 
 use std::net::IpAddr;
+
+use hickory_proto::rr::Name;
 
 /// As the C library: more are ignored.
 const MAX_NAME_SERVERS: usize = 3;
@@ -13,6 +15,13 @@ pub fn name_servers(text: &str) -> Vec<IpAddr> {
     text.lines().filter_map(server).take(MAX_NAME_SERVERS).collect()
 }
 
+/// The last line of them counts.
+pub fn searches(text: &str) -> Vec<Name> {
+    let last = text.lines().map(str::split_whitespace).rfind(|words| words.clone().next() == Some("search"));
+    let names = last.into_iter().flatten().skip(1).filter_map(|word| Name::parse(word, Some(&Name::root())).ok());
+    names.filter(|name| !name.is_root()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -22,5 +31,11 @@ mod tests {
         let text = "# nameserver 1.1.1.1\nsearch a b\nnameserver 10.0.0.1\nnameserver\tfd00::1 # two\nnameserver x\n";
         let expected: Vec<IpAddr> = vec!["10.0.0.1".parse().expect("an IP"), "fd00::1".parse().expect("an IP")];
         assert_eq!(name_servers(text), expected);
+    }
+
+    #[test]
+    fn the_last_search_line_counts() {
+        let names = searches("search old\nsearch a.example . b.\n# search c\n");
+        assert_eq!(Vec::from_iter(names.iter().map(Name::to_string)), ["a.example.", "b."]);
     }
 }

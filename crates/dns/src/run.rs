@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::Context;
 use client::informer::{Change, Informer, Key};
-use k8s_openapi::api::core::v1::{Namespace, Node, NodeStatus, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, NodeStatus, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::watcher;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
+use crate::autopath::{self, Autopath};
 use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -30,7 +32,8 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let clients = Arc::new(Clients::new(&config.allow_from));
     tokio::spawn(watch_nodes(client.clone(), clients.clone(), token.clone()));
-    let handler = Handler::new(index.clone(), forwarder, clients, synced.clone(), metrics);
+    let handler = Handler::new(index.clone(), forwarder, clients, synced.clone(), metrics)
+        .with_autopath(watch_pods(&client, &config, &token)?);
     let cluster = Arc::new(Cluster::new(config.cluster_domain, index.clone()));
     let services = watch_services(&client, &cluster, &token);
     let slices = watch_slices(&client, &cluster, &token);
@@ -85,6 +88,22 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
     nodes.synced().await;
     clients.set_synced();
     tracing::info!(nodes = nodes.len(), "strangers are refused from now on");
+}
+
+/// Nothing waits for them: a pod that is not known walks its path by itself.
+fn watch_pods(
+    client: &kube::Client,
+    config: &Config,
+    token: &CancellationToken,
+) -> anyhow::Result<Option<Arc<Autopath>>> {
+    let Some(searches) = config.autopath.clone() else { return Ok(None) };
+    let paths = Arc::new(Autopath::new(&config.cluster_domain, searches).context("--cluster-domain")?);
+    let changed = paths.clone();
+    Informer::builder(Api::<Pod>::all(client.clone()), watcher::Config::default())
+        .trim(autopath::trim)
+        .on_change(move |change| changed.apply(change))
+        .start(token.clone());
+    Ok(Some(paths))
 }
 
 fn watch_services(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<Service> {

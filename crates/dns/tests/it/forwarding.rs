@@ -15,13 +15,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::server::{exchange, question, start, summary, with_edns};
 
 /// A server that knows every name to be 192.0.2.1, and says so over UDP or, when told to, only over TCP.
-struct Upstream {
-    address: SocketAddr,
+pub struct Upstream {
+    pub address: SocketAddr,
     asked: Arc<AtomicUsize>,
     _stop: DropGuard,
 }
 
-async fn upstream(over_udp: bool) -> Upstream {
+pub async fn upstream(over_udp: bool) -> Upstream {
     let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
     let address = tcp.local_addr().expect("bound");
     let udp = UdpSocket::bind(address).await.expect("the same port over UDP");

@@ -1,5 +1,6 @@
 //! The DNS server over real sockets on loopback, with objects set by hand.
 
+mod autopath;
 mod forwarding;
 mod names;
 mod server;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use dns::autopath::Autopath;
 use dns::clients::Clients;
 use dns::cluster::Cluster;
 use dns::forward::Forwarder;
@@ -27,6 +28,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub struct Server {
     pub address: SocketAddr,
     pub cluster: Arc<Cluster>,
+    pub autopath: Arc<Autopath>,
     pub metrics: daemon::metrics::Metrics,
     _stop: DropGuard,
 }
@@ -43,13 +45,15 @@ pub async fn start_synced(upstreams: Vec<SocketAddr>, synced: bool) -> Server {
     let metrics = registry.register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
     let clients = Arc::new(Clients::new(&[]));
     clients.set_synced();
-    let handler = Handler::new(index.clone(), forwarder, clients, Arc::new(AtomicBool::new(synced)), metrics);
+    let autopath = Arc::new(Autopath::new(&zone, Vec::new()).expect("a short zone"));
+    let handler = Handler::new(index.clone(), forwarder, clients, Arc::new(AtomicBool::new(synced)), metrics)
+        .with_autopath(Some(autopath.clone()));
     let sockets = Sockets::bind(&[(Ipv4Addr::LOCALHOST, 0).into()]).await.expect("loopback has free ports");
     let address = sockets.addresses().expect("bound")[0];
     let token = CancellationToken::new();
     tokio::spawn(sockets.serve(handler, token.clone()));
     let cluster = Arc::new(Cluster::new(zone, index));
-    Server { address, cluster, metrics: registry, _stop: token.drop_guard() }
+    Server { address, cluster, autopath, metrics: registry, _stop: token.drop_guard() }
 }
 
 impl Server {

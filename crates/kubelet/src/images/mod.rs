@@ -148,9 +148,9 @@ impl Images {
     async fn pull(&self, wanted: &Wanted<'_>, sandbox: &PodSandboxConfig) -> Result<Present, Reason> {
         let image = wanted.image;
         let error = |message: String| Reason::new("ErrImagePull", message);
+        self.tell(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
         let waiting = Instant::now();
         let _slot = self.slots.acquire().await.map_err(|e| error(e.to_string()))?;
-        self.tell(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
         let pulling = Instant::now();
         let present = self.pull_on_record(wanted.pod, image, sandbox).await.map_err(error)?;
         let rounded = |since: Instant| {

@@ -13,6 +13,7 @@ mod lifecycle;
 mod namespaces;
 mod nodes;
 mod output;
+mod outside;
 mod pods;
 mod policies;
 mod pressure;
@@ -133,6 +134,8 @@ cases![ALL:
     pressure::a_node_that_runs_out_ends_pods,
     pressure::a_container_beyond_its_memory_is_killed,
     pressure::a_guaranteed_container_has_a_processor_to_itself,
+    outside::images_are_pulled_in_turn_or_so_many_at_once,
+    outside::dns_asks_a_stub_domains_server_and_walks_search_paths,
     accounts::a_secret_is_given_its_accounts_token_and_goes_with_it,
     accounts::a_certificate_is_asked_for_approved_and_used,
     accounts::kubelets_are_approved_by_themselves,

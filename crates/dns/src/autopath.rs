@@ -1,0 +1,167 @@
+//! A pod's search path, so that the server can walk it: a name outside the cluster then takes one question, not four or more.
+//!
+//! The path is what a kubelet writes for `ClusterFirst`. A question that was masqueraded on its way may be of any pod of a node, so
+//! it counts only if all pods that could have sent it have that path.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use client::informer::Change;
+use hickory_proto::rr::Name;
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
+use parking_lot::RwLock;
+
+pub struct Autopath {
+    /// `svc.<zone>`.
+    services: Name,
+    /// What follows a pod's own namespace; the last is the root.
+    rest: Vec<Name>,
+    /// By address and namespace.
+    askers: RwLock<HashMap<(IpAddr, Vec<u8>), Askers>>,
+}
+
+#[derive(Default, PartialEq)]
+struct Askers {
+    all: isize,
+    with_own_path: isize,
+}
+
+impl Autopath {
+    /// `of_hosts`: the search domains of the nodes.
+    pub fn new(zone: &Name, of_hosts: Vec<Name>) -> anyhow::Result<Self> {
+        let services = zone.prepend_label("svc")?;
+        let rest = [services.clone(), zone.clone()].into_iter().chain(of_hosts).chain([Name::root()]).collect();
+        Ok(Self { services, rest, askers: RwLock::default() })
+    }
+
+    pub fn apply(&self, change: &Change<Pod>) {
+        match change {
+            Change::Added(pod) => self.count(pod, 1),
+            Change::Updated { old, new } => {
+                self.count(new, 1);
+                self.count(old, -1);
+            }
+            Change::Deleted(pod) => self.count(pod, -1),
+        }
+    }
+
+    fn count(&self, pod: &Pod, by: isize) {
+        let (Some(spec), Some(status)) = (&pod.spec, &pod.status) else { return };
+        if matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")) {
+            return;
+        }
+        let has_own_path = spec.dns_policy.as_deref() == Some("None")
+            || spec.dns_config.iter().any(|config| config.searches.as_ref().is_some_and(|own| !own.is_empty()));
+        let own = status.pod_ips.iter().flatten().map(|one| &one.ip);
+        let addresses = own.chain(status.host_ips.iter().flatten().map(|one| &one.ip));
+        let mut askers = self.askers.write();
+        for ip in addresses.filter_map(|text| text.parse().ok()) {
+            let key = (ip, pod.metadata.namespace.clone().unwrap_or_default().into_bytes());
+            let counted = askers.entry(key.clone()).or_default();
+            counted.all += by;
+            counted.with_own_path += by * isize::from(has_own_path);
+            if *counted == Askers::default() {
+                askers.remove(&key);
+            }
+        }
+    }
+
+    /// The names that this client would try after `asked`, in order; none unless that is the first of a path.
+    ///
+    /// What may as well be the whole name of a Service, or of a host of one that `exists`, is taken at its word.
+    pub fn after(&self, client: IpAddr, asked: &Name, exists: impl Fn(&Name) -> bool) -> Vec<Name> {
+        let labels = Vec::from_iter(asked.iter());
+        let depth = self.services.iter().len();
+        let Some((namespace, short @ [_, _, ..])) = labels[..labels.len().saturating_sub(depth)].split_last() else {
+            return Vec::new();
+        };
+        let key = (client.to_canonical(), namespace.to_ascii_lowercase());
+        let is_known = self.askers.read().get(&key).is_some_and(|askers| askers.with_own_path == 0);
+        if !is_known || !self.services.zone_of(asked) || exists(&asked.trim_to(depth + 2)) {
+            return Vec::new();
+        }
+        let under = |domain| Name::from_labels(short.iter().copied()).ok()?.append_domain(domain).ok();
+        self.rest.iter().filter_map(under).collect()
+    }
+}
+
+/// Keeps of a pod what is read here.
+pub fn trim(pod: &mut Pod) {
+    let Pod { mut metadata, spec, status } = std::mem::take(pod);
+    (metadata.managed_fields, metadata.annotations, metadata.labels, metadata.owner_references) = Default::default();
+    pod.metadata = metadata;
+    pod.spec =
+        spec.map(|PodSpec { dns_policy, dns_config, .. }| PodSpec { dns_policy, dns_config, ..PodSpec::default() });
+    pod.status = status.map(|PodStatus { phase, pod_ips, host_ips, .. }| PodStatus {
+        phase,
+        pod_ips,
+        host_ips,
+        ..PodStatus::default()
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const FIRST: &str = "a.b.shop.svc.k.local.";
+    const REST: &str = "a.b.svc.k.local. a.b.k.local. a.b.corp.example. a.b.";
+
+    fn name(text: &str) -> Name {
+        Name::from_ascii(text).expect("a name")
+    }
+
+    fn pod(ip: &str, spec: Value, phase: &str) -> Arc<Pod> {
+        let status = json!({"phase": phase, "podIPs": [{"ip": ip}], "hostIPs": [{"ip": "10.0.0.1"}]});
+        let object = json!({"metadata": {"namespace": "shop"}, "spec": spec, "status": status});
+        let mut pod = serde_json::from_value(object).expect("a Pod");
+        trim(&mut pod);
+        Arc::new(pod)
+    }
+
+    fn after(changes: &[Change<Pod>], client: &str, asked: &str) -> String {
+        let paths = Autopath::new(&name("k.local."), vec![name("corp.example.")]).expect("a short zone");
+        changes.iter().for_each(|change| paths.apply(change));
+        let exists = |service: &Name| *service == name("db.shop.svc.k.local.");
+        let names = paths.after(client.parse().expect("an address"), &name(asked), exists);
+        Vec::from_iter(names.iter().map(Name::to_string)).join(" ")
+    }
+
+    #[test]
+    fn only_the_first_name_of_the_usual_path_is_followed() {
+        for (spec, phase, asked, expected) in [
+            (json!({}), "Running", FIRST, REST),
+            (json!({"dnsConfig": {"options": [{"name": "ndots", "value": "2"}]}}), "Pending", FIRST, REST),
+            (json!({}), "Running", "a.b.other.svc.k.local.", ""),
+            (json!({}), "Running", "a.b.shop.pod.k.local.", ""),
+            (json!({}), "Running", "web.shop.svc.k.local.", ""),
+            (json!({}), "Running", "db-0.db.shop.svc.k.local.", ""),
+            (json!({}), "Running", "local.", ""),
+            (json!({}), "Failed", FIRST, ""),
+            (json!({"dnsPolicy": "None"}), "Running", FIRST, ""),
+            (json!({"dnsConfig": {"searches": ["own.example"]}}), "Running", FIRST, ""),
+        ] {
+            let added = Change::Added(pod("10.244.0.5", spec.clone(), phase));
+            assert_eq!(after(&[added], "::ffff:10.244.0.5", asked), expected, "{spec} {asked}");
+        }
+    }
+
+    #[test]
+    fn a_node_speaks_for_its_pods_while_they_agree() {
+        let usual = pod("10.244.0.5", json!({}), "Running");
+        let odd = |phase| pod("10.244.0.6", json!({"dnsPolicy": "None"}), phase);
+        let changes = [
+            Change::Added(usual.clone()),
+            Change::Added(odd("Running")),
+            Change::Updated { old: odd("Running"), new: odd("Succeeded") },
+            Change::Deleted(usual),
+        ];
+        let told = |client| [1, 2, 3, 4].map(|count| after(&changes[..count], client, FIRST));
+        assert_eq!(told("10.0.0.1"), [REST, "", REST, ""]);
+        assert_eq!(told("10.244.0.5"), [REST, REST, REST, ""]);
+    }
+}
