@@ -17,7 +17,9 @@ use crate::admission;
 use crate::catalog::Kind;
 use crate::extensions;
 use crate::http::reply::Reply;
+use crate::object;
 use crate::state::Api;
+use crate::store::Written;
 
 /// Of a collection so many objects are deleted at once, and share the syncs of the store.
 const WORKERS: usize = 16;
@@ -122,7 +124,11 @@ async fn attempt(
     if is_done(kind, &marked) && !begins {
         // What goes at once was never marked.
         let last = if grace.is_some() { &marked } else { &old.value };
-        let done = write::swap_away(api, kind, last, old.revision, writer.dry_run).await?;
+        let done = if grace.is_some() && !meta::is_deleting(&old.value) && !writer.dry_run {
+            Box::pin(mark_and_remove(api, kind, last, old.revision)).await?
+        } else {
+            write::swap_away(api, kind, last, old.revision, writer.dry_run).await?
+        };
         if matches!(done, Swapped::Done(_)) {
             api.services.release(api, kind, &old.value, writer.dry_run).await;
         }
@@ -132,6 +138,23 @@ async fn attempt(
         return Ok((write::leave(api, kind, old).await?, false));
     }
     Ok((write::swap(api, kind, &marked, old.revision.into(), writer.dry_run).await?, false))
+}
+
+/// Watchers of a kind with grace periods see the mark, also when there is no time to it.
+async fn mark_and_remove(api: &Api, kind: &Kind, marked: &Value, at: u64) -> Result<Swapped, ApiError> {
+    let key = write::store_key(api, kind, meta::namespace(marked), meta::name(marked));
+    let encoded = object::encode(marked);
+    // Otherwise there has been a change, which the removal finds too, or there is no room for a mark.
+    let Ok(Written::At(at)) = write::put(api, kind, &key, &encoded, at.into()).await else {
+        return write::swap_away(api, kind, marked, at, false).await;
+    };
+    Ok(match write::swap_away(api, kind, marked, at, false).await? {
+        // Somebody saw the mark and was faster. A successor of the same name is not meant.
+        Swapped::Clash(now) if now.as_ref().is_none_or(|now| meta::uid(&now.value) != meta::uid(marked)) => {
+            Swapped::Done(object::with_revision(&encoded, at))
+        }
+        other => other,
+    })
 }
 
 pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {

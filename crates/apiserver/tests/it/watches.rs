@@ -9,7 +9,7 @@ use futures::{AsyncBufRead, StreamExt as _};
 use http::Request;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Harness, config_map, until};
+use crate::harness::{Client, Harness, config_map, pod, until};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const WAIT: Duration = Duration::from_secs(10);
@@ -238,5 +238,21 @@ async fn a_brief_watch_says_when_it_has_caught_up() {
     assert_eq!(events.text().await, "ADDED b");
     for when in ["at once", "at its end"] {
         assert_eq!(events.next().await.expect(when)["type"], "BOOKMARK");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_that_goes_at_once_is_marked_first() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let h = Harness::start().await;
+    let c = h.admin();
+    c.post(PODS, &pod("a")).await;
+    let mut events = Events::open(&c, &format!("{PODS}?watch=1")).await;
+    assert_eq!(events.text().await, "ADDED a");
+    assert_eq!(c.delete(&format!("{PODS}/a"), &json!({"gracePeriodSeconds": 0})).await.0, 200);
+    for expected in ["MODIFIED", "DELETED"] {
+        let event = events.next().await.expect("an event");
+        assert_eq!(event["type"], expected);
+        assert!(event["object"]["metadata"]["deletionTimestamp"].is_string(), "{event}");
     }
 }
