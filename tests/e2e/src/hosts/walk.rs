@@ -15,6 +15,8 @@ const LEFT_OUT: &[&str] = &[
     "services::one_node_answers",
     "pods::a_host_path",
     "pods::static_pods",
+    "settings::a_pod_shares",
+    "settings::probes_speak",
     "storage::a_stateful_set",
     "storage::an_image",
     "devices::",
@@ -23,13 +25,16 @@ const LEFT_OUT: &[&str] = &[
     // They end its daemons.
     "lifecycle::a_changed_static_pod",
     "nodes::a_kubelet_asks",
+    "outside::",
     "pressure::a_node_that_runs_out",
     "pressure::a_guaranteed_container",
     "survival::a_deployment_serves",
     "survival::containers_outlive",
     "survival::daemons_stop",
     "down::",
-    // kubeadm keeps metrics on the loopback, has a cluster-info of its own, and tells strangers nothing but health.
+    // kubeadm gives balancers no addresses, keeps metrics on the loopback, has a cluster-info of its own, and tells strangers
+    // nothing but health.
+    "traffic::a_balancer_takes",
     "accounts::metrics_are_read",
     "accounts::cluster_info",
     "bad_input::access_is_denied",
