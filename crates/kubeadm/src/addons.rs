@@ -8,6 +8,7 @@ use crate::config::{Host, Servers, documents};
 use crate::rest::Api;
 
 pub const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+const DNS_SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices/kube-dns";
 const MANIFESTS: [&str; 5] = [
     include_str!("../../../deploy/kubeadm/rbac.yaml"),
     include_str!("../../../deploy/addons/rbac.yaml"),
@@ -42,20 +43,36 @@ pub fn cluster_info(server: &str, bundle: &str) -> Value {
 /// The StorageClass is a beginning, which the administrator may change or remove.
 pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Result<()> {
     if host.cluster.dns.is_off() {
-        api.delete("/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices/kube-dns")?;
+        api.delete(DNS_SLICE)?;
     }
     let is_wanted = |object: &Value| object["kind"] != "EndpointSlice" && (is_new || object["kind"] != "StorageClass");
     objects(host, bundle).into_iter().filter(is_wanted).try_for_each(|object| api.apply(&object).map(drop))
 }
 
-/// DNS and metrics run on every control plane, and count as there for as long as its API server does.
-pub fn follow_servers(api: &Api, host: &Host) -> anyhow::Result<()> {
+/// DNS and metrics run on every control plane, and count as there for as long as its API server does. Whether its DNS is ready,
+/// each says itself.
+pub fn follow_servers(api: &Api, host: &Host, dns_is_ready: bool) -> anyhow::Result<()> {
     let servers = api.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes")?;
     for mut slice in objects(host, "").into_iter().filter(|object| object["kind"] == "EndpointSlice") {
         slice["endpoints"] = servers["endpoints"].clone();
+        if slice["metadata"]["name"] == "kube-dns" {
+            let mut before = api.find(DNS_SLICE)?.unwrap_or_default();
+            set_readiness(&mut slice, &before, host, dns_is_ready);
+            slice["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].take();
+        }
         api.apply(&slice)?;
     }
     Ok(())
+}
+
+fn set_readiness(slice: &mut Value, before: &Value, host: &Host, is_ready: bool) {
+    let own = json!([host.address().ip()]);
+    for endpoint in slice["endpoints"].as_array_mut().into_iter().flatten() {
+        let mut known = before["endpoints"].as_array().into_iter().flatten();
+        let said = known.find(|one| one["addresses"] == endpoint["addresses"]).map(|one| &one["conditions"]["ready"]);
+        let ready = if endpoint["addresses"] == own { is_ready } else { said != Some(&json!(false)) };
+        endpoint["conditions"] = json!({"ready": ready, "serving": ready, "terminating": false});
+    }
 }
 
 #[cfg(test)]
@@ -70,5 +87,21 @@ mod tests {
             .into_iter()
             .find(|one| one["kind"] == "Service" && one["metadata"]["name"] == "kube-dns");
         assert_eq!(dns.expect("a Service")["spec"]["clusterIPs"], json!(["172.20.0.10"]));
+    }
+
+    #[test]
+    fn a_host_speaks_for_its_own_dns_only() {
+        let host = crate::config::tests::host(true);
+        let one = |address: &str, ready: bool| json!({"addresses": [address], "conditions": {"ready": ready}});
+        let own = host.address().ip().to_string();
+        for is_ready in [true, false] {
+            let before = json!({"endpoints": [one(&own, !is_ready), one("192.0.2.201", false)]});
+            let mut slice = json!({"endpoints": [one(&own, true), one("192.0.2.201", true), one("192.0.2.202", true)]});
+            set_readiness(&mut slice, &before, &host, is_ready);
+            assert_eq!(
+                [0, 1, 2].map(|at| slice["endpoints"][at]["conditions"]["ready"] == true),
+                [is_ready, false, true]
+            );
+        }
     }
 }

@@ -4,9 +4,12 @@
 //! It looks when a watch brings something, when its files change, when a certificate is due, and every few minutes, since clocks are set.
 
 mod approve;
+mod readiness;
 pub mod renew;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 
@@ -36,12 +39,15 @@ struct Keeper {
     ends: Family<[(&'static str, String); 1], Gauge>,
     /// What was last said to be wrong.
     complaint: String,
+    dns_is_ready: Arc<AtomicBool>,
 }
 
 /// Ends with the process only; a file is replaced whole or not at all.
 pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
-    let (keeper, health) = (Keeper { host, ends: Family::default(), complaint: String::new() }, Health::new());
+    let keeper =
+        Keeper { host, ends: Family::default(), complaint: String::new(), dns_is_ready: Arc::new(true.into()) };
+    let health = Health::new();
     let help = "When a certificate of this host expires, in seconds since 1970.";
     health
         .metrics()
@@ -101,6 +107,11 @@ impl Keeper {
             paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
         }
+        if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
+            let wake = wake.clone();
+            readiness::probe(&self.host, self.dns_is_ready.clone(), move || wake.try_send(()).unwrap_or_default());
+            paths.push(named("/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices", "kube-dns"));
+        }
         for path in paths {
             let (host, wake) = (self.host.clone(), wake.clone());
             std::thread::spawn(move || {
@@ -126,7 +137,8 @@ impl Keeper {
         self.restart(&known, shared)?;
         shared.remember()?;
         let api = Api::own(host)?;
-        let serve = || addons::follow_servers(&api, host).and(approve::run(&api, host, &shared.servers));
+        let dns_is_ready = self.dns_is_ready.load(Ordering::Relaxed);
+        let serve = || addons::follow_servers(&api, host, dns_is_ready).and(approve::run(&api, host, &shared.servers));
         let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
         renewed.and(heard).and_then(|shared| self.acknowledge(&api, &shared)).and(served)
     }

@@ -82,6 +82,11 @@ pub fn two_hosts_get_over_the_end_of_any_daemon(h: &Hosts) -> anyhow::Result<()>
     );
     h.sh("cp-1", &ended)?;
     h.sh("node-1", &ended)?;
+    for (verb, ready) in [("stop", false), ("start", true)] {
+        h.sh("cp-1", &format!("systemctl {verb} kube-dns"))?;
+        let said = "kubectl -n kube-system get endpointslice kube-dns -o jsonpath={..ready}";
+        h.awaits("cp-1", &format!("test $({said}) = {ready}"))?;
+    }
     h.sh("node-1", "echo ARGS=--no-such-flag >/etc/default/kube-proxy; systemctl restart --no-block kube-proxy")?;
     h.awaits("node-1", "systemctl is-failed kube-proxy")?;
     h.sh("node-1", "rm /etc/default/kube-proxy; systemctl start kube-proxy")?;
@@ -148,7 +153,13 @@ pub fn more_control_planes_join(h: &Hosts) -> anyhow::Result<()> {
             &format!("test $(kubectl get endpointslice -n {service} -o jsonpath='{{..addresses[*]}}' | wc -w) = 3"),
         )?;
     }
-    super::walk::through(h, "cp-3")
+    h.sh("cp-2", "systemctl stop kube-dns")?;
+    h.awaits(
+        "cp-1",
+        "test \"$(kubectl -n kube-system get endpointslice kube-dns -o jsonpath={..ready})\" = 'true false true'",
+    )?;
+    super::walk::through(h, "cp-3")?;
+    h.sh("cp-2", "systemctl start kube-dns").map(drop)
 }
 
 pub fn two_hosts_are_reset(h: &Hosts) -> anyhow::Result<()> {
