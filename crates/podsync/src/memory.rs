@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use crate::backoff::Backoff;
 use crate::plan::{Plan, Reason, Start};
@@ -32,6 +32,8 @@ pub struct Memory {
     pub stopping_since: Option<Timestamp>,
     /// The image that each container's back-offs are about.
     pub images: BTreeMap<String, Option<String>>,
+    /// The resources that it has crashed with.
+    pub resources: BTreeMap<String, Option<ResourceRequirements>>,
     /// A sandbox or containers are being started.
     pub busy: bool,
     /// The containers whose turn has come in the job under way: their back-off is over. One that runs already is in
@@ -97,13 +99,17 @@ impl Memory {
         self.retry_at = Some(now + RETRY);
     }
 
-    /// Another image gets a try at once.
-    pub fn record_images(&mut self, of: &Pod) {
-        for Container { name, image, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
+    /// Another image gets a try at once, and so do other resources.
+    pub fn record_specs(&mut self, of: &Pod) {
+        for Container { name, image, resources, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
             if self.images.get(name) != Some(image) {
                 self.images.insert(name.clone(), image.clone());
                 self.crashes.reset(name);
                 self.pulls.reset(name);
+            }
+            if self.resources.get(name) != Some(resources) {
+                self.resources.insert(name.clone(), resources.clone());
+                self.crashes.reset(name);
             }
         }
     }

@@ -419,8 +419,10 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initial
             continue;
         }
         match instance.map(|c| (c, &c.state)) {
-            Some((_, State::Exited(exit))) if exit.code == 0 => {}
-            Some((_, State::Exited(exit))) if !restart::follows(input.pod, spec, exit.code) => {
+            Some((_, State::Exited(exit))) if restart::code(input.pod, spec, exit) == 0 => {}
+            Some((_, State::Exited(exit)))
+                if !restart::follows(input.pod, spec, restart::code(input.pod, spec, exit)) =>
+            {
                 return Initialized { starts, done: false, failed: true };
             }
             Some((c, State::Running { .. })) => {

@@ -120,6 +120,31 @@ fn crash_loops_wait() {
 }
 
 #[test]
+fn a_resize_ends_the_wait_of_a_crash_loop() {
+    let mut looping = case(with_policy("Always")).with(vec![exited("a", 1, 137, 95)]);
+    looping.memory.record_specs(&looping.pod);
+    looping.memory.crashes.next("a", at(80), at(90));
+    looping.memory.record_specs(&looping.pod);
+    assert_eq!(looping.words(), "a: CrashLoopBackOff");
+    looping.pod.spec.get_or_insert_default().containers[0].resources =
+        serde_json::from_value(json!({"limits": {"memory": "1Gi"}})).expect("resources");
+    looping.memory.record_specs(&looping.pod);
+    check(looping, "start a#2");
+}
+
+#[test]
+fn an_init_container_that_ran_out_of_memory_is_run_again_if_it_may() {
+    for (policy, expected) in [("Always", "start i1#1"), ("Never", "start s#0")] {
+        let (mut spec, mut starved) = (with_init(), exited("i1", 0, 0, 5));
+        spec["restartPolicy"] = json!(policy);
+        if let crate::runtime::State::Exited(exit) = &mut starved.state {
+            exit.reason = "OOMKilled".into();
+        }
+        check(case(spec).with(vec![starved]), expected);
+    }
+}
+
+#[test]
 fn a_restart_under_way_is_no_crash_loop() {
     let mut restarting = case(with_policy("Always")).with(vec![exited("a", 0, 1, 95)]);
     let job = restarting.plan().job.expect("the first crash restarts at once");
@@ -396,12 +421,12 @@ fn a_sidecar_has_its_hook_at_once_and_what_is_left_of_the_time() {
 #[test]
 fn another_image_is_pulled_at_once() {
     let mut wrong = case(with_policy("Always"));
-    wrong.memory.record_images(&wrong.pod);
+    wrong.memory.record_specs(&wrong.pod);
     wrong.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(100));
-    wrong.memory.record_images(&wrong.pod);
+    wrong.memory.record_specs(&wrong.pod);
     assert_eq!(wrong.words(), "a: ImagePullBackOff");
     wrong.pod.spec.get_or_insert_default().containers[0].image = Some("right".into());
-    wrong.memory.record_images(&wrong.pod);
+    wrong.memory.record_specs(&wrong.pod);
     check(wrong, "start a#0");
 }
 

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Spec, ContainerRestartRule, Pod};
 
 use crate::pod::{self, RestartPolicy};
-use crate::runtime::{Container, PodRuntime};
+use crate::runtime::{Container, Exit, PodRuntime};
 
 const RESTART_ALL: &str = "RestartAllContainers";
 
@@ -22,12 +22,23 @@ fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
 
 /// Whether a container that ended like that is started again.
 pub fn follows(pod: &Pod, spec: &Spec, code: i32) -> bool {
-    let is_through =
-        || code == 0 && !pod::is_sidecar(spec) && pod::init_containers(pod).iter().any(|init| init.name == spec.name);
+    let is_through = || code == 0 && is_plain_init(pod, spec);
     match rule(spec, code) {
         Some(rule) if rule.action == RESTART_ALL => true,
         rule => !is_through() && (rule.is_some() || policy(pod, spec).restarts(code)),
     }
+}
+
+/// The code that an end counts as. An init container that lost a process for lack of memory has not done its work, whatever it says;
+/// where it gets no second try, it is believed.
+pub fn code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
+    const KILLED: i32 = 137;
+    let is_doubted = exit.code == 0 && exit.reason == "OOMKilled" && is_plain_init(pod, spec);
+    if is_doubted && policy(pod, spec).restarts(KILLED) { KILLED } else { exit.code }
+}
+
+fn is_plain_init(pod: &Pod, spec: &Spec) -> bool {
+    !pod::is_sidecar(spec) && pod::init_containers(pod).iter().any(|init| init.name == spec.name)
 }
 
 fn with_rules(pod: &Pod) -> impl Iterator<Item = &Spec> {

@@ -289,7 +289,8 @@ impl View<'_> {
     }
 
     fn will_restart(&self, spec: &Spec, exit: &Exit) -> bool {
-        matches!(self.input.stage, Stage::Run) && restart::follows(self.input.pod, spec, exit.code)
+        let pod = self.input.pod;
+        matches!(self.input.stage, Stage::Run) && restart::follows(pod, spec, restart::code(pod, spec, exit))
     }
 
     fn started(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> bool {
@@ -302,7 +303,8 @@ impl View<'_> {
     fn ready(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> bool {
         let is_init = pod::init_containers(self.input.pod).iter().any(|c| c.name == spec.name);
         if is_init && !pod::is_sidecar(spec) {
-            return container.exit().is_some_and(|exit| exit.code == 0) && !self.begins_again(spec, container);
+            return container.exit().is_some_and(|exit| restart::code(self.input.pod, spec, exit) == 0)
+                && !self.begins_again(spec, container);
         }
         if !self.started(spec, container, old) {
             return false;

@@ -260,9 +260,9 @@ impl Worker {
             // What the last job lacked may be there now.
             self.memory.retry_at = None;
         }
-        self.memory.record_images(&pod);
         let stage = self.stage(&pod, now);
         let pod = self.granted(pod, &runtime);
+        self.memory.record_specs(&pod);
         let verdicts = self.entry.probes.lock().clone();
         let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
         let mut plan = podsync::plan(&input);
