@@ -105,7 +105,7 @@ pub trait Observer: Send + Sync {
 #[derive(Clone)]
 pub struct Client {
     channel: Channel,
-    runtime: RuntimeServiceClient<Channel>,
+    pub(crate) runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
     observer: Option<Arc<dyn Observer>>,
 }

@@ -1,15 +1,17 @@
-//! containerd's event service as a stream of "something about this container changed".
+//! The runtime's events as streams of "something about this container changed".
 //!
-//! CRI's own `GetContainerEvents` is missing in containerd 1.6, so the runtime's native stream is
-//! read. It tells only whom to look at: state itself is always read through CRI.
+//! They tell only whom to look at: state itself is always read through CRI.
 
 use containerd_client::events::{TaskExit, TaskOom};
 use containerd_client::services::v1::SubscribeRequest;
 use containerd_client::services::v1::events_client::EventsClient;
-use futures::stream::{Stream, StreamExt};
+use futures::future::ready;
+use futures::stream::{BoxStream, StreamExt};
 use prost::Message;
+use tonic::Streaming;
 
 use crate::client::Client;
+use crate::v1::{ContainerEventType, GetEventsRequest};
 
 /// The containerd namespace CRI keeps everything in.
 pub(crate) const CRI_NAMESPACE: &str = "k8s.io";
@@ -21,15 +23,31 @@ pub enum Event {
     OutOfMemory { id: String },
 }
 
-/// Subscribes; the stream ends when the connection does, and the caller subscribes again.
-pub async fn subscribe(client: &Client) -> Result<impl Stream<Item = Event> + use<>, tonic::Status> {
+/// Where events come from. A runtime may have both, one or none (decision 0130).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Cri,
+    Containerd,
+}
+
+/// Subscribes; the stream ends when the connection does, and the caller subscribes again. A runtime may not answer before its first event.
+pub async fn subscribe(client: &Client, source: Source) -> Result<BoxStream<'static, Event>, tonic::Status> {
+    if source == Source::Cri {
+        let stream = client.runtime.clone().get_container_events(GetEventsRequest {}).await?;
+        return Ok(noteworthy(stream.into_inner(), |event| {
+            let has_stopped = event.container_event_type() == ContainerEventType::ContainerStoppedEvent;
+            has_stopped.then_some(Event::Exited { id: event.container_id })
+        }));
+    }
     let filters = ["/tasks/exit", "/tasks/oom"]
         .map(|topic| format!("topic==\"{topic}\",namespace==\"{CRI_NAMESPACE}\""))
         .to_vec();
-    let mut events = EventsClient::new(client.channel());
-    let stream = events.subscribe(SubscribeRequest { filters }).await?.into_inner();
-    let readable = stream.take_while(|item| futures::future::ready(item.is_ok()));
-    Ok(readable.filter_map(|item| futures::future::ready(item.ok().and_then(|e| decode(&e.topic, &e.event?.value)))))
+    let stream = EventsClient::new(client.channel()).subscribe(SubscribeRequest { filters }).await?;
+    Ok(noteworthy(stream.into_inner(), |envelope| decode(&envelope.topic, &envelope.event?.value)))
+}
+
+fn noteworthy<T: Send + 'static>(stream: Streaming<T>, read: fn(T) -> Option<Event>) -> BoxStream<'static, Event> {
+    stream.take_while(|item| ready(item.is_ok())).filter_map(move |item| ready(item.ok().and_then(read))).boxed()
 }
 
 /// An exec's exit is no news: only the container's first process counts.

@@ -1,16 +1,17 @@
-//! Wakes pod workers: on the runtime's events at once, and by a slow relist for what they missed.
+//! Wakes pod workers: on the runtime's events at once, and by a slow relist for what they missed; without events, by a quick one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cri::events::{self, Event};
+use cri::events::{self, Event, Source};
 use cri::v1::{
     ContainerState, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxState,
     PodSandboxStatusRequest,
 };
 use daemon::CancellationToken;
 use futures::StreamExt;
+use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::pods::{Pods, housekeeping};
@@ -18,36 +19,60 @@ use crate::server::rotate;
 use crate::volumes;
 
 const RELIST: Duration = Duration::from_secs(30);
+const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
 const RECONNECT: Duration = Duration::from_secs(1);
 /// The event comes from the shim; the runtime's CRI side takes note a moment later.
 const SETTLE_FIRST: Duration = Duration::from_millis(2);
 const SETTLE_TRIES: u32 = 10;
 
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
+    let streams = watch::Sender::new(0);
     tokio::select! {
         () = token.cancelled() => {}
-        () = follow_events(ctx.clone(), pods.clone()) => {}
-        () = relist(ctx.clone(), pods.clone()) => {}
+        () = follow_events(&ctx, &pods, Source::Cri, &streams) => {}
+        () = follow_events(&ctx, &pods, Source::Containerd, &streams) => {}
+        () = relist_without_events(&ctx, &pods, streams.subscribe()) => {}
+        () = relist(&ctx, &pods) => {}
         () = rotate::run(&ctx, &pods) => {}
     }
 }
 
-async fn follow_events(ctx: Arc<Context>, pods: Arc<Pods>) {
+/// `streams` counts those that are open.
+async fn follow_events(ctx: &Arc<Context>, pods: &Arc<Pods>, source: Source, streams: &watch::Sender<u8>) {
     loop {
-        match events::subscribe(&ctx.cri).await {
-            Ok(stream) => {
+        let pause = match events::subscribe(&ctx.cri, source).await {
+            Ok(mut stream) => {
+                tracing::info!(?source, "following the runtime's events");
+                streams.send_modify(|open| *open += 1);
                 // Whatever happened before the subscription is found by looking.
                 pods.wake_all();
-                let mut stream = std::pin::pin!(stream);
+                let mut has_spoken = source == Source::Containerd;
                 while let Some(event) = stream.next().await {
+                    has_spoken = true;
                     tokio::spawn(settle(ctx.clone(), pods.clone(), event));
                 }
-                tracing::warn!("the runtime's event stream ended");
+                streams.send_modify(|open| *open -= 1);
+                tracing::warn!(?source, "the runtime's event stream ended");
                 ctx.cgroups.forget_driver().await;
+                // A runtime whose events are switched off ends the stream at once.
+                if has_spoken { RECONNECT } else { RELIST }
             }
-            Err(error) => tracing::debug!(%error, "cannot follow the runtime's events"),
+            Err(error) => {
+                tracing::debug!(%error, ?source, "cannot follow the runtime's events");
+                if error.code() == tonic::Code::Unimplemented { RELIST } else { RECONNECT }
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn relist_without_events(ctx: &Context, pods: &Pods, mut streams: watch::Receiver<u8>) {
+    let mut last = Snapshot::new();
+    while streams.wait_for(|open| *open == 0).await.is_ok() {
+        tokio::time::sleep(RELIST_WITHOUT_EVENTS).await;
+        if *streams.borrow() == 0 {
+            wake_changed(ctx, pods, &mut last).await.unwrap_or_default();
         }
-        tokio::time::sleep(RECONNECT).await;
     }
 }
 
@@ -85,30 +110,30 @@ async fn ended(ctx: &Context, id: &str) -> Option<(String, bool)> {
     Some((uid_of(&status.labels)?, status.state() != PodSandboxState::SandboxReady))
 }
 
-async fn relist(ctx: Arc<Context>, pods: Arc<Pods>) {
+async fn wake_changed(ctx: &Context, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
+    let began = std::time::Instant::now();
+    let now = snapshot(ctx).await;
+    ctx.metrics.relists.observe(began.elapsed().as_secs_f64());
+    let now = now?;
+    now.keys().chain(last.keys()).filter(|uid| now.get(*uid) != last.get(*uid)).for_each(|uid| pods.wake(uid));
+    *last = now;
+    Ok(())
+}
+
+async fn relist(ctx: &Arc<Context>, pods: &Arc<Pods>) {
     let mut last = Snapshot::new();
     loop {
         tokio::time::sleep(RELIST).await;
-        let began = std::time::Instant::now();
-        let now = snapshot(&ctx).await;
-        ctx.metrics.relists.observe(began.elapsed().as_secs_f64());
-        let Ok(now) = now else { continue };
-        for (uid, state) in &now {
-            if last.get(uid) != Some(state) {
-                pods.wake(uid);
-            }
+        if wake_changed(ctx, pods, &mut last).await.is_err() {
+            continue;
         }
-        for uid in last.keys().filter(|uid| !now.contains_key(*uid)) {
-            pods.wake(uid);
-        }
-        housekeeping::sweep(&ctx, &pods, now.keys()).await;
-        volumes::claim::sweep(&ctx).await;
-        crate::devices::cpus::confine(&ctx).await;
+        housekeeping::sweep(ctx, pods, last.keys()).await;
+        volumes::claim::sweep(ctx).await;
+        crate::devices::cpus::confine(ctx).await;
         ctx.cgroups.weigh(&pods.active_except(""));
         if let Err(error) = ctx.cgroups.settle().await {
             tracing::warn!(error = format!("{error:#}"), "cannot set up the pods' cgroups");
         }
-        last = now;
     }
 }
 

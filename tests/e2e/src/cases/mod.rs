@@ -42,6 +42,7 @@ cases![FAULTS:
     upkeep::a_pod_is_held_to_its_share_of_the_disk,
     upkeep::who_has_the_memory_goes_first_after_a_soft_threshold,
     upkeep::logs_are_rotated_and_images_collected,
+    upkeep::a_runtime_needs_nothing_but_cri,
     upkeep::a_deleted_node_comes_back_with_its_kubelet_and_another_range,
     faults::pods_end_by_their_priority_before_a_shutdown,
     faults::pods_come_back_after_a_reboot,

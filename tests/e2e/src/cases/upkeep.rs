@@ -4,7 +4,7 @@ use anyhow::ensure;
 
 use super::client;
 use super::pressure::under;
-use crate::cluster::{Cluster, PATIENCE, contains, eventually};
+use crate::cluster::{Background, Cluster, PATIENCE, contains, eventually};
 
 fn doing(name: &str, script: &str, volume: &str) -> String {
     let command = format!("[sh, -c, '{script}; sleep infinity']\n    volumeMounts: [{{name: v, mountPath: /v}}]");
@@ -114,4 +114,26 @@ pub fn a_deleted_node_comes_back_with_its_kubelet_and_another_range(c: &Cluster)
     c.apply(&client("neighbour").replace("spec:\n", "spec:\n  nodeName: node-1\n"))?;
     eventually(PATIENCE, || c.k(&format!("exec neighbour -- ping -c1 -W1 {address}")))?;
     c.k("delete node/heir pod/before pod/after pod/neighbour").map(drop)
+}
+
+/// By the slow relist alone, five containers in a row would take two minutes.
+pub fn a_runtime_needs_nothing_but_cri(c: &Cluster) -> anyhow::Result<()> {
+    let (real, only_cri) = (c.dir().join("nodes/node-2/containerd/containerd.sock"), c.dir().join("cri.sock"));
+    let one = |n| format!("{{name: i{n}, image: 'busybox:1.36', command: [sleep, '0.5']}},");
+    let pod = format!("{}  initContainers: [{}]\n", doing("patient", "true", ""), String::from_iter((0..5).map(one)));
+    let is_old = c.k("get node node-2 -o=jsonpath={..containerRuntimeVersion}")?.contains("//1.6.");
+    for offered in ["events", "nothing"] {
+        let mut runtime = std::process::Command::new(super::clients::PYTHON);
+        runtime.arg("-B").arg(c.root().join("tests/e2e/src/cases/only_cri.py")).args([&only_cri, &real]).arg(offered);
+        let runtime = Background::start(runtime)?;
+        runtime.await_text("listening")?;
+        under(c, &real.to_string_lossy(), &only_cri.to_string_lossy(), || {
+            c.apply(&pod)?;
+            c.await_json("pod patient", "{.status.phase}", "Running")?;
+            let log = std::fs::read_to_string(c.dir().join("nodes/node-2/pressed.log"))?;
+            ensure!(log.contains("following the runtime's events") == (offered == "events" && !is_old), "{log}");
+            c.k("delete pod patient").map(drop)
+        })?;
+    }
+    Ok(())
 }

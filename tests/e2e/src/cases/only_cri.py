@@ -1,0 +1,35 @@
+"""only_cri.py FROM TO [events]: a runtime that speaks CRI and nothing else, by passing that on to containerd."""
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+
+behind = grpc.insecure_channel(f"unix://{sys.argv[2]}")
+
+
+class Passing(grpc.GenericRpcHandler):
+    def service(self, call):
+        def once(request, context):
+            try:
+                return behind.unary_unary(call.method)(request)
+            except grpc.RpcError as error:
+                context.abort(error.code(), error.details())
+
+        def streamed(request, context):
+            answers = behind.unary_stream(call.method)(request)
+            context.add_callback(answers.cancel)
+            try:
+                yield from answers
+            except grpc.RpcError as error:
+                context.abort(error.code(), error.details())
+
+        if call.method.endswith("/GetContainerEvents"):
+            return grpc.unary_stream_rpc_method_handler(streamed) if "events" in sys.argv[3:] else None
+        return grpc.unary_unary_rpc_method_handler(once) if call.method.startswith("/runtime.v1.") else None
+
+
+server = grpc.server(ThreadPoolExecutor(16), handlers=[Passing()])
+server.add_insecure_port(f"unix://{sys.argv[1]}")
+server.start()
+print("listening", flush=True)
+server.wait_for_termination()
