@@ -60,12 +60,12 @@ where
     if let Some(found) = equal {
         let mut revision = (**found).clone();
         let op = (revision.revision < newest).then(|| {
-            revision.revision = newest + 1;
+            revision.revision = newest.saturating_add(1);
             Op::update(&revision)
         });
         return Some(Ensured { revision, op });
     }
-    let revision = fresh(owner, template, data, newest + 1, collision_count);
+    let revision = fresh(owner, template, data, newest.saturating_add(1), collision_count);
     if name_taken(revision.name()) {
         return None;
     }

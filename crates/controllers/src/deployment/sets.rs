@@ -73,7 +73,7 @@ impl Rollout<'_> {
     /// Gives the new set the highest revision, keeps its annotations equal to the Deployment's, and shows the
     /// revision on the Deployment.
     pub(super) fn number_sets(&mut self) {
-        let next = self.old.iter().map(revision).max().unwrap_or_default() + 1;
+        let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
         let Some(new) = &mut self.new else { return };
         let spec = self.deployment.spec.clone().unwrap_or_default();
         let before = new.clone();
@@ -119,7 +119,7 @@ impl Rollout<'_> {
     /// Creates the set of the current template with as many replicas as the limits allow right away. A name that is
     /// taken by a set with another template raises the collision count, which changes the hash.
     pub(super) fn create_new(&mut self, name_taken: &dyn Fn(&str) -> bool) {
-        let next = self.old.iter().map(revision).max().unwrap_or_default() + 1;
+        let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
         let mut set = fresh_set(self.deployment, self.status.collision_count);
         if name_taken(set.name()) {
             self.status.collision_count = Some(self.status.collision_count.unwrap_or_default() + 1);

@@ -56,15 +56,15 @@ impl View<'_> {
         self.plan.ops.extend(ops);
     }
 
-    /// Each index waits for its own failures only.
+    /// Each index waits for its own failures only, and keeps its place meanwhile: a broken job does not run through all the others.
     fn start_indexes(&mut self, missing: usize) {
         let latest = self.latest_failures();
         let due = |index: &i32| latest.get(index).map(|failed| self.may_follow(failed)).filter(|at| *at > self.now);
         let next = latest.keys().filter_map(due).min();
         let ops: Vec<Op> = self
             .free_indexes()
-            .filter(|index| due(index).is_none())
             .take(missing)
+            .filter(|index| due(index).is_none())
             .map(|index| self.creation(Some(index), latest.get(&index).map(|pod| pod.as_ref())))
             .collect();
         self.plan.ops.extend(ops);

@@ -122,6 +122,14 @@ fn each_index_has_its_own_limit() {
 }
 
 #[test]
+fn an_index_that_waits_keeps_its_place() {
+    let mut recent = (*failed("a", 0, 0)).clone();
+    (recent.status, recent.metadata.deletion_timestamp) = (None, Some(crate::meta::time(at(99_999))));
+    let spec = json!({"completionMode": "Indexed", "completions": 9, "parallelism": 2, "backoffLimitPerIndex": 1});
+    check(spec, &[Arc::new(recent)], &["create pods/j-1-"]);
+}
+
+#[test]
 fn a_policy_ends_a_job_early() {
     let policy = json!({"rules": [{"action": "FailJob", "onPodConditions": [{"type": "Ready", "status": "False"}]}]});
     let ended = run(&job(json!({"podFailurePolicy": policy}), json!({})), &[pod("a", "Failed", true)]);
