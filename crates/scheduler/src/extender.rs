@@ -298,11 +298,15 @@ impl Extenders {
 async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value) -> anyhow::Result<Value> {
     let request = http::Request::post(format!("/{verb}"))
         .header("content-type", "application/json")
-        .body(serde_json::to_vec(body)?)?;
+        .body(serde_json::to_vec(body)?.into())?;
     let patience = if config.timeout.is_zero() { PATIENCE } else { config.timeout };
-    let answer = tokio::time::timeout(patience, client.request::<Value>(request)).await;
-    let failed = || format!("extender {} at {verb}", config.url_prefix);
-    answer.with_context(|| format!("{}: no answer in time", failed()))?.with_context(failed)
+    let failed = || format!("failed {verb} with extender at URL {}/{verb}", config.url_prefix.trim_end_matches('/'));
+    let exchange = async {
+        let answer = client.send(request).await.with_context(failed)?;
+        anyhow::ensure!(answer.status() == http::StatusCode::OK, "{}, code {}", failed(), answer.status().as_u16());
+        serde_json::from_slice(&answer.into_body().collect_bytes().await.with_context(failed)?).with_context(failed)
+    };
+    tokio::time::timeout(patience, exchange).await.with_context(|| format!("{}: no answer in time", failed()))?
 }
 
 type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);
@@ -341,6 +345,15 @@ mod tests {
         let both = json!({"Nodenames": ["a"], "NODES": {"items": [{"metadata": {"name": "b"}}]}});
         check(both.clone(), &["a"]);
         assert_eq!(fitting(both, false).expect("an answer").0, names(&["b"]));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_told_by_its_code() {
+        let refuse = |_| async { http::Response::builder().status(500).body(kube::client::Body::from(b"{}".to_vec())) };
+        let config = ExtenderConfig { url_prefix: "http://e/".into(), ..ExtenderConfig::default() };
+        let answer = post(&config, &Client::new(tower::service_fn(refuse), "default"), "filter", &json!({})).await;
+        let said = format!("{:#}", answer.expect_err("refused"));
+        assert_eq!(said, "failed filter with extender at URL http://e/filter, code 500");
     }
 
     #[tokio::test]
