@@ -1,4 +1,4 @@
-//! The files of an image without a container of it. CRI mounts images into containers since containerd 2.1 only; the
+//! The files of an image without a container of it. CRI mounts images and parts of them since containerd 2.2 only; the
 //! runtime's own snapshots have been there since 1.0.
 
 use std::collections::HashMap;

@@ -52,6 +52,12 @@ fn parsed(text: Option<&String>) -> Value {
     text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
+/// Whether a runtime takes images as mounts of a container. CRI has no way to ask; containerd does from 2.2 on: 2.1 overlooks a `subPath`.
+pub fn mounts_images(runtime: &str, version: &str) -> bool {
+    let numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
+    runtime != "containerd" || numbers.ge([2, 2])
+}
+
 /// The chain id of an image's layers.
 pub async fn layers(ctx: &Context, image: &str) -> Result<String, String> {
     let asked = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
@@ -73,6 +79,13 @@ mod tests {
         let sandbox_image = Some("registry.k8s.io/pause:3.10".to_owned());
         assert_eq!(read(&told), Facts { snapshotter: "native".into(), sandbox_image });
         assert_eq!(read(&Value::Null), Facts { snapshotter: SNAPSHOTTER.into(), sandbox_image: None });
+    }
+
+    #[test]
+    fn only_an_old_containerd_needs_help_with_images() {
+        let versions = ["1.6.20~ds1", "2.1.9+unknown", "", "v2.2.0", "v2.10.0"];
+        assert_eq!(versions.map(|version| mounts_images("containerd", version)), [false, false, false, true, true]);
+        assert!(mounts_images("cri-o", "1.33.0"));
     }
 
     #[test]

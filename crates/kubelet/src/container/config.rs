@@ -14,7 +14,7 @@ use crate::container::downward::Facts;
 use crate::container::{env, hosts, security, services};
 use crate::context::Context;
 use crate::images::Present;
-use crate::volumes::{Volumes, sub_path};
+use crate::volumes::{Volumes, image, sub_path};
 
 const DEFAULT_TERMINATION_PATH: &str = "/dev/termination-log";
 
@@ -155,7 +155,7 @@ fn annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<
 }
 
 async fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environment) -> Result<Vec<Mount>, String> {
-    let mut mounts = Vec::new();
+    let (mut mounts, pod_dir) = (Vec::new(), ctx.settings.pod_dir(spec::uid(wanted.pod)));
     for (index, mount) in wanted.container.volume_mounts.iter().flatten().enumerate() {
         let volume = wanted.volumes.path(&mount.name).ok_or_else(|| {
             format!("cannot find volume {:?} to mount into container {:?}", mount.name, wanted.container.name)
@@ -165,10 +165,15 @@ async fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environme
             (_, Some(template)) if !template.is_empty() => Some(environment.expand_fully(template)?),
             _ => None,
         };
+        if let image @ Some(_) = image::of_runtime(&pod_dir, &mount.name) {
+            let (container_path, image_sub_path) = (absolute(&mount.mount_path), sub.unwrap_or_default());
+            mounts.push(Mount { container_path, image, image_sub_path, readonly: true, ..Mount::default() });
+            continue;
+        }
         let host = match sub {
             Some(sub) => {
                 let target = sub_path::Target {
-                    pod_dir: ctx.settings.pod_dir(spec::uid(wanted.pod)),
+                    pod_dir: pod_dir.clone(),
                     volume: &mount.name,
                     container: &wanted.container.name,
                     index,

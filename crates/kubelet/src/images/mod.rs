@@ -125,7 +125,7 @@ impl Images {
         }
     }
 
-    async fn status(&self, image: &str) -> cri::Result<Option<Image>> {
+    pub async fn status(&self, image: &str) -> cri::Result<Option<Image>> {
         let spec = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
         Ok(self.cri.image_status(ImageStatusRequest { image: Some(spec), verbose: false }).await?.image)
     }

@@ -33,6 +33,28 @@ impl Record for Membership {
     const FOLDER: &str = "groups";
 }
 
+/// The name of a PersistentVolume that is one pod's alone.
+#[derive(Deserialize, PartialEq, Serialize)]
+struct Exclusive(String);
+
+impl Record for Exclusive {
+    const FOLDER: &str = "exclusive";
+}
+
+/// `ReadWriteOncePod` (KEP-2485). The scheduler sees to it as well, but not of pods that name their node, nor of one that was
+/// deleted by force and is still ending.
+fn take_alone(pods_dir: &Path, pod_dir: &Path, volume: &str, wanted: &Exclusive) -> Result<()> {
+    static TAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _turn = TAKING.lock();
+    if records::of_pod::<Exclusive>(pod_dir).iter().any(|(_, own)| own == wanted) {
+        return Ok(());
+    }
+    if records::of_node::<Exclusive>(pods_dir).contains(wanted) {
+        return Err("volume uses the ReadWriteOncePod access mode and is already in use by another pod".to_owned());
+    }
+    records::write(pod_dir, volume, wanted)
+}
+
 pub fn groups(pod_dir: &Path) -> Vec<i64> {
     records::of_pod(pod_dir).into_iter().map(|(_, Membership(id))| id.into()).collect()
 }
@@ -70,6 +92,9 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
         && !ctx.node.get().is_some_and(|node| podsync::admit::reaches(&node, required))
     {
         return Err("NodeAffinity check failed: no matching NodeSelectorTerms".to_owned());
+    }
+    if said.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod") {
+        take_alone(&ctx.settings.pods_dir(), pod_dir, &volume.name, &Exclusive(volume_name(&claim).to_owned()))?;
     }
     if let Some(of_driver) = said.csi {
         return csi::setup(

@@ -1,25 +1,45 @@
-//! Images as volumes (KEP-4639): their files, to be read.
+//! Images as volumes (KEP-4639): their files, to be read. The runtime mounts them into containers; for a containerd that cannot yet,
+//! the kubelet mounts their layers.
 
 use std::path::{Path, PathBuf};
 
+use cri::v1::{ImageSpec, VersionRequest};
 use k8s_openapi::api::core::v1::{ImageVolumeSource, Pod, Volume};
 use nix::mount::MsFlags;
+use nix::sched::CloneFlags;
 use podsync::pod as spec;
+use serde::{Deserialize, Serialize};
 
 use super::{Result, plain};
 use crate::container::sandbox;
 use crate::containerd;
 use crate::context::Context;
 use crate::images::Wanted;
+use crate::records::{self, Record};
 
 const PLUGIN: &str = "image";
+/// The kernel cuts the options of a mount off after a page.
+const MAX_OPTIONS_BYTES: usize = 4095;
+
+/// The id of an image that the runtime is to mount.
+#[derive(Deserialize, Serialize)]
+struct Pulled(String);
+
+impl Record for Pulled {
+    const FOLDER: &str = "images";
+}
+
+/// What to ask the runtime for, if it mounts that volume itself.
+pub fn of_runtime(pod_dir: &Path, volume: &str) -> Option<ImageSpec> {
+    records::read(pod_dir, volume).map(|Pulled(image)| ImageSpec { image, ..ImageSpec::default() })
+}
 
 /// What the runtime knows a volume's files by.
 fn key(uid: &str, name: &str) -> String {
     format!("volume-{uid}-{name}")
 }
 
-/// Pulls the image and mounts it below the pod's directory; already mounted is done.
+/// Pulls the image, once, and mounts it below the pod's directory if that is the kubelet's to do.
 pub async fn setup(
     ctx: &Context,
     pod: &Pod,
@@ -31,21 +51,61 @@ pub async fn setup(
     if plain::is_mount(&path)? {
         return Ok(path);
     }
+    if let Some(before) = of_runtime(dir, &volume.name)
+        && ctx.images.status(&before.image).await.map_err(|error| error.to_string())?.is_some()
+    {
+        return Ok(path);
+    }
     let image = source.reference.clone().unwrap_or_default();
     let wanted = Wanted { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
     let pulled = ctx.images.ensure(&wanted, &sandbox::config(ctx, pod, 0)).await;
-    pulled.map_err(|reason| format!("{}: {}", reason.reason, reason.message))?;
-    let layers = containerd::layers(ctx, &image).await?;
-    let key = key(spec::uid(pod), &volume.name);
-    let snapshotter = containerd::facts(ctx).await.map_err(|error| error.to_string())?.snapshotter;
-    let mounts = cri::snapshots::view(&ctx.cri, &snapshotter, &key, &layers).await;
-    std::fs::create_dir_all(&path).map_err(plain::describe(&path))?;
-    for mount in mounts.map_err(|error| error.to_string())? {
-        let (flags, data) = options(&mount.options);
-        attach(&mount.source, &mount.r#type, flags, &data, &path)
-            .map_err(|e| format!("cannot mount {image:?} at {}: {e}", path.display()))?;
+    let pulled = pulled.map_err(|reason| format!("{}: {}", reason.reason, reason.message))?;
+    let runtime = ctx.cri.version(VersionRequest { version: "v1".into() }).await.map_err(|error| error.to_string())?;
+    if containerd::mounts_images(&runtime.runtime_name, &runtime.runtime_version) {
+        records::write(dir, &volume.name, &Pulled(pulled.image_ref))?;
+    } else {
+        mount_layers(ctx, &image, &key(spec::uid(pod), &volume.name), &path).await?;
     }
     Ok(path)
+}
+
+async fn mount_layers(ctx: &Context, image: &str, key: &str, path: &Path) -> Result<()> {
+    let layers = containerd::layers(ctx, image).await?;
+    let snapshotter = containerd::facts(ctx).await.map_err(|error| error.to_string())?.snapshotter;
+    let mounts = cri::snapshots::view(&ctx.cri, &snapshotter, key, &layers).await;
+    std::fs::create_dir_all(path).map_err(plain::describe(path))?;
+    let path = std::path::absolute(path).map_err(plain::describe(path))?;
+    for mount in mounts.map_err(|error| error.to_string())? {
+        let (base, shortened) = relative(&mount.options);
+        let (flags, data) = options(&shortened);
+        if data.len() > MAX_OPTIONS_BYTES {
+            return Err(format!("{image:?} has too many layers to be mounted"));
+        }
+        within(&base, || attach(&mount.source, &mount.r#type, flags, &data, &path))
+            .map_err(|e| format!("cannot mount {image:?} at {}: {e}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// The directory that all layers are in, and the options with the layers as seen from there.
+fn relative(all: &[String]) -> (PathBuf, Vec<String>) {
+    let layers = || {
+        all.iter().filter_map(|option| option.strip_prefix("lowerdir=")).flat_map(|list| list.split(':')).map(Path::new)
+    };
+    let mut above = layers().take(1).flat_map(|first| first.ancestors().skip(1));
+    let base = above.find(|dir| layers().all(|layer| layer.starts_with(dir))).unwrap_or(Path::new("/"));
+    let short = Vec::from_iter(layers().map(|layer| layer.strip_prefix(base).unwrap_or(layer).to_string_lossy()));
+    let one = |option: &String| {
+        if option.starts_with("lowerdir=") { format!("lowerdir={}", short.join(":")) } else { option.clone() }
+    };
+    (base.to_owned(), all.iter().map(one).collect())
+}
+
+/// In a thread with a working directory of its own.
+fn within(dir: &Path, work: impl FnOnce() -> nix::Result<()> + Send) -> nix::Result<()> {
+    let apart =
+        || nix::sched::unshare(CloneFlags::CLONE_FS).and_then(|()| nix::unistd::chdir(dir)).and_then(|()| work());
+    std::thread::scope(|scope| scope.spawn(apart).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn attach(source: &str, kind: &str, flags: MsFlags, data: &str, path: &Path) -> nix::Result<()> {
@@ -110,5 +170,12 @@ mod tests {
         };
         check(&["ro", "rbind"], MsFlags::MS_RDONLY | MsFlags::MS_BIND | MsFlags::MS_REC, "");
         check(&["index=off", "lowerdir=/a:/b"], MsFlags::empty(), "index=off,lowerdir=/a:/b");
+    }
+
+    #[test]
+    fn layers_are_named_from_where_they_all_are() {
+        let all = ["index=off", "lowerdir=/var/snapshots/12/fs:/var/snapshots/1/fs"].map(String::from);
+        assert_eq!(relative(&all), ("/var/snapshots".into(), vec!["index=off".into(), "lowerdir=12/fs:1/fs".into()]));
+        assert_eq!(relative(&["rbind".into()]), ("/".into(), vec!["rbind".into()]));
     }
 }

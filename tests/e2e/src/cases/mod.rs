@@ -114,6 +114,7 @@ cases![ALL:
     workloads::stateful_sets_are_ordered,
     storage::a_stateful_set_keeps_its_data,
     storage::an_image_is_a_volume,
+    storage::a_volume_for_one_pod_is_not_shared,
     storage::a_pod_is_in_the_group_of_its_volume,
     devices::a_device_plugin_gives_each_device_to_one_pod,
     devices::a_device_goes_from_one_pod_to_the_next,

@@ -71,33 +71,64 @@ pub fn a_stateful_set_keeps_its_data(c: &Cluster) -> anyhow::Result<()> {
     .context("the data of a volume that is no more")
 }
 
+/// The second node may have a runtime that mounts images itself.
 pub fn an_image_is_a_volume(c: &Cluster) -> anyhow::Result<()> {
-    c.apply(
-        "apiVersion: v1
+    for node in ["node-1", "node-2"] {
+        c.apply(&format!(
+            "apiVersion: v1
 kind: Pod
-metadata: {name: reader}
+metadata: {{name: reader}}
 spec:
+  nodeName: {node}
   terminationGracePeriodSeconds: 0
-  volumes: [{name: files, image: {reference: 'busybox:1.36', pullPolicy: IfNotPresent}}]
+  volumes: [{{name: files, image: {{reference: 'coxswain/web:v1', pullPolicy: IfNotPresent}}}}]
   containers:
   - name: shell
-    image: coxswain/web:v1
-    volumeMounts: [{name: files, mountPath: /files}, {name: files, mountPath: /programs, subPath: bin}]
-",
+    image: busybox:1.36
+    command: [sleep, infinity]
+    volumeMounts: [{{name: files, mountPath: /files}}, {{name: files, mountPath: /programs, subPath: bin}}]
+"
+        ))?;
+        c.k("wait pod/reader --for=condition=Ready --timeout=60s")?;
+        let script = "exec 2>&1; touch /files/new; cmp /files/bin/busybox /programs/busybox && echo alike";
+        contains(&c.kubectl(&["exec", "reader", "--", "sh", "-c", script])?, &["Read-only file system", "alike"])?;
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
+        ensure!(!mounts.lines().any(|line| line.contains("~image/files ") && line.contains("noexec")), "nothing runs");
+        let dir = c
+            .dir()
+            .join("nodes")
+            .join(node)
+            .join("kubelet/pods")
+            .join(c.k("get pod reader -o=jsonpath={.metadata.uid}")?);
+        c.k("delete pod reader --now")?;
+        eventually(PATIENCE, || (!dir.exists()).then_some(()).context("its directory is still there"))?;
+    }
+    Ok(())
+}
+
+pub fn a_volume_for_one_pod_is_not_shared(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: PersistentVolume
+metadata: {name: sole}
+spec: {capacity: {storage: 1}, accessModes: [ReadWriteOncePod], hostPath: {path: /usr/share}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: sole}
+spec: {storageClassName: '', volumeName: sole, accessModes: [ReadWriteOncePod], resources: {requests: {storage: 1}}}",
     )?;
-    c.k("wait pod/reader --for=condition=Ready --timeout=60s")?;
-    let node = c.k("get pod reader -o=jsonpath={.spec.nodeName}")?;
-    let uid = c.k("get pod reader -o=jsonpath={.metadata.uid}")?;
-    let volume =
-        c.dir().join("nodes").join(node).join("kubelet/pods").join(uid).join("volumes/kubernetes.io~image/files");
-    ensure!(volume.join("bin/busybox").exists(), "{}", volume.display());
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    ensure!(!mounts.lines().any(|line| line.contains("~image/files ") && line.contains("noexec")), "nothing runs");
-    c.k("delete pod reader --now")?;
-    eventually(PATIENCE, || {
-        ensure!(!volume.exists(), "{} is still there", volume.display());
-        Ok(())
-    })
+    c.await_json("pvc sole", "{.status.phase}", "Bound")?;
+    let more =
+        "spec:\n  nodeName: node-1\n  volumes: [{name: v, persistentVolumeClaim: {claimName: sole, readOnly: true}}]\n";
+    let user = |name| super::client(name).replace("spec:\n", more) + "    volumeMounts: [{name: v, mountPath: /v}]";
+    c.apply(&user("holder"))?;
+    c.await_json("pod holder", "{.status.phase}", "Running")?;
+    c.apply(&user("heir"))?;
+    eventually(PATIENCE, || contains(&c.k("describe pod heir")?, &["already in use by another pod", "Pending"]))?;
+    c.k("delete pod holder")?;
+    c.await_json("pod heir", "{.status.phase}", "Running")?;
+    c.k("delete pod/heir pvc/sole pv/sole").map(drop)
 }
 
 pub fn a_pod_is_in_the_group_of_its_volume(c: &Cluster) -> anyhow::Result<()> {
