@@ -9,9 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use scheduling::taints::{self, Effect};
 use scheduling::{NodeInfo, PodInfo};
 
+use crate::eviction::Pressure;
 use crate::plan::Reason;
 use crate::qos::Qos;
-use crate::victim::may_end;
+use crate::victim::{EVICTED, may_end};
 use crate::{pod as spec, qos, quantity, resources, sysctl};
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -113,6 +114,27 @@ pub(crate) fn fits<'a>(
     Ok(())
 }
 
+/// A node that has run out takes only critical pods; one that lacks nothing but memory also those that ask for resources, or
+/// tolerate that. The scheduler knows by taints, but not all pods pass it.
+pub fn bears(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
+    let taint = taints::Taint {
+        key: "node.kubernetes.io/memory-pressure".into(),
+        value: "".into(),
+        effect: Effect::NoSchedule,
+    };
+    let is_prepared =
+        || qos::class(pod) != Qos::BestEffort || PodInfo::new(pod).tolerations.iter().any(|one| one.tolerates(&taint));
+    if pressures.is_empty() || !may_end(pod) || pressures == [Pressure::Memory] && is_prepared() {
+        return Ok(());
+    }
+    let names = pressures.iter().map(|pressure| match pressure {
+        Pressure::Memory => "MemoryPressure",
+        Pressure::Disk => "DiskPressure",
+        Pressure::Pid => "PIDPressure",
+    });
+    Err(Reason::new(EVICTED, format!("The node had condition: [{}]. ", Vec::from_iter(names).join(" "))))
+}
+
 /// The scheduler's own rules: a pod may have been bound by hand, or the node changed since.
 fn suits(pod: &Pod, wants: &PodInfo, node: &NodeInfo) -> Result<(), Reason> {
     let evicts = |t: &&taints::Taint| t.effect == Effect::NoExecute;
@@ -160,6 +182,16 @@ mod tests {
 
     fn pod(cpu: &str) -> Pod {
         pod_of(json!({"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}}]}))
+    }
+
+    #[test]
+    fn a_node_under_pressure_takes_few() {
+        let tolerant = pod_of(json!({"tolerations": [{"operator": "Exists"}]}));
+        let pods = [pod_of(json!({})), pod("1"), tolerant, pod_of(json!({"priority": 2_000_000_000}))];
+        let taken = |pressures: &[Pressure]| pods.each_ref().map(|pod| bears(pod, pressures).is_ok());
+        assert_eq!(taken(&[]), [true; 4]);
+        assert_eq!(taken(&[Pressure::Memory]), [false, true, true, true]);
+        assert_eq!(taken(&[Pressure::Memory, Pressure::Disk]), [false, false, false, true]);
     }
 
     #[test]

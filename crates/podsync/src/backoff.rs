@@ -67,6 +67,11 @@ impl Backoff {
         self.entries.insert(key.to_owned(), Entry { delay, updated: now });
     }
 
+    /// For keys that nobody resets.
+    pub fn forget_old(&mut self, now: Timestamp) {
+        self.entries.retain(|_, entry| now <= add(entry.updated, FORGOTTEN));
+    }
+
     pub fn reset(&mut self, key: &str) {
         self.entries.remove(key);
     }

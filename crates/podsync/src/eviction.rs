@@ -183,7 +183,12 @@ impl Watch {
         }
         let transition = SignedDuration::try_from(transition).unwrap_or(SignedDuration::MAX);
         self.seen.retain(|_, at| *at == now || now.duration_since(*at) < transition);
-        (self.seen.keys().copied().collect(), due)
+        (self.pressures(), due)
+    }
+
+    /// As of the last look.
+    pub fn pressures(&self) -> Vec<Pressure> {
+        self.seen.keys().copied().collect()
     }
 }
 

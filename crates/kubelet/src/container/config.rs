@@ -165,6 +165,13 @@ async fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environme
             (_, Some(template)) if !template.is_empty() => Some(environment.expand_fully(template)?),
             _ => None,
         };
+        let unprepared = |e: std::io::Error| {
+            format!(
+                "failed to prepare subPath for volumeMount {:?} of container {:?}: {e}",
+                mount.name, wanted.container.name
+            )
+        };
+        sub.as_deref().map(sub_path::inward).transpose().map_err(unprepared)?;
         if let image @ Some(_) = image::of_runtime(&pod_dir, &mount.name) {
             let (container_path, image_sub_path) = (absolute(&mount.mount_path), sub.unwrap_or_default());
             mounts.push(Mount { container_path, image, image_sub_path, readonly: true, ..Mount::default() });
@@ -178,12 +185,7 @@ async fn mounts(ctx: &Context, wanted: &Wanted<'_>, environment: &env::Environme
                     container: &wanted.container.name,
                     index,
                 };
-                sub_path::bind(volume, &sub, target.path()).await.map_err(|e| {
-                    format!(
-                        "failed to prepare subPath for volumeMount {:?} of container {:?}: {e}",
-                        mount.name, wanted.container.name
-                    )
-                })?
+                sub_path::bind(volume, &sub, target.path()).await.map_err(unprepared)?
             }
             None => volume.to_owned(),
         };

@@ -12,6 +12,7 @@ use cri::v1::{
     AuthConfig, Image, ImageSpec, ImageStatusRequest, ListImagesRequest, PodSandboxConfig, PullImageRequest,
 };
 use k8s_openapi::api::core::v1::Pod;
+use podsync::backoff::Backoff;
 use podsync::duration::go;
 use podsync::{Reason, image_name};
 use tokio::sync::Semaphore;
@@ -29,6 +30,8 @@ pub struct Images {
     root_dir: PathBuf,
     providers: Vec<providers::Provider>,
     pub pulls: Pulls,
+    /// Of the pulls for volumes. Those for containers are their pods' workers' to pace.
+    backoff: parking_lot::Mutex<Backoff>,
 }
 
 /// One way to ask a registry, and what it proves if that answers.
@@ -81,6 +84,7 @@ impl Images {
         };
         Images {
             pulls,
+            backoff: Default::default(),
             cri,
             events,
             objects,
@@ -123,6 +127,21 @@ impl Images {
                 fail("Failed", &format!("Failed to pull image {image:?}: {}", reason.message), reason)
             }),
         }
+    }
+
+    /// The same, but no sooner after a failed pull than a container's image would be.
+    pub async fn ensure_paced(&self, wanted: &Wanted<'_>, sandbox: &PodSandboxConfig) -> Result<Present, Reason> {
+        let key = format!("{}/{}", podsync::pod::uid(wanted.pod), wanted.image);
+        if self.backoff.lock().until_since_update(&key, jiff::Timestamp::now()).is_some() {
+            return Err(Reason::new("ImagePullBackOff", format!("Back-off pulling image {:?}", wanted.image)));
+        }
+        self.ensure(wanted, sandbox).await.inspect_err(|failure| {
+            let (mut backoff, now) = (self.backoff.lock(), jiff::Timestamp::now());
+            backoff.forget_old(now);
+            if failure.reason == "ErrImagePull" {
+                backoff.next(&key, now, now);
+            }
+        })
     }
 
     pub async fn status(&self, image: &str) -> cri::Result<Option<Image>> {

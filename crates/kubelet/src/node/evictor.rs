@@ -18,13 +18,15 @@ use podsync::{labels, pod as spec};
 use crate::container::sandbox;
 use crate::context::Context;
 use crate::node::{image_gc, pressure, register};
-use crate::pods::Pods;
+use crate::pods::{Pods, housekeeping};
 use crate::stats::disk;
 
 /// Upstream's.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How long the next pod is spared while this one ends.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A runtime removes files after it has answered.
+const SETTLE: Duration = Duration::from_secs(2);
 /// What pods get whose node is below a hard threshold.
 const HARD_GRACE_SECONDS: i64 = 1;
 
@@ -94,7 +96,10 @@ async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed) {
     let node = register::node_reference(&ctx.settings.node_name);
     ctx.events.node(&node, Type::Warning, "EvictionThresholdMet", &text);
     if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable | Signal::PidAvailable) {
-        image_gc::collect(ctx, pods, u64::MAX).await;
+        let has_cleared = clear_ended(ctx, pods).await;
+        if image_gc::collect(ctx, pods, u64::MAX).await > 0 || has_cleared {
+            tokio::time::sleep(SETTLE).await;
+        }
         if pressure::look(ctx).await.1.is_none_or(|still| still.signal != crossed.signal) {
             return;
         }
@@ -104,6 +109,21 @@ async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed) {
         Some((pod, usage)) => evict(ctx, pods, &crossed, pod, usage).await,
         None => tracing::warn!(resource, "no pod may end for it"),
     }
+}
+
+/// Removes the containers and logs of pods whose end the API server knows of. Whether there were any.
+async fn clear_ended(ctx: &Context, pods: &Pods) -> bool {
+    let mut has_cleared = false;
+    for entry in pods.all() {
+        let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        if matches!(phase, Some("Succeeded" | "Failed")) && !runtime.any_running() && !runtime.containers.is_empty() {
+            housekeeping::remove_remains(ctx, &pod, &runtime).await;
+            entry.wake();
+            has_cleared = true;
+        }
+    }
+    has_cleared
 }
 
 async fn evict(ctx: &Context, pods: &Pods, crossed: &Crossed, pod: &Pod, usage: &Usage) {

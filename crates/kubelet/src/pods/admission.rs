@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
-use podsync::admit::{PREEMPTING, admit, ahead_of, victims};
+use podsync::admit::{PREEMPTING, admit, ahead_of, bears, victims};
 use podsync::{PodRuntime, Reason, pod as spec};
 
 use crate::context::Context;
@@ -41,7 +41,8 @@ fn decide(ctx: &Context, pods: &Pods, pod: &Pod) -> Result<Vec<Arc<Entry>>, Reas
     let staying =
         others.iter().copied().filter(|other| victims.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
     let too_late = ctx.is_shutting_down.load(Ordering::Relaxed).then(podsync::shutdown::refused);
-    if let Some(reason) = too_late.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
+    let unfit = too_late.or_else(|| bears(pod, &ctx.pressure.lock().pressures()).err());
+    if let Some(reason) = unfit.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
         ctx.events.pod(pod, Type::Warning, &reason.reason, &reason.message);
         return Err(reason);
     }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use client::recorder::Type;
+use cri::v1::{ContainerState, ContainerStatusRequest};
 use k8s_openapi::api::core::v1::Pod;
 use podsync::Kill;
 use podsync::plan::Part;
@@ -12,6 +13,8 @@ use crate::pods::hooks;
 
 /// Every container gets this long between its stop signal and the kill, whatever a hook used up.
 const MINIMUM_GRACE_SECONDS: i64 = 2;
+/// A runtime whose disk is full says that it has stopped a container, but cannot note that: it would be asked again at once.
+const UNNOTED_PAUSE: Duration = Duration::from_secs(5);
 
 pub async fn run(ctx: &Context, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) -> cri::Result<()> {
     if kill.part != Part::Hook {
@@ -28,8 +31,18 @@ pub async fn run(ctx: &Context, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) ->
     let left = kill.grace_seconds.saturating_sub(used).max(MINIMUM_GRACE_SECONDS);
     match ctx.cri.stop_container(&kill.id, left).await {
         Err(error) if error.is_not_found() => Ok(()),
+        Ok(()) if seems_to_run(ctx, &kill.id).await => {
+            tracing::warn!(container = kill.id, "the runtime has stopped it, and says that it runs");
+            tokio::time::sleep(UNNOTED_PAUSE).await;
+            Ok(())
+        }
         other => other,
     }
+}
+
+async fn seems_to_run(ctx: &Context, id: &str) -> bool {
+    let asked = ctx.cri.container_status(ContainerStatusRequest { container_id: id.to_owned(), verbose: false }).await;
+    asked.ok().and_then(|answer| answer.status).is_some_and(|status| status.state() == ContainerState::ContainerRunning)
 }
 
 async fn pre_stop(ctx: &Context, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) {

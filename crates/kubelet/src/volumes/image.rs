@@ -58,7 +58,7 @@ pub async fn setup(
     }
     let image = source.reference.clone().unwrap_or_default();
     let wanted = Wanted { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
-    let pulled = ctx.images.ensure(&wanted, &sandbox::config(ctx, pod, 0)).await;
+    let pulled = ctx.images.ensure_paced(&wanted, &sandbox::config(ctx, pod, 0)).await;
     let pulled = pulled.map_err(|reason| format!("{}: {}", reason.reason, reason.message))?;
     let runtime = ctx.cri.version(VersionRequest { version: "v1".into() }).await.map_err(|error| error.to_string())?;
     if containerd::mounts_images(&runtime.runtime_name, &runtime.runtime_version) {

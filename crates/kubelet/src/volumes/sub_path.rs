@@ -62,6 +62,13 @@ fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
     }
 }
 
+/// As it is written; links are not looked at.
+pub fn inward(sub: &str) -> io::Result<&Path> {
+    let is_inward = Path::new(sub).components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
+    let outward = || io::Error::new(io::ErrorKind::InvalidInput, "subPath must stay inside the volume");
+    is_inward.then_some(Path::new(sub)).ok_or_else(outward)
+}
+
 fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     openat2(root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))
@@ -112,10 +119,7 @@ const KEPT: u32 = 0o2777;
 /// Opens `sub` beneath the volume, making missing directories on the way: with the volume's mode, so that who may write
 /// to it may write to them.
 fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
-    let relative = Path::new(sub);
-    if !relative.components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir)) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "subPath must stay inside the volume"));
-    }
+    let relative = inward(sub)?;
     let root = OwnedFd::from(File::open(volume)?);
     match beneath(&root, relative) {
         Err(Errno::ENOENT) => {}

@@ -41,6 +41,8 @@ cases![FAULTS:
     faults::a_pod_that_fills_the_disk_is_evicted,
     upkeep::a_pod_is_held_to_its_share_of_the_disk,
     upkeep::who_has_the_memory_goes_first_after_a_soft_threshold,
+    upkeep::what_an_ended_pod_wrote_goes_before_any_that_runs,
+    upkeep::the_image_of_a_volume_is_not_asked_for_without_pause,
     upkeep::logs_are_rotated_and_images_collected,
     upkeep::a_runtime_needs_nothing_but_cri,
     upkeep::a_deleted_node_comes_back_with_its_kubelet_and_another_range,

@@ -22,11 +22,13 @@ pub fn a_node_that_runs_out_ends_pods(c: &Cluster) -> anyhow::Result<()> {
             let status = c.k("get pod greedy -o=jsonpath={.status}")?;
             contains(&status, &["Evicted", "The node was low on resource: memory.", "DisruptionTarget", "\"Failed\""])
         })?;
-        c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "True")
+        c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "True")?;
+        c.apply(&pinned.replace("greedy", "late"))?;
+        c.await_json("pod late", "{.status.message}", "Pod was rejected: The node had condition: [MemoryPressure]. ")
     })?;
     c.await_json("node node-2", r#"{.status.conditions[?(@.type=="MemoryPressure")].status}"#, "False")?;
     c.k("uncordon node-2")?;
-    c.k("delete pod greedy").map(drop)
+    c.k("delete pod greedy late").map(drop)
 }
 
 pub fn a_container_beyond_its_memory_is_killed(c: &Cluster) -> anyhow::Result<()> {

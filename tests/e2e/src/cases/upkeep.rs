@@ -137,3 +137,30 @@ pub fn a_runtime_needs_nothing_but_cri(c: &Cluster) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+/// The threshold is a gigabyte below what the host has free; `fallocate` takes two at once.
+pub fn what_an_ended_pod_wrote_goes_before_any_that_runs(c: &Cluster) -> anyhow::Result<()> {
+    let disk = nix::sys::statvfs::statvfs(c.dir())?;
+    let threshold =
+        format!("imagefs.available: '{}'", (disk.blocks_available() * disk.fragment_size()).saturating_sub(1 << 30));
+    under(c, "imagefs.available: 0%", &threshold, || {
+        c.apply(&doing("spared", "true", ""))?;
+        c.await_json("pod spared", "{.status.phase}", "Running")?;
+        c.apply(&(doing("done", "fallocate -l 2G /big; exit", "") + "  restartPolicy: Never\n"))?;
+        c.await_json("pod done", "{.status.phase}", "Succeeded")?;
+        eventually(PATIENCE, || {
+            let now = nix::sys::statvfs::statvfs(c.dir())?;
+            let taken = disk.blocks_available().saturating_sub(now.blocks_available()) * now.fragment_size();
+            ensure!(taken < 1 << 30, "{taken} bytes are still taken");
+            Ok(())
+        })
+    })?;
+    c.await_json("pod spared done", "{.items[*].status.phase} {..terminated.reason}", "Running Succeeded Completed")?;
+    c.k("delete pod spared done").map(drop)
+}
+
+pub fn the_image_of_a_volume_is_not_asked_for_without_pause(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(&doing("wanting", "true", "").replace("emptyDir: {}", "image: {reference: 'nowhere:1'}"))?;
+    eventually(PATIENCE, || contains(&c.k("describe pod wanting")?, &["ErrImagePull", "Back-off pulling image"]))?;
+    c.k("delete pod wanting").map(drop)
+}
