@@ -1,9 +1,9 @@
 //! Runs a command to its end, within a time limit.
 
-use std::process::{Output, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 /// Ten thousand services take seconds; longer than this is a hang.
@@ -39,19 +39,62 @@ pub(crate) fn finished(command: &'static str, output: Output) -> Result<Output, 
 }
 
 pub(crate) async fn run(command: &'static str, args: &[&str], stdin: Option<&str>) -> Result<Output, Error> {
+    run_until(command, args, stdin, None).await
+}
+
+/// A command whose output comes to `last_words` has succeeded, and is left to end by itself.
+pub(crate) async fn run_until(
+    command: &'static str,
+    args: &[&str],
+    stdin: Option<&str>,
+    last_words: Option<&str>,
+) -> Result<Output, Error> {
     let failed = |source| Error::Run { command, source };
     let mut builder = Command::new(command);
     builder.args(args).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     builder.stdin(if stdin.is_some() { Stdio::piped() } else { Stdio::null() });
     let mut child = builder.spawn().map_err(failed)?;
-    let input = child.stdin.take();
+    let (input, output) = (child.stdin.take(), child.stdout.take());
     let write = async {
         if let (Some(mut pipe), Some(text)) = (input, stdin) {
             // A command that stops reading early tells why on stderr; that is the better error.
             let _ = pipe.write_all(text.as_bytes()).await;
         }
     };
+    let mut end = Box::pin(child.wait_with_output());
+    let read = async {
+        let (mut stdout, mut ended, mut pipe) = (Vec::new(), None, output.expect("it is piped"));
+        while last_words.is_none_or(|words| !stdout.ends_with(words.as_bytes())) {
+            let count = tokio::select! {
+                count = pipe.read_buf(&mut stdout) => count?,
+                done = &mut end, if ended.is_none() => { ended = Some(done?); continue }
+            };
+            if count == 0 {
+                return Ok(Output { stdout, ..if let Some(ended) = ended { ended } else { end.await? } });
+            }
+        }
+        if ended.is_none() {
+            tokio::spawn(tokio::time::timeout(TIMEOUT, end));
+        }
+        Ok(Output { status: ExitStatus::default(), stdout, stderr: Vec::new() })
+    };
     // Both at once: a command may fill its output before it has read all of its input.
-    let work = async { tokio::join!(write, child.wait_with_output()).1.map_err(failed) };
+    let work = async { tokio::join!(write, read).1.map_err(failed) };
     tokio::time::timeout(TIMEOUT, work).await.map_err(|_| Error::Timeout { command })?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_words_count_or_else_the_end() {
+        let says = async |script: &str| {
+            let output = run_until("sh", &["-c", script], Some("in"), Some("done")).await.expect("it runs");
+            (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        };
+        assert_eq!(says("cat; printf done; exec sleep 600").await, (Some(0), "indone".into()));
+        assert_eq!(says("cat; printf why >&2; exit 3").await, (Some(3), "inwhy".into()));
+        assert_eq!(says("head -c 200000 /dev/zero >&2; cat").await.1.len(), 200_002);
+    }
 }

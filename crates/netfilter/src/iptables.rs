@@ -1,7 +1,7 @@
 //! The iptables commands: every change is one `iptables-restore --noflush`, which the kernel applies per table as a whole.
 
 pub use crate::command::Error;
-use crate::command::{finished, run};
+use crate::command::{finished, run, run_until};
 
 /// Seconds that a command waits for the lock others may hold.
 const LOCK_SECONDS: &str = "5";
@@ -24,9 +24,14 @@ impl Iptables {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
+    /// Returns when the rules are in force. The program says so by repeating a comment that follows them; its end takes 10 to 20 ms
+    /// more, in which the kernel frees the old ones.
     pub async fn restore(self, text: &str) -> Result<(), Error> {
-        let args = ["-w", LOCK_SECONDS, "--noflush"];
-        finished(self.restore, run(self.restore, &args, Some(text)).await?).map(drop)
+        const COMMITTED: &str = "# committed\n";
+        let args = ["-w", LOCK_SECONDS, "--noflush", "--verbose"];
+        let last_words = text.ends_with("COMMIT\n").then_some(COMMITTED);
+        let text = [text, last_words.unwrap_or_default()].concat();
+        finished(self.restore, run_until(self.restore, &args, Some(&text), last_words).await?).map(drop)
     }
 
     /// One chain and its rules; empty when there is no such chain. Its cost does not grow with other chains (nf_tables).

@@ -13,6 +13,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use proxy::kernel::Kernel;
 use proxyrules::{Config, Family, LocalDetector, Mode, Model, Observed, Sync};
 use serde_json::{Value, json};
@@ -40,7 +41,10 @@ struct Flags {
 
 struct Sample {
     render: Duration,
+    /// Until the rules are in force.
     kernel: Duration,
+    /// Until the commands have ended.
+    exit: Duration,
     /// The processor time of the commands, which depends less on what else the machine does.
     kernel_cpu: Duration,
     bytes: usize,
@@ -111,8 +115,12 @@ impl Run<'_> {
         let sync = render();
         let render = started.elapsed();
         self.kernel.write(&sync).await?;
+        let kernel = started.elapsed() - render;
+        while waitid(Id::All, WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT).is_ok() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         let bytes = sync.prepare.iter().chain(&sync.restore).map(String::len).sum();
-        Ok(Sample { render, kernel: started.elapsed() - render, kernel_cpu: cpu_of_commands()? - cpu, bytes })
+        Ok(Sample { render, kernel, exit: started.elapsed() - render, kernel_cpu: cpu_of_commands()? - cpu, bytes })
     }
 
     fn report(&self, sync: &str, mut samples: Vec<Sample>) {
@@ -124,6 +132,7 @@ impl Run<'_> {
             "bytes": median.bytes,
             "render_ms": ms(median.render),
             "kernel_ms": ms(median.kernel),
+            "until_exit_ms": ms(median.exit),
             "kernel_cpu_ms": ms(median.kernel_cpu),
             "total_ms": ms(median.render + median.kernel),
             "worst_total_ms": ms(worst.render + worst.kernel),
