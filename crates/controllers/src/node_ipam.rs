@@ -60,7 +60,7 @@ impl Pool {
     }
 }
 
-/// Shares handed out but perhaps not yet seen in the cache, by node name.
+/// Shares handed out but perhaps not yet seen in the cache, by the uid of the node: one of the same name may come long after.
 pub type Reserved = BTreeMap<String, Vec<IpNet>>;
 
 pub struct Observed<'a> {
@@ -73,12 +73,12 @@ pub struct Observed<'a> {
 
 pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
     let mut plan = Plan::default();
-    reserved.retain(|name, _| observed.nodes.iter().any(|node| node.name() == name && cidrs(node).is_empty()));
+    reserved.retain(|uid, _| observed.nodes.iter().any(|node| node.uid() == uid && cidrs(node).is_empty()));
     if !cidrs(observed.node).is_empty() || observed.node.deleting() {
         return plan;
     }
-    let name = observed.node.name();
-    if !reserved.contains_key(name) {
+    let (name, uid) = (observed.node.name(), observed.node.uid());
+    if !reserved.contains_key(uid) {
         let mut taken: Vec<IpNet> = observed
             .nodes
             .iter()
@@ -92,9 +92,9 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
             plan.event(reference(observed.node), EventType::Normal, "CIDRNotAvailable", message);
             return plan;
         };
-        reserved.insert(name.to_owned(), shares);
+        reserved.insert(uid.to_owned(), shares);
     }
-    let shares: Vec<String> = reserved[name].iter().map(ToString::to_string).collect();
+    let shares: Vec<String> = reserved[uid].iter().map(ToString::to_string).collect();
     let patch = json!({
         "metadata": {"uid": observed.node.meta().uid},
         "spec": {"podCIDR": shares.first(), "podCIDRs": shares},
@@ -124,7 +124,7 @@ mod tests {
 
     fn node(name: &str, cidr: Option<&str>) -> Arc<Node> {
         let mut node = Node::default();
-        node.metadata.name = Some(name.into());
+        (node.metadata.name, node.metadata.uid) = (Some(name.into()), Some(name.into()));
         node.spec.get_or_insert_default().pod_cidr = cidr.map(str::to_owned);
         Arc::new(node)
     }
@@ -138,6 +138,14 @@ mod tests {
             _ => None,
         });
         assert_eq!(patched.flatten().as_deref(), expected);
+    }
+
+    #[test]
+    fn a_node_that_comes_again_has_no_claim_to_its_old_share() {
+        let (mut reserved, mut again) = (Reserved::new(), node("a", None));
+        check(&[again.clone()], &mut reserved, Some("10.244.0.0/24"));
+        Arc::make_mut(&mut again).metadata.uid = Some("another".into());
+        check(&[again, node("heir", Some("10.244.0.0/24"))], &mut reserved, Some("10.244.1.0/24"));
     }
 
     #[test]
