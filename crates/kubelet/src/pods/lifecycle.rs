@@ -20,6 +20,7 @@ use crate::volumes;
 
 const RELIST: Duration = Duration::from_secs(30);
 const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
+const REFUSAL: Duration = Duration::from_millis(500);
 const RECONNECT: Duration = Duration::from_secs(1);
 /// The event comes from the shim; the runtime's CRI side takes note a moment later.
 const SETTLE_FIRST: Duration = Duration::from_millis(2);
@@ -37,33 +38,44 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
     }
 }
 
-/// `streams` counts those that are open.
+/// `streams` counts those that are open. A runtime answers with its first event only, but refuses at once: silence is consent.
 async fn follow_events(ctx: &Arc<Context>, pods: &Arc<Pods>, source: Source, streams: &watch::Sender<u8>) {
     loop {
-        let pause = match events::subscribe(&ctx.cri, source).await {
-            Ok(mut stream) => {
-                tracing::info!(?source, "following the runtime's events");
+        let mut listening = std::pin::pin!(listen(ctx, pods, source));
+        let pause = match tokio::time::timeout(REFUSAL, &mut listening).await {
+            Ok(pause) => pause,
+            Err(_) => {
                 streams.send_modify(|open| *open += 1);
                 // Whatever happened before the subscription is found by looking.
                 pods.wake_all();
-                let mut has_spoken = source == Source::Containerd;
-                while let Some(event) = stream.next().await {
-                    has_spoken = true;
-                    tokio::spawn(settle(ctx.clone(), pods.clone(), event));
-                }
+                let pause = listening.await;
                 streams.send_modify(|open| *open -= 1);
                 tracing::warn!(?source, "the runtime's event stream ended");
                 ctx.cgroups.forget_driver().await;
-                // A runtime whose events are switched off ends the stream at once.
-                if has_spoken { RECONNECT } else { RELIST }
-            }
-            Err(error) => {
-                tracing::debug!(%error, ?source, "cannot follow the runtime's events");
-                if error.code() == tonic::Code::Unimplemented { RELIST } else { RECONNECT }
+                pause
             }
         };
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Until the stream ends; returns when it is worth asking again.
+async fn listen(ctx: &Arc<Context>, pods: &Arc<Pods>, source: Source) -> Duration {
+    let mut stream = match events::subscribe(&ctx.cri, source).await {
+        Ok(stream) => stream,
+        Err(error) => {
+            tracing::debug!(%error, ?source, "cannot follow the runtime's events");
+            return if error.code() == tonic::Code::Unimplemented { RELIST } else { RECONNECT };
+        }
+    };
+    tracing::info!(?source, "following the runtime's events");
+    // A runtime whose events are switched off ends CRI's stream without a word.
+    let mut has_spoken = source == Source::Containerd;
+    while let Some(event) = stream.next().await {
+        has_spoken = true;
+        tokio::spawn(settle(ctx.clone(), pods.clone(), event));
+    }
+    if has_spoken { RECONNECT } else { RELIST }
 }
 
 async fn relist_without_events(ctx: &Context, pods: &Pods, mut streams: watch::Receiver<u8>) {
