@@ -1,5 +1,6 @@
 //! `kubeadm certs keep`, the unit `kube-certs`: renews the certificates of its host before two thirds of their life are over,
 //! and follows the cluster's authorities and API servers. The daemons only read files, and read them again when they change.
+//! On a control plane it also keeps the endpoints of DNS and metrics, and probes its host's kube-dns (`readiness`).
 //!
 //! It looks when a watch brings something, when its files change, when a certificate is due, and every few minutes, since clocks are set.
 
