@@ -1,5 +1,8 @@
 //! The pods' bridge. The CNI plugin makes it and gives it its addresses, but starts no pod on one that has those of another range.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use anyhow::Context;
 use futures::TryStreamExt;
 use ipnet::IpNet;
@@ -7,6 +10,9 @@ use netlink_packet_route::address::{AddressMessage, AddressScope};
 
 use crate::addresses::address;
 use crate::routes::Netlink;
+
+/// Its index in every namespace. No packet leaves by it, whatever addresses it has.
+const LOOPBACK: u32 = 1;
 
 /// A node that is registered anew may be given another range than it had.
 pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
@@ -28,4 +34,13 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
         }
     }
     Ok(())
+}
+
+/// The MTU of the links that have the node's addresses; none if no link has one, as behind NAT.
+pub async fn uplink_mtu(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<Option<u32>> {
+    let all: Vec<AddressMessage> =
+        netlink.handle().address().get().execute().try_collect().await.context("cannot list the node's addresses")?;
+    let ours = all.iter().filter(|message| address(message).is_some_and(|ip| own.contains(&ip)));
+    let links = ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK);
+    netlink.least_mtu(links.collect()).await.context("cannot read the node's link")
 }

@@ -17,7 +17,7 @@ pub const FILE_NAME: &str = "10-coxswain.conflist";
 const CNI_VERSION: &str = "1.0.0";
 
 /// The configuration list, as the file's text.
-pub fn render(config: &Config, pod_cidrs: &[IpNet]) -> String {
+pub fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>) -> String {
     let ranges: Vec<Value> = pod_cidrs.iter().map(|cidr| json!([{ "subnet": cidr.to_string() }])).collect();
     let default = |cidr: &IpNet| json!({"dst": if cidr.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" }});
     let mut bridge = json!({
@@ -33,8 +33,8 @@ pub fn render(config: &Config, pod_cidrs: &[IpNet]) -> String {
             "routes": pod_cidrs.iter().map(default).collect::<Vec<_>>(),
         },
     });
-    if config.mtu > 0 {
-        bridge["mtu"] = config.mtu.into();
+    if let Some(mtu) = Some(config.mtu).filter(|mtu| *mtu > 0).or(link_mtu) {
+        bridge["mtu"] = mtu.into();
     }
     let host_ports = json!({"type": "portmap", "capabilities": {"portMappings": true}});
     let list = json!({"cniVersion": CNI_VERSION, "name": "coxswain", "plugins": [bridge, host_ports]});
@@ -86,7 +86,7 @@ mod tests {
     fn the_configuration_list() {
         let flags = ["kube-podnet", "--kubeconfig=/k", "--node-name=n", "--cni-state-dir=/run/n/cni", "--mtu=1400"];
         let config = Config::load(Flags::try_parse_from(flags).expect("valid flags")).expect("a valid configuration");
-        insta::assert_snapshot!(render(&config, &["10.244.1.0/24".parse().expect("a network")]));
+        insta::assert_snapshot!(render(&config, &["10.244.1.0/24".parse().expect("a network")], Some(9000)));
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub struct Flags {
     /// The bridge that the pods of this node are attached to
     #[arg(long, default_value = "cni0")]
     pub bridge_name: String,
-    /// MTU of the pods' interfaces; 0 leaves it to the kernel
+    /// MTU of the pods' interfaces; 0 takes that of the link with the node's address
     #[arg(long, default_value_t = 0)]
     pub mtu: u32,
     /// Addresses of Services of type LoadBalancer that one node each answers for, as networks or `FIRST-LAST`; the same as

@@ -11,6 +11,8 @@ use k8s_openapi::api::core::v1::Node;
 pub struct Plan {
     /// This node's pod networks, at most one per IP family.
     pub pod_cidrs: Vec<IpNet>,
+    /// This node's internal addresses.
+    pub addresses: BTreeSet<IpAddr>,
     /// The other nodes' pod networks and the address each is reached by.
     pub routes: BTreeMap<IpNet, IpAddr>,
 }
@@ -38,7 +40,7 @@ pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> O
     // A node object that claims our address or our pods' network, say after a rename, must not take them away.
     let overlaps = |cidr: &IpNet| pod_cidrs.iter().any(|own| own.contains(cidr) || cidr.contains(own));
     routes.retain(|cidr, gateway| !own_ips.contains(gateway) && !overlaps(cidr));
-    Some(Plan { pod_cidrs, routes })
+    Some(Plan { pod_cidrs, addresses: own_ips, routes })
 }
 
 fn pod_cidrs(node: &Node) -> Vec<IpNet> {

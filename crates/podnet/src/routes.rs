@@ -1,12 +1,12 @@
 //! The routes to other nodes' pods, by netlink. Ours carry a protocol number of their own: whatever has it and is not
 //! wanted is stale.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use futures::{StreamExt, TryStreamExt};
 use ipnet::IpNet;
-use netlink_packet_route::link::LinkMessage;
+use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::packet_core::NetlinkPayload;
@@ -145,6 +145,16 @@ impl Netlink {
             Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ENODEV => Ok(None),
             found => found.map_err(|source| Error::FindLink { name: name.to_owned(), source }),
         }
+    }
+
+    /// Of the links with these indices.
+    pub async fn least_mtu(&self, links: BTreeSet<u32>) -> Result<Option<u32>, rtnetlink::Error> {
+        let mut attributes = Vec::new();
+        for index in links {
+            let link = self.handle.link().get().match_index(index).execute().try_next().await?;
+            attributes.extend(link.into_iter().flat_map(|link| link.attributes));
+        }
+        Ok(attributes.into_iter().filter_map(|a| if let LinkAttribute::Mtu(mtu) = a { Some(mtu) } else { None }).min())
     }
 
     /// Deletes a link, if there is one of that name.

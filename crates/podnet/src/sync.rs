@@ -22,6 +22,8 @@ pub struct Network {
     changes: Changes,
     /// Of the last plan.
     pod_cidrs: Vec<ipnet::IpNet>,
+    /// That of the node's link at the last sync.
+    link_mtu: Option<u32>,
     random_fully: bool,
     /// The rules as last written, per IP family: rewritten when the plan changes, or when they are gone.
     written: [Option<String>; 2],
@@ -33,7 +35,15 @@ impl Network {
         let random_fully =
             Iptables::V4.abilities().await.map(|able| able.random_fully).context("iptables is needed")?;
         let (netlink, changes) = (Netlink::connect(lost)?, Changes::watch()?);
-        Ok(Self { config, netlink, changes, pod_cidrs: Vec::new(), random_fully, written: [None, None] })
+        Ok(Self {
+            config,
+            netlink,
+            changes,
+            pod_cidrs: Vec::new(),
+            link_mtu: None,
+            random_fully,
+            written: [None, None],
+        })
     }
 
     pub async fn sync(&mut self, plan: &Plan) -> anyhow::Result<()> {
@@ -45,6 +55,7 @@ impl Network {
         self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
         let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
+        self.link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
         self.write_cni()?;
         tunnelled.and(routed.map_err(anyhow::Error::from)).and(freed)
     }
@@ -66,7 +77,7 @@ impl Network {
     }
 
     fn write_cni(&self) -> anyhow::Result<()> {
-        cni::write(&self.config.cni_conf_dir, &cni::render(&self.config, &self.pod_cidrs))
+        cni::write(&self.config.cni_conf_dir, &cni::render(&self.config, &self.pod_cidrs, self.link_mtu))
     }
 
     async fn sync_rules(&mut self, plan: &Plan) -> anyhow::Result<()> {

@@ -81,7 +81,11 @@ async fn tunnel(
     routes: &mut Routes,
 ) -> anyhow::Result<()> {
     let handle = netlink.handle();
-    let mtu = least_mtu(handle, remotes).await?.saturating_sub(OVERHEAD_BYTES[family]);
+    let below = netlink.least_mtu(remotes.iter().map(|remote| remote.link).collect()).await;
+    let mtu = below
+        .context("cannot read the link below it")?
+        .context("the link below it has gone")?
+        .saturating_sub(OVERHEAD_BYTES[family]);
     let index = device(netlink, DEVICES[family], own, mtu).await?;
     // From here on, a failure must not take away the routes that work.
     routes.extend(remotes.iter().map(|remote| (remote.pods, Hop::Tunnel(index))));
@@ -93,18 +97,6 @@ async fn tunnel(
     let neighbours = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.pods.network()));
     let table = [AddressFamily::Inet, AddressFamily::Inet6][family];
     entries(handle, index, table, neighbours.collect()).await.context("cannot set its neighbours")
-}
-
-async fn least_mtu(handle: &Handle, remotes: &[Remote]) -> anyhow::Result<u32> {
-    let mut least = u32::MAX;
-    for index in remotes.iter().map(|remote| remote.link).collect::<BTreeSet<_>>() {
-        let link = handle.link().get().match_index(index).execute().try_next().await;
-        let attributes = link.context("cannot read the link below it")?.into_iter().flat_map(|link| link.attributes);
-        least = attributes
-            .filter_map(|a| if let LinkAttribute::Mtu(mtu) = a { Some(mtu) } else { None })
-            .fold(least, u32::min);
-    }
-    Ok(least)
 }
 
 /// Returns its index.

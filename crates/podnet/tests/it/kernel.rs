@@ -22,7 +22,11 @@ fn flags(dir: &TempDir) -> Flags {
 /// Routes to other nodes' pods, as (destination, gateway).
 fn plan(routes: &[(&str, &str)]) -> Plan {
     let route = |(to, via): &(&str, &str)| (to.parse().expect("a network"), via.parse().expect("an address"));
-    Plan { pod_cidrs: vec!["10.244.0.0/24".parse().expect("a network")], routes: routes.iter().map(route).collect() }
+    Plan {
+        pod_cidrs: vec!["10.244.0.0/24".parse().expect("a network")],
+        addresses: ["192.168.7.1".parse().expect("an address")].into(),
+        routes: routes.iter().map(route).collect(),
+    }
 }
 
 /// What `ip route` shows of ours, one a line.
@@ -164,5 +168,24 @@ fn the_bridge_loses_the_gateways_of_other_ranges() {
         network.sync(&plan(&[])).await.expect("synced");
         let shown = command("ip -brief address show dev br-test scope global");
         assert_eq!(Vec::from_iter(shown.split_whitespace().skip(2)), ["10.244.0.1/24", "192.168.3.9/24"]);
+    });
+}
+
+#[test]
+fn pods_get_the_mtu_of_the_link_with_the_address_of_their_node() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let config = Config::load(flags(&dir)).expect("a valid configuration");
+    let written = || std::fs::read_to_string(dir.path().join("10-coxswain.conflist")).expect("written");
+    in_namespace(async || {
+        let mut network = Network::new(config, Arc::default()).await.expect("a network");
+        command("ip address add 192.168.7.1/32 dev lo");
+        network.sync(&plan(&[])).await.expect("synced");
+        assert!(!written().contains("mtu"));
+        link();
+        for mtu in [1460, 9000] {
+            command(&format!("ip link set link0 mtu {mtu}"));
+            network.sync(&plan(&[])).await.expect("synced");
+            assert!(written().contains(&format!(r#""mtu": {mtu},"#)), "{}", written());
+        }
     });
 }

@@ -36,7 +36,7 @@ fn plan(own: u8, others: &[(u8, u8)]) -> Plan {
     let cidrs = |n| [format!("10.244.{n}.0/24"), format!("fd00:{n}::/64")].map(|c| c.parse().expect("a network"));
     let ips = |n| [format!("172.16.{n}.2"), format!("fd01:{n}::2")].map(|ip| ip.parse().expect("an address"));
     let routes = others.iter().flat_map(|(pods, node)| cidrs(*pods).into_iter().zip(ips(*node)));
-    Plan { pod_cidrs: cidrs(own).into(), routes: routes.collect() }
+    Plan { pod_cidrs: cidrs(own).into(), addresses: ips(own).into(), routes: routes.collect() }
 }
 
 /// As a kube-podnet that has just started; without a plan, as `--cleanup`.
