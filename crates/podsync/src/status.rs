@@ -23,6 +23,9 @@ const ID_PREFIX: &str = "containerd://";
 /// For the termination messages of a pod, in equal shares.
 const MESSAGE_BYTES: usize = 12 << 10;
 
+/// Such a pod would otherwise be pending for ever, and its Job would wait for it.
+const STRANDED: &str = "The pod's sandbox was lost before all containers had started, and they are never restarted.";
+
 /// The node's addresses, IPv4 or the preferred family first.
 pub type HostIps<'a> = &'a [String];
 
@@ -39,10 +42,6 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     main.sort_by(|a, b| a.name.cmp(&b.name));
     let mut ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
     ephemeral.iter_mut().for_each(|status| status.ready = false);
-    let failed = match input.stage {
-        Stage::Terminate { failed, .. } => failed.as_ref(),
-        Stage::Run => None,
-    };
     // How the containers ended that are to begin again says nothing of how the pod ends.
     let by_containers = match matches!(input.stage, Stage::Run) && is_beginning_again(input) {
         true if has_failed_to_initialize(input) => Phase::Failed,
@@ -58,6 +57,11 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         true if old.phase.as_deref() == Some("Pending") && has_failed_to_initialize(input) => Phase::Pending,
         true => Phase::Running,
         false => by_containers,
+    };
+    let stranded = (plan.finished && by_containers == Phase::Pending).then(|| Reason::new("SandboxLost", STRANDED));
+    let failed = match input.stage {
+        Stage::Terminate { failed, .. } => failed.as_ref(),
+        Stage::Run => stranded.as_ref(),
     };
     let phase = overall(pod, &old, failed, plan, by_containers, &main);
     let (ips, host_ips) = (one_per_family(&pod_ips(input, host_ips)), one_per_family(host_ips));

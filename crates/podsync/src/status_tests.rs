@@ -246,3 +246,18 @@ fn the_user_is_the_runtimes() {
     let status = case(json!({"containers": [{"name": "a", "image": "i"}]}), vec![instance]).status();
     assert!(status.container_statuses.expect("one")[0].user.is_some());
 }
+
+#[test]
+fn a_pod_that_can_never_start_the_rest_of_its_containers_has_failed() {
+    let (a, b) = (json!({"name": "a", "image": "i"}), json!({"name": "b", "image": "i"}));
+    for (policy, phase, reason) in [("Never", "Failed", Some("SandboxLost")), ("OnFailure", "Pending", None)] {
+        let beside = json!({"restartPolicy": policy, "containers": [a, b]});
+        let after = json!({"restartPolicy": policy, "initContainers": [a], "containers": [b]});
+        for spec in [beside, after] {
+            let mut lost = Case { sandbox_ready: false, ..case(spec, vec![exited("a", 0, 0, 50)]) };
+            lost.memory.stopped.insert("sb".into());
+            let status = lost.status();
+            assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some(phase), reason));
+        }
+    }
+}
