@@ -17,7 +17,7 @@ use podsync::{labels, pod as spec};
 
 use crate::container::sandbox;
 use crate::context::Context;
-use crate::node::{image_gc, pressure, register};
+use crate::node::{image_gc, pressure, register, reserve};
 use crate::pods::{Pods, housekeeping};
 use crate::stats::disk;
 
@@ -33,6 +33,7 @@ const HARD_GRACE_SECONDS: i64 = 1;
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
     let work = async {
         loop {
+            reserve::hold(&ctx.settings.root_dir);
             tokio::time::sleep(INTERVAL).await;
             if !pods.sources_are_ready() {
                 continue;

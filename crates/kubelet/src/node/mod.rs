@@ -11,5 +11,6 @@ pub mod lease;
 pub mod own;
 pub mod pressure;
 pub mod register;
+pub mod reserve;
 pub mod shutdown;
 pub mod status;

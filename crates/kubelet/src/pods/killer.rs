@@ -9,6 +9,7 @@ use podsync::Kill;
 use podsync::plan::Part;
 
 use crate::context::Context;
+use crate::node::reserve;
 use crate::pods::hooks;
 
 /// Every container gets this long between its stop signal and the kill, whatever a hook used up.
@@ -29,14 +30,29 @@ pub async fn run(ctx: &Context, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) ->
     }
     let used = i64::try_from(began.elapsed().as_secs()).unwrap_or(i64::MAX);
     let left = kill.grace_seconds.saturating_sub(used).max(MINIMUM_GRACE_SECONDS);
-    match ctx.cri.stop_container(&kill.id, left).await {
+    match stop(ctx, &kill.id, left).await {
         Err(error) if error.is_not_found() => Ok(()),
         Ok(()) if seems_to_run(ctx, &kill.id).await => {
             tracing::warn!(container = kill.id, "the runtime has stopped it, and says that it runs");
+            reserve::release_if_full(&ctx.settings.root_dir);
             tokio::time::sleep(UNNOTED_PAUSE).await;
             Ok(())
         }
         other => other,
+    }
+}
+
+/// A runtime whose disk is full may also wait for its own note, long after the kill.
+async fn stop(ctx: &Context, id: &str, grace_seconds: i64) -> cri::Result<()> {
+    let mut stopping = std::pin::pin!(ctx.cri.stop_container(id, grace_seconds));
+    let overdue = Duration::from_secs(grace_seconds.unsigned_abs().saturating_add(1));
+    let in_time = tokio::time::timeout(overdue, &mut stopping).await;
+    if !matches!(in_time, Ok(Ok(()))) {
+        reserve::release_if_full(&ctx.settings.root_dir);
+    }
+    match in_time {
+        Ok(answer) => answer,
+        Err(_) => stopping.await,
     }
 }
 

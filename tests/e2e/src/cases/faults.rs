@@ -106,28 +106,60 @@ pub fn a_corrupt_image_is_refused_until_it_is_whole(c: &Cluster) -> anyhow::Resu
 }
 
 pub fn a_pod_that_fills_the_disk_is_evicted(c: &Cluster) -> anyhow::Result<()> {
-    const PRESSED: &str = r#"{.status.conditions[?(@.type=="DiskPressure")].status}"#;
     let root = c.dir().join("nodes/node-2/kubelet");
     nix::mount::mount(Some("tmpfs"), &root, Some("tmpfs"), nix::mount::MsFlags::empty(), Some("size=32m"))?;
+    let seen = fillers_are_evicted(c, &["/v/all"]);
+    nix::mount::umount2(&root, nix::mount::MntFlags::MNT_DETACH)?;
+    c.xtask_up(&[])?;
+    seen
+}
+
+/// As on most hosts, one file system has the kubelet's files, the logs and the runtime's. It is a tmpfs, which gets
+/// fuller than ext4 does.
+pub fn a_node_gets_over_a_disk_that_its_runtime_shares_being_full(c: &Cluster) -> anyhow::Result<()> {
+    const PARTS: &str = "kubelet pod-logs containerd/root";
+    let sh = |script: &str| {
+        let done = std::process::Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(c.dir().join("nodes/node-2"))
+            .output()?;
+        ensure!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
+        Ok(())
+    };
+    let stop = || ["node-2.kubelet", "node-2.containerd"].into_iter().try_for_each(|daemon| c.stop(daemon));
+    stop()?;
+    sh("mkdir disk; mount -t tmpfs -o size=300m disk disk")?;
+    sh(&format!("for part in {PARTS}; do mkdir -p disk/$part; mount --bind disk/$part $part; done"))?;
+    c.xtask_up(&[])?;
+    let seen = fillers_are_evicted(c, &["/v/all", "/all"]);
+    c.stop("node-2.containerd")?;
+    sh(&format!("umount --lazy {PARTS} disk; rmdir disk"))?;
+    c.xtask_up(&[])?;
+    seen
+}
+
+/// One pod after the other fills the disk with such a file, in a volume or in its container. Leaves the node without a kubelet.
+fn fillers_are_evicted(c: &Cluster, files: &[&str]) -> anyhow::Result<()> {
+    const PRESSED: &str = r#"{.status.conditions[?(@.type=="DiskPressure")].status}"#;
     let rest = "\n  nodefs.inodesFree: 0%\n  imagefs.available: 0%\n  imagefs.inodesFree: 0%\n";
     let (old, new) = (format!("nodefs.available: 0%{rest}"), format!("nodefs.available: 10%{rest}"));
     let mut kubelet = super::pressure::restarted(c, &old, &format!("{new}evictionPressureTransitionPeriod: 15s\n"))?;
-    let seen = (|| {
+    let seen = files.iter().try_for_each(|file| {
         on_second_node(c, "modest")?;
-        let fills = "[sh, -c, 'cat /dev/zero >/v/all; sleep infinity']\n    volumeMounts: [{name: v, mountPath: /v}]";
+        let fills = format!("[sh, -c, 'sleep 1; cat /dev/zero >{file}; sleep infinity']");
         let more = "spec:\n  nodeName: node-2\n  volumes: [{name: v, emptyDir: {}}]\n";
-        c.apply(&client("filler").replace("[sleep, infinity]", fills).replace("spec:\n", more))?;
+        let filler = client("filler").replace("[sleep, infinity]", &fills).replace("spec:\n", more);
+        c.apply(&(filler + "    volumeMounts: [{name: v, mountPath: /v}]"))?;
         c.await_json("node node-2", PRESSED, "True")?;
         c.await_json("pod filler", "{.status.reason}", "Evicted")?;
+        contains(&c.k("events --for=pod/filler")?, &["The node was low on resource: ephemeral-storage."])?;
         c.await_json("node node-2", PRESSED, "False")?;
-        c.await_json("pod modest", "{.status.phase}", "Running")?;
-        c.k("delete pod modest filler")
-    })();
+        c.await_json("pod modest", "{.status.phase} {..restartCount}", "Running 0")?;
+        c.k("delete pod modest filler").map(drop)
+    });
     kubelet.kill()?;
     kubelet.wait()?;
-    nix::mount::umount2(&root, nix::mount::MntFlags::MNT_DETACH)?;
-    c.xtask_up(&[])?;
-    seen.map(drop)
+    seen
 }
 
 pub fn pods_end_by_their_priority_before_a_shutdown(c: &Cluster) -> anyhow::Result<()> {

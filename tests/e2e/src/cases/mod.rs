@@ -39,6 +39,7 @@ macro_rules! cases {
 cases![FAULTS:
     faults::a_corrupt_image_is_refused_until_it_is_whole,
     faults::a_pod_that_fills_the_disk_is_evicted,
+    faults::a_node_gets_over_a_disk_that_its_runtime_shares_being_full,
     upkeep::a_pod_is_held_to_its_share_of_the_disk,
     upkeep::who_has_the_memory_goes_first_after_a_soft_threshold,
     upkeep::what_an_ended_pod_wrote_goes_before_any_that_runs,
