@@ -8,12 +8,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
+use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{LowerName, Name, RecordType};
-use hickory_proto::serialize::binary::DecodeError;
+use hickory_proto::serialize::binary::{BinDecodable as _, DecodeError};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
@@ -21,6 +21,8 @@ use crate::cache::{Cache, Dnssec, limit_ttls};
 
 /// One server's time to answer, before the next is asked.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Within that time it is asked once more: a datagram may be lost.
+const RESEND: Duration = Duration::from_secs(1);
 /// For how long one that did not is asked after the others.
 const DISTRUST: Duration = Duration::from_secs(60);
 /// Questions under way at once, for each stub domain and for all other names; more are refused.
@@ -136,8 +138,7 @@ impl Forwarder {
 async fn ask_server(server: SocketAddr, question: Message) -> Result<Message, Error> {
     let bytes = question.to_vec().map_err(Error::Encode)?;
     let over_udp = tokio::time::timeout(SERVER_TIMEOUT, udp(server, &question, &bytes)).await;
-    let answer = over_udp.map_err(|_| Error::Timeout { server })??;
-    if !answer.metadata.truncation {
+    if let Some(answer) = over_udp.map_err(|_| Error::Timeout { server })?? {
         return Ok(answer);
     }
     let over_tcp = tokio::time::timeout(SERVER_TIMEOUT, tcp(server, &question, &bytes)).await;
@@ -155,7 +156,8 @@ fn question(name: &Name, record_type: RecordType, dnssec: Dnssec) -> Message {
     message
 }
 
-async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Message, Error> {
+/// None if the answer is cut. Only its header is read then, for it may end within a record.
+async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Option<Message>, Error> {
     let failed = |source| Error::Io { server, source };
     let any: SocketAddr =
         if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
@@ -163,12 +165,20 @@ async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Mes
     socket.connect(server).await.map_err(failed)?;
     socket.send(bytes).await.map_err(failed)?;
     let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+    if tokio::time::timeout(RESEND, socket.ready(Interest::READABLE | Interest::ERROR)).await.is_err() {
+        socket.send(bytes).await.map_err(failed)?;
+    }
     for _ in 0..MAX_STRAY {
         let length = socket.recv(&mut buffer).await.map_err(failed)?;
+        if Header::from_bytes(&buffer[..length])
+            .is_ok_and(|header| header.metadata.id == question.metadata.id && header.metadata.truncation)
+        {
+            return Ok(None);
+        }
         if let Ok(answer) = Message::from_vec(&buffer[..length])
             && answers(&answer, question)
         {
-            return Ok(answer);
+            return Ok(Some(answer));
         }
     }
     Err(Error::Stray { server })

@@ -36,7 +36,11 @@ pub async fn upstream(over_udp: bool) -> Upstream {
             let mut forged = answer(&buffer[..length], true);
             forged.metadata.id = forged.metadata.id.wrapping_add(1);
             for message in [forged, answer(&buffer[..length], over_udp)] {
-                udp.send_to(&message.to_vec().expect("encodes"), client).await.expect("sent");
+                let bytes = message.to_vec().expect("encodes");
+                // Some servers cut where the datagram ends.
+                udp.send_to(&bytes[..bytes.len() - usize::from(message.metadata.truncation)], client)
+                    .await
+                    .expect("sent");
             }
         }
     };
@@ -59,11 +63,8 @@ pub async fn upstream(over_udp: bool) -> Upstream {
 fn answer(question: &[u8], whole: bool) -> Message {
     let mut message = Message::from_vec(question).expect("a question").into_response();
     let name = message.queries[0].name().clone();
-    if whole {
-        message.add_answer(Record::from_rdata(name, 300, RData::A(A::new(192, 0, 2, 1))));
-    } else {
-        message.metadata.truncation = true;
-    }
+    message.add_answer(Record::from_rdata(name, 300, RData::A(A::new(192, 0, 2, 1))));
+    message.metadata.truncation = !whole;
     message
 }
 
@@ -118,7 +119,7 @@ async fn a_silent_server_is_not_asked_first_again() {
     for name in ["a.example.", "b.example."] {
         server.ask(name, RecordType::A).await;
     }
-    assert_eq!(std::iter::from_fn(|| silent.try_recv(&mut [0; 512]).ok()).count(), 1);
+    assert_eq!(std::iter::from_fn(|| silent.try_recv(&mut [0; 512]).ok()).count(), 2, "the first name, and that again");
 }
 
 /// What the upstream server is asked, and what the client gets when that answers with `data`.
