@@ -7,7 +7,7 @@ use daemon::CancellationToken;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::Mutex;
 use podsync::{PodRuntime, Probed, Reason};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::stats::Measurements;
 use crate::volumes::Volumes;
@@ -22,6 +22,9 @@ pub const OWN_CONDITIONS: [&str; 7] = [
     "PodResizePending",
     "PodResizeInProgress",
 ];
+
+/// Of one pod at a time: each takes two open files and some buffers.
+const MAX_LOG_READERS: usize = 256;
 
 /// The newest word of the pod's source.
 #[derive(Debug, Clone)]
@@ -56,6 +59,7 @@ pub struct Entry {
     /// Where its volumes are, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
     pub measured: Measurements,
+    pub log_readers: Arc<Semaphore>,
     /// Whether the node has taken it; `None` until that is decided.
     pub is_admitted: Mutex<Option<bool>>,
     /// Why the node ends the pod, and how many seconds it has for that.
@@ -81,6 +85,7 @@ impl Entry {
             written: Mutex::default(),
             volumes: Mutex::default(),
             measured: Measurements::default(),
+            log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),
             eviction: Mutex::default(),
             heirs: Mutex::default(),
             wake: Notify::new(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt as _;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
@@ -264,12 +265,15 @@ async fn try_serve(
     }
     let bad = |message: String| Box::new(text(StatusCode::BAD_REQUEST, message));
     let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
+    let crowded =
+        |_| Box::new(text(StatusCode::TOO_MANY_REQUESTS, format!("too many are reading the logs of pod {pod:?}")));
+    let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
     let dir = crate::container::sandbox::log_dir(&server.ctx, &desired.pod).join(container);
     let path = dir.join(format!("{}.log", instance.restart_count));
     let reader = Reader::open(path, options)
         .map_err(|e| Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}"))))?;
     let (chunks, receiver) = mpsc::channel(CHUNKS);
-    tokio::spawn(pump(reader, chunks, entry, instance.id));
+    tokio::spawn(pump(reader, chunks, entry, instance.id).map(|()| drop(turn)));
     let mut response = Response::new(Body::stream(receiver));
     response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("text/plain"));
     Ok(response)

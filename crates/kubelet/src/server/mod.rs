@@ -20,7 +20,6 @@ use std::time::Duration;
 use daemon::CancellationToken;
 use daemon::health::Health;
 use daemon::trust::{ClientTrust, Shown};
-use futures::FutureExt as _;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -28,7 +27,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 
@@ -37,8 +35,8 @@ use crate::pods::Pods;
 use auth::{Attributes, Authenticator, Certified};
 use body::{Body, text};
 
-const MAX_CONNECTIONS: usize = 1024;
-/// Of those on which nothing has been allowed yet; the oldest makes room.
+/// Connections on which nothing has been allowed yet; the oldest makes room. The others have no common bound, which one
+/// tenant's followers of logs could use up through the API server.
 const MAX_STRANGERS: usize = 512;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_SECONDS: u32 = 15;
@@ -59,7 +57,6 @@ impl Server {
     pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
-        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let mut strangers = VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new();
         loop {
             let accepted =
@@ -71,11 +68,10 @@ impl Server {
             };
             strangers.retain(|(task, is_known)| !task.is_finished() && !is_known.load(Ordering::Relaxed));
             strangers.drain(..strangers.len().saturating_sub(MAX_STRANGERS)).for_each(|(task, _)| task.abort());
-            let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let (server, acceptor, clients) = (server.clone(), acceptor.clone(), tls.clients.clone());
             let is_known = Arc::<AtomicBool>::default();
             let served = server.serve(stream, acceptor, clients, is_known.clone());
-            strangers.push_back((tokio::spawn(served.map(|()| drop(slot))).abort_handle(), is_known));
+            strangers.push_back((tokio::spawn(served).abort_handle(), is_known));
         }
     }
 

@@ -50,15 +50,18 @@ impl Client {
         TlsConnector::from(self.config.clone()).connect(name, stream).await
     }
 
-    /// Status 0: not reachable.
-    pub async fn get(&self, path: &str) -> (u16, String) {
-        let Ok(stream) = self.connect().await else { return (0, String::new()) };
-        let Ok((mut sender, connection)) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await else {
-            return (0, String::new());
-        };
+    /// The answer, whose body is yet to be read.
+    pub async fn ask(&self, path: &str) -> Option<http::Response<hyper::body::Incoming>> {
+        let stream = self.connect().await.ok()?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
         tokio::spawn(connection);
         let request = Request::get(path).header("host", "node").body(Empty::<Bytes>::new()).expect("a request");
-        let Ok(response) = sender.send_request(request).await else { return (0, String::new()) };
+        sender.send_request(request).await.ok()
+    }
+
+    /// Status 0: not reachable.
+    pub async fn get(&self, path: &str) -> (u16, String) {
+        let Some(response) = self.ask(path).await else { return (0, String::new()) };
         let status = response.status().as_u16();
         let body = response.into_body().collect().await.map(|b| b.to_bytes()).unwrap_or_default();
         (status, String::from_utf8_lossy(&body).into_owned())

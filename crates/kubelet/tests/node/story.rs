@@ -59,6 +59,7 @@ pub async fn run() {
     node_registers(&api).await;
     static_pod_runs(&api, &env, &admin).await;
     the_api_is_closed(&env).await;
+    followers_crowd_out_only_their_like(&admin).await;
     exec_streams(&admin).await;
     port_forward(&admin).await;
     projections_follow(&api, &admin).await;
@@ -131,6 +132,17 @@ async fn the_api_is_closed(env: &Env) {
         (status, text.as_str()),
         (403, "Forbidden (user=stranger, verb=get, resource=nodes, subresource(s)=[pods proxy])")
     );
+}
+
+async fn followers_crowd_out_only_their_like(admin: &Client) {
+    let (logs, mut followers) = ("/containerLogs/default/web-test-node/c", Vec::new());
+    for _ in 0..256 {
+        followers.push(admin.ask(&format!("{logs}?follow=true")).await.expect("an answer"));
+    }
+    assert!(followers.iter().all(|answer| answer.status() == 200));
+    assert_eq!((admin.get(logs).await.0, admin.get("/pods").await.0), (429, 200));
+    drop(followers);
+    eventually("room for a reader", || async { (admin.get(logs).await.0 == 200).then_some(()) }).await;
 }
 
 async fn exec_streams(admin: &Client) {
