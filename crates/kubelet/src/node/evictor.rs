@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use client::recorder::Type;
 use cri::v1::{ContainerStats, ListContainerStatsRequest};
@@ -17,6 +17,7 @@ use podsync::{labels, pod as spec};
 
 use crate::container::sandbox;
 use crate::context::Context;
+use crate::node::pressure::Contents;
 use crate::node::{image_gc, pressure, register, reserve};
 use crate::pods::{Pods, housekeeping};
 use crate::stats::disk;
@@ -27,19 +28,25 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// A runtime removes files after it has answered.
 const SETTLE: Duration = Duration::from_secs(2);
+/// containerd measures layers every ten seconds: who has just filled the disk may seem to have nothing.
+const MEASURING: Duration = Duration::from_secs(15);
 /// What pods get whose node is below a hard threshold.
 const HARD_GRACE_SECONDS: i64 = 1;
 
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
     let work = async {
+        let mut short: Option<(Signal, SystemTime)> = None;
         loop {
             reserve::hold(&ctx.settings.root_dir);
             tokio::time::sleep(INTERVAL).await;
             if !pods.sources_are_ready() {
                 continue;
             }
-            if let (_, Some(crossed)) = pressure::look(&ctx).await {
-                relieve(&ctx, &pods, crossed).await;
+            let (_, crossed) = pressure::look(&ctx).await;
+            short = short.filter(|(signal, _)| crossed.as_ref().is_some_and(|crossed| crossed.signal == *signal));
+            if let Some(crossed) = crossed {
+                let (_, since) = *short.get_or_insert((crossed.signal, SystemTime::now()));
+                relieve(&ctx, &pods, crossed, since).await;
             }
         }
     };
@@ -65,7 +72,11 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
     if limited.is_empty() {
         return;
     }
-    let stats = container_stats(ctx).await.unwrap_or_default();
+    // What an instance wrote that has ended is kept for the kubelet's sake, and the pod cannot remove it.
+    let runs = |uid: &str, id: &str| {
+        pods.get(uid).is_some_and(|entry| entry.view().runtime.containers.iter().any(|c| c.id == id && c.may_run()))
+    };
+    let stats = container_stats(ctx, runs).await.unwrap_or_default();
     for pod in limited {
         let uid = spec::uid(&pod);
         let mut usage = DiskUsage {
@@ -90,26 +101,37 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
     }
 }
 
-async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed) {
+async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed, since: SystemTime) {
     let resource = crossed.signal.resource();
     let text = format!("Attempting to reclaim {resource}");
     tracing::warn!(resource, crossed.available, crossed.threshold, "the node runs out");
     let node = register::node_reference(&ctx.settings.node_name);
     ctx.events.node(&node, Type::Warning, "EvictionThresholdMet", &text);
+    let on_it = pressure::contents(ctx, crossed.signal).await;
     if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable | Signal::PidAvailable) {
         let has_cleared = clear_ended(ctx, pods).await;
-        if image_gc::collect(ctx, pods, u64::MAX).await > 0 || has_cleared {
+        if (on_it != Contents::Volumes && image_gc::collect(ctx, pods, u64::MAX).await > 0) || has_cleared {
             tokio::time::sleep(SETTLE).await;
         }
         if pressure::look(ctx).await.1.is_none_or(|still| still.signal != crossed.signal) {
             return;
         }
+        if on_it != Contents::Volumes && !crossed.soft && layers_are_yet_to_be_measured(ctx, since).await {
+            return;
+        }
     }
-    let used = usage(ctx, pods, crossed.signal).await;
+    let used = usage(ctx, pods, crossed.signal, on_it).await;
     match victim::choose(crossed.signal, &used) {
         Some((pod, usage)) => evict(ctx, pods, &crossed, pod, usage).await,
         None => tracing::warn!(resource, "no pod may end for it"),
     }
+}
+
+async fn layers_are_yet_to_be_measured(ctx: &Context, since: SystemTime) -> bool {
+    let stats = ctx.cri.list_container_stats(ListContainerStatsRequest::default()).await.unwrap_or_default();
+    let mut times = stats.stats.iter().filter_map(|one| Some(one.writable_layer.as_ref()?.timestamp.unsigned_abs()));
+    since.elapsed().is_ok_and(|waited| waited < MEASURING)
+        && times.any(|nanos| SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos) < since)
 }
 
 /// Removes the containers and logs of pods whose end the API server knows of. Whether there were any.
@@ -144,13 +166,16 @@ async fn evict(ctx: &Context, pods: &Pods, crossed: &Crossed, pod: &Pod, usage: 
     let _ = tokio::time::timeout(PATIENCE, ended).await;
 }
 
-/// By the uid of the pod.
-async fn container_stats(ctx: &Context) -> Option<BTreeMap<String, Usage>> {
+/// By the uid of the pod; of the containers that count, by that and their id.
+async fn container_stats(ctx: &Context, counts: impl Fn(&str, &str) -> bool) -> Option<BTreeMap<String, Usage>> {
     let stats = ctx.cri.list_container_stats(ListContainerStatsRequest::default()).await;
     let stats = stats.inspect_err(|error| tracing::warn!(%error, "cannot tell what containers use")).ok()?;
     let mut by_pod: BTreeMap<String, Usage> = BTreeMap::new();
     for one in stats.stats {
         let label = |name: &str| one.attributes.as_ref().and_then(|a| a.labels.get(name)).cloned().unwrap_or_default();
+        if !one.attributes.as_ref().is_some_and(|of| counts(&label(labels::POD_UID), &of.id)) {
+            continue;
+        }
         let container = of_container(label(labels::CONTAINER_NAME), &one);
         let usage = by_pod.entry(label(labels::POD_UID)).or_default();
         usage.memory += container.memory;
@@ -162,8 +187,8 @@ async fn container_stats(ctx: &Context) -> Option<BTreeMap<String, Usage>> {
 }
 
 /// Disks are looked through only when one is full.
-async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usage)> {
-    let by_pod = match container_stats(ctx).await {
+async fn usage(ctx: &Context, pods: &Pods, signal: Signal, on_it: Contents) -> Vec<(Arc<Pod>, Usage)> {
+    let by_pod = match container_stats(ctx, |_, _| on_it != Contents::Volumes).await {
         // Any pod would be as good as the one that has the memory.
         None if signal.resource() == "memory" => return Vec::new(),
         known => known.unwrap_or_default(),
@@ -177,6 +202,7 @@ async fn usage(ctx: &Context, pods: &Pods, signal: Signal) -> Vec<(Arc<Pod>, Usa
                 usage.memory = ctx.cgroups.working_set(&pod).unwrap_or(usage.memory);
             }
             Signal::PidAvailable => usage.pids = ctx.cgroups.pids(&pod),
+            _ if on_it == Contents::Layers => {}
             _ => {
                 for dir in [ctx.settings.pod_dir(uid), sandbox::log_dir(ctx, &pod)] {
                     let used = tokio::task::spawn_blocking(move || disk::below(&dir)).await.unwrap_or_default();

@@ -1,6 +1,7 @@
 //! What is left of the node's memory, disks and process ids.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use cri::v1::ImageFsInfoRequest;
@@ -14,6 +15,28 @@ pub async fn look(ctx: &Context) -> (Vec<Pressure>, Option<Crossed>) {
     let levels = levels(ctx).await;
     let transition = ctx.settings.config.eviction_pressure_transition_period;
     ctx.pressure.lock().look(&ctx.settings.eviction, &levels, transition, Timestamp::now())
+}
+
+/// What of a pod takes up that which runs out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contents {
+    All,
+    /// With the logs.
+    Volumes,
+    /// Those of containers, and of images.
+    Layers,
+}
+
+/// Where images have a disk of their own, only what is on the full one helps by going.
+pub async fn contents(ctx: &Context, signal: Signal) -> Contents {
+    let part = match signal {
+        Signal::NodefsAvailable | Signal::NodefsInodesFree => Contents::Volumes,
+        Signal::ImagefsAvailable | Signal::ImagefsInodesFree => Contents::Layers,
+        _ => return Contents::All,
+    };
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let images = image_path(ctx).await.and_then(|path| device(&path));
+    if images.is_some() && images != device(&ctx.settings.root_dir) { part } else { Contents::All }
 }
 
 async fn levels(ctx: &Context) -> BTreeMap<Signal, Level> {

@@ -108,6 +108,7 @@ pub fn a_corrupt_image_is_refused_until_it_is_whole(c: &Cluster) -> anyhow::Resu
 pub fn a_pod_that_fills_the_disk_is_evicted(c: &Cluster) -> anyhow::Result<()> {
     let root = c.dir().join("nodes/node-2/kubelet");
     nix::mount::mount(Some("tmpfs"), &root, Some("tmpfs"), nix::mount::MsFlags::empty(), Some("size=32m"))?;
+    // The bystander has more than all of that, but on the images' disk.
     let seen = fillers_are_evicted(c, &["/v/all"]);
     nix::mount::umount2(&root, nix::mount::MntFlags::MNT_DETACH)?;
     c.xtask_up(&[])?;
@@ -146,7 +147,9 @@ fn fillers_are_evicted(c: &Cluster, files: &[&str]) -> anyhow::Result<()> {
     let mut kubelet = super::pressure::restarted(c, &old, &format!("{new}evictionPressureTransitionPeriod: 15s\n"))?;
     let seen = files.iter().try_for_each(|file| {
         on_second_node(c, "modest")?;
-        let fills = format!("[sh, -c, 'sleep 1; cat /dev/zero >{file}; sleep infinity']");
+        c.k("exec modest -- dd if=/dev/zero of=/layer bs=1M count=40")?;
+        // By then the runtime has measured that.
+        let fills = format!("[sh, -c, 'sleep 11; cat /dev/zero >{file}; sleep infinity']");
         let more = "spec:\n  nodeName: node-2\n  volumes: [{name: v, emptyDir: {}}]\n";
         let filler = client("filler").replace("[sleep, infinity]", &fills).replace("spec:\n", more);
         c.apply(&(filler + "    volumeMounts: [{name: v, mountPath: /v}]"))?;

@@ -20,7 +20,14 @@ pub fn a_pod_is_held_to_its_share_of_the_disk(c: &Cluster) -> anyhow::Result<()>
     c.apply(&(doing("within", "echo little >/v/all", "sizeLimit: 1Mi") + limited))?;
     c.await_json("pod volume words", "{.items[*].status.reason}", "Evicted Evicted")?;
     c.await_json("pod within", "{.status.phase}", "Running")?;
-    c.k("delete pod volume words within").map(drop)
+    // The runtime measures every ten seconds. When the later pod is found out, the layers of both instances are known.
+    let twice = "head -c 700000 /dev/zero >/layer; sleep 12; mkdir /v/once && exit 1";
+    c.apply(&(doing("again", twice, "") + limited))?;
+    c.await_json("pod again", "{..restartCount}", "1")?;
+    c.apply(&(doing("layer", &format!("sleep 3; {}", fill("/all")), "") + limited))?;
+    c.await_json("pod layer", "{.status.reason}", "Evicted")?;
+    ensure!(!c.k("events --for=pod/again")?.contains("Evicted"), "the layer of an instance that has ended was counted");
+    c.k("delete pod volume words within again layer").map(drop)
 }
 
 /// The files of a container that has ended are in no container's account.
