@@ -56,6 +56,10 @@ async fn follow_events(ctx: &Arc<Context>, pods: &Arc<Pods>, source: Source, str
             }
         };
         tokio::time::sleep(pause).await;
+        if pause == RELIST {
+            // It has no such events, and logs an error whenever it is asked. While its other stream lasts, it is the same runtime.
+            streams.subscribe().wait_for(|open| *open == 0).await.map(drop).unwrap_or_default();
+        }
     }
 }
 
