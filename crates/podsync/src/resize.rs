@@ -1,6 +1,6 @@
 //! Resources that change while their containers run (KEP-1287).
 //!
-//! What a container was last given is known from the runtime. Where the spec asks for something else, and the node has
+//! What a container was last given is known from the runtime, and before its first instance from the pod's status. Where the spec asks for something else, and the node has
 //! room for it, the kernel's limits are changed in place, or the container is made anew if its policy wants that.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use crate::plan::Reason;
 use crate::resources::{Limits, container_limits, pod_limits, pod_request_milli};
 use crate::runtime::{Container, PodRuntime};
-use crate::{admit, cpus, quantity};
+use crate::{admit, cpus, pod, quantity};
 
 /// New resources for a container that goes on running.
 #[derive(Debug, Clone, PartialEq)]
@@ -71,27 +71,37 @@ pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
     policies.into_iter().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
 }
 
-fn differs(spec: &Spec, runtime: &PodRuntime) -> bool {
-    let given = runtime.latest(&spec.name).and_then(|c| c.resources.as_ref());
-    given.is_some_and(|given| *given != of(spec))
+fn held<'a>(pod: &'a Pod, runtime: &'a PodRuntime, name: &str) -> Option<&'a ResourceRequirements> {
+    if let Some(instance) = runtime.latest(name) {
+        return instance.resources.as_ref();
+    }
+    let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+    lists.flatten().flatten().find(|said| said.name == name)?.resources.as_ref()
 }
 
 /// Whether the pod asks for other resources than it has.
 pub fn is_asked(pod: &Pod, runtime: &PodRuntime) -> bool {
-    let Some(spec) = &pod.spec else { return false };
-    let given = pod.status.as_ref().and_then(|s| s.resources.as_ref());
-    let other = !runtime.sandboxes.is_empty() && spec.resources.as_ref() != given;
-    other || spec.containers.iter().chain(spec.init_containers.iter().flatten()).any(|c| differs(c, runtime))
+    held_as_a_whole(pod, runtime) != pod.spec.as_ref().and_then(|spec| spec.resources.as_ref())
+        || pod::containers(pod)
+            .iter()
+            .chain(pod::init_containers(pod))
+            .any(|spec| held(pod, runtime, &spec.name).is_some_and(|has| *has != of(spec)))
+}
+
+/// What it has as a whole; what it asks for, until it has been given anything.
+fn held_as_a_whole<'a>(pod: &'a Pod, runtime: &PodRuntime) -> Option<&'a ResourceRequirements> {
+    let asked = || pod.spec.as_ref()?.resources.as_ref().filter(|_| runtime.sandboxes.is_empty());
+    pod.status.as_ref().and_then(|status| status.resources.as_ref()).or_else(asked)
 }
 
 /// The pod with the resources that it has.
 pub fn as_given(pod: &Pod, runtime: &PodRuntime) -> Pod {
     let mut kept = pod.clone();
     let spec = kept.spec.get_or_insert_default();
-    spec.resources = pod.status.as_ref().and_then(|s| s.resources.clone());
+    spec.resources = held_as_a_whole(pod, runtime).cloned();
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-        if let Some(given) = runtime.latest(&container.name).and_then(|c| c.resources.clone()) {
-            container.resources = Some(given);
+        if let Some(given) = held(pod, runtime, &container.name) {
+            container.resources = Some(given.clone());
         }
     }
     kept
@@ -190,6 +200,19 @@ mod tests {
         let (kept, why) = refused(&whole, &runtime, std::iter::empty(), &allocatable).expect("too much");
         assert_eq!(why.reason, "Infeasible");
         assert!(!is_asked(&kept, &runtime));
+    }
+
+    #[test]
+    fn a_container_that_is_yet_to_be_made_has_what_its_status_says() {
+        let cpu = |cpu: &str| json!({"requests": {"cpu": cpu}});
+        let (mut waiting, nothing) = (pod(&cpu("1900m"), "NotRequired"), PodRuntime::default());
+        assert!(!is_asked(&waiting, &nothing), "a pod that has just come");
+        let said = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "resources": cpu("100m")});
+        waiting.status = serde_json::from_value(json!({"containerStatuses": [said]})).expect("a status");
+        let (allocatable, other) = ([("cpu".to_owned(), Quantity("2".into()))].into(), pod(&cpu("1"), "NotRequired"));
+        assert!(is_asked(&waiting, &nothing));
+        let (kept, why) = refused(&waiting, &nothing, std::iter::once(&other), &allocatable).expect("no room");
+        assert_eq!((pod_request_milli(&kept, "cpu"), why.reason.as_str()), (100, "Deferred"));
     }
 
     #[test]

@@ -228,6 +228,9 @@ impl View<'_> {
             started: Some(false),
             state: Some(state),
             last_state: Some(last_state.unwrap_or_default()),
+            // What it was admitted with: a resize is weighed against that.
+            allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
+            resources: Some(spec.resources.clone().unwrap_or_default()),
             ..ContainerStatus::default()
         }
     }

@@ -331,7 +331,7 @@ impl Registrar {
     }
 }
 
-fn not_ready(conditions: &[cri::v1::RuntimeCondition]) -> Vec<String> {
+pub fn not_ready(conditions: &[cri::v1::RuntimeCondition]) -> Vec<String> {
     let name = |type_: &str| if type_ == "NetworkReady" { "container runtime network" } else { "container runtime" };
     let bad = conditions.iter().filter(|c| !c.status && matches!(c.r#type.as_str(), "RuntimeReady" | "NetworkReady"));
     bad.map(|c| {

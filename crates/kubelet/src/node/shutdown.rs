@@ -14,7 +14,9 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::context::Context;
+use crate::devices::claims;
 use crate::pods::Pods;
+use crate::volumes::csi;
 
 const LOGIND: [&str; 3] = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
 const RETRY: Duration = Duration::from_secs(30);
@@ -88,7 +90,9 @@ async fn end_pods(ctx: &Context, pods: &Pods) {
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();
         entries.iter().for_each(|(entry, own)| entry.evict(shutdown::ended(), i64::from(seconds).min(*own)));
         let ended = async {
-            while entries.iter().any(|(entry, _)| entry.view().runtime.any_running()) {
+            // The drivers' own pods may be next.
+            let holds = |uid| csi::are_held(ctx, uid) || claims::are_held(ctx, uid);
+            while entries.iter().any(|(entry, _)| entry.view().runtime.any_running() || holds(&entry.uid)) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };

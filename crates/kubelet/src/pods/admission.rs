@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
 use podsync::admit::{PREEMPTING, admit, ahead_of, bears, victims};
-use podsync::{PodRuntime, Reason, pod as spec};
+use podsync::{PodRuntime, Reason, pod as spec, resize};
 
 use crate::context::Context;
 use crate::pods::{Entry, Pods, housekeeping};
@@ -54,4 +54,28 @@ fn decide(ctx: &Context, pods: &Pods, pod: &Pod) -> Result<Vec<Arc<Entry>>, Reas
         Some(entry)
     };
     Ok(victims.into_iter().filter_map(preempt).collect())
+}
+
+/// A pod keeps the resources that it has while the node has no room for those that it asks for; `unresized` says why.
+pub fn granted(
+    ctx: &Context,
+    pods: &Pods,
+    pod: Arc<Pod>,
+    runtime: &PodRuntime,
+    unresized: &mut Option<Reason>,
+) -> Arc<Pod> {
+    let before = unresized.take();
+    if !resize::is_asked(&pod, runtime) {
+        return pod;
+    }
+    let others = pods.active_except(spec::uid(&pod));
+    let others = others.iter().map(AsRef::as_ref);
+    let pinned = ctx.processors.as_ref().and_then(|_| resize::refused_for_processors(&pod, runtime));
+    let refused = pinned.or_else(|| resize::refused(&pod, runtime, others, &ctx.machine.allocatable));
+    let Some((kept, why)) = refused else { return pod };
+    if before.as_ref() != Some(&why) {
+        ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
+    }
+    *unresized = Some(why);
+    Arc::new(kept)
 }

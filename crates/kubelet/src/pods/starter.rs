@@ -6,6 +6,7 @@ use std::sync::Arc;
 use client::recorder::Type;
 use cri::v1::{
     CreateContainerRequest, PodSandboxConfig, PodSandboxStatusRequest, RunPodSandboxRequest, StartContainerRequest,
+    StatusRequest,
 };
 use daemon::CancellationToken;
 use futures::FutureExt as _;
@@ -85,6 +86,7 @@ impl Starter {
             (Some(known), None) => known.clone(),
             (_, _) if self.cancel.is_cancelled() => return Ok(()),
             (_, attempt) => {
+                self.check_network().await.map_err(|why| ("NetworkNotReady", why))?;
                 sandbox::check_hostname(&self.ctx, &self.pod).map_err(failed)?;
                 let handler = self.runtime_handler().await.map_err(failed)?;
                 let made = self.create_sandbox(attempt.unwrap_or(0), handler, &isolation).await;
@@ -118,6 +120,18 @@ impl Starter {
             }
         }
         Ok(())
+    }
+
+    /// containerd 1.6 would leave half a sandbox, which it cannot stop until there is a network.
+    async fn check_network(&self) -> Result<(), String> {
+        if spec::host_network(&self.pod) {
+            return Ok(());
+        }
+        let status = self.ctx.cri.status(StatusRequest { verbose: false }).await.ok().and_then(|answer| answer.status);
+        let mut conditions = status.map(|status| status.conditions).unwrap_or_default();
+        conditions.retain(|condition| condition.r#type == "NetworkReady");
+        let lack = crate::node::register::not_ready(&conditions).pop();
+        lack.map_or(Ok(()), |why| Err(format!("network is not ready: {why}")))
     }
 
     /// A sandbox that runs has its group. Limits which that does not take are the resizer's affair, and hold up no restart.

@@ -63,6 +63,7 @@ pub struct Worker {
     stopping: bool,
     resizing: bool,
     notes: (mpsc::Sender<Note>, mpsc::Receiver<Note>),
+    upkeep: volumes::upkeep::Upkeep,
     refreshing: bool,
     /// When to try again what could not be brought up to date.
     refresh_again: Option<Timestamp>,
@@ -107,6 +108,7 @@ impl Worker {
             stopping: false,
             resizing: false,
             notes: mpsc::channel(NOTES),
+            upkeep: volumes::upkeep::Upkeep::default(),
             refreshing: false,
             refresh_again: None,
             refresh_pause: REFRESH_RETRY,
@@ -261,7 +263,7 @@ impl Worker {
             self.memory.retry_at = None;
         }
         let stage = self.stage(&pod, now);
-        let pod = self.granted(pod, &runtime);
+        let pod = admission::granted(&self.ctx, &self.pods, pod, &runtime, &mut self.memory.unresized);
         self.memory.record_specs(&pod);
         let verdicts = self.entry.probes.lock().clone();
         let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
@@ -282,13 +284,14 @@ impl Worker {
         if !matches!(stage, Stage::Run) && (!runtime.any_running() || self.entry.desired().removed) {
             return Next::At(plan.wake_at);
         }
+        self.upkeep.keep(&self.ctx, &self.entry, marked);
         self.refresh_volumes(&pod, &runtime, marked, now);
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
     async fn admit(&mut self, runtime: &PodRuntime) {
         if !std::mem::replace(&mut self.admitted, true) {
-            match admission::take(&self.ctx, &self.pods, &self.entry.pod(), runtime).await {
+            match admission::take(&self.ctx, &self.pods, &self.entry.sized(), runtime).await {
                 Ok(preempted) => self.preempted = preempted,
                 Err(why) => self.rejected = Some(why),
             }
@@ -320,24 +323,6 @@ impl Worker {
         let grace_seconds = given.min(pod.metadata.deletion_grace_period_seconds.unwrap_or(given)).max(1);
         self.hurry(grace_seconds);
         Stage::Terminate { grace_seconds, failed }
-    }
-
-    /// What runs keeps the resources that it has while the node has no room for those that the pod asks for.
-    fn granted(&mut self, pod: Arc<Pod>, runtime: &PodRuntime) -> Arc<Pod> {
-        let before = self.memory.unresized.take();
-        if !podsync::resize::is_asked(&pod, runtime) {
-            return pod;
-        }
-        let others = self.pods.active_except(&self.entry.uid);
-        let others = others.iter().map(AsRef::as_ref);
-        let pinned = self.ctx.processors.as_ref().and_then(|_| podsync::resize::refused_for_processors(&pod, runtime));
-        let refused = pinned.or_else(|| podsync::resize::refused(&pod, runtime, others, &self.ctx.machine.allocatable));
-        let Some((kept, why)) = refused else { return pod };
-        if before.as_ref() != Some(&why) {
-            self.ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
-        }
-        self.memory.unresized = Some(why);
-        Arc::new(kept)
     }
 
     /// That a pod has ended frees its claims for others, so it is not said before their drivers have let go of the devices.
@@ -559,6 +544,7 @@ impl Worker {
     }
 
     async fn release(&mut self, pod: &Pod) -> bool {
+        self.upkeep.stop().await;
         match volumes::remove(&self.ctx, spec::uid(pod)).await {
             Ok(()) => self.released = true,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "cannot remove the pod's volumes yet"),

@@ -7,7 +7,6 @@
 use std::path::{Path, PathBuf};
 
 use api::volumes::{claim_of, is_bound, is_promised, volume_name};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
 use podsync::pod as spec;
@@ -70,8 +69,7 @@ pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<Place> {
     Some((path, read_only))
 }
 
-/// Where it is, and when it wants to be looked at again.
-pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<(Place, Option<Timestamp>)> {
+pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<Place> {
     let (claim, found) = bound(ctx, pod, volume).await?;
     if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
@@ -106,7 +104,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
         .await;
     }
     if let Some(source) = &said.nfs {
-        return Ok((nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await?, None));
+        return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
     }
     let group = Group::of(pod);
     let path = directory(ctx, &found, group.map(|group| group.id.into()))?;
@@ -123,7 +121,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
         std::os::unix::fs::symlink(&path, &link)
     });
     remembered.map_err(describe(&link))?;
-    Ok((standing(volume, pod_dir).ok_or_else(|| format!("{} is not there", path.display()))?, None))
+    standing(volume, pod_dir).ok_or_else(|| format!("{} is not there", path.display()))
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {

@@ -23,6 +23,7 @@ pub mod plain;
 pub mod projection;
 pub mod sub_path;
 pub mod token;
+pub mod upkeep;
 pub mod writer;
 
 /// Where each volume of a pod is, and when the next one goes stale.
@@ -75,12 +76,8 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     let mut volumes = Volumes::default();
     let (used, mut lacking, mut has_waited) = (used(pod), None, false);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
-        if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)) {
-            volumes.paths.insert(volume.name.clone(), place);
-            continue;
-        }
-        let published = csi::standing(volume, &dir);
-        if let Some((place, false)) = published {
+        let published = || csi::standing(volume, &dir).map(|(place, _)| place);
+        if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;
         }
@@ -90,25 +87,36 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
             continue;
         }
         let made = one(ctx, pod, volume, &dir, facts).await;
-        let made = made.map_err(|e| format!("MountVolume.SetUp failed for volume {:?} : {e}", volume.name));
-        let (place, refresh_at) =
-            match (made, published.map(|(place, _)| place).or_else(|| standing(volume, &dir, earlier))) {
-                (Ok(made), _) => made,
-                (Err(message), Some(place)) => {
-                    volumes.failures.push(message);
-                    (place, None)
-                }
-                (Err(message), None) => {
-                    // The caller tells of the last.
-                    lacking.replace(message).inspect(|other| ctx.events.pod(pod, Type::Warning, "FailedMount", other));
-                    has_waited |= is_slow;
-                    continue;
-                }
-            };
+        let made = made.map_err(|why| failed(volume, &why));
+        let (place, refresh_at) = match (made, standing(volume, &dir, earlier)) {
+            (Ok(made), _) => made,
+            (Err(message), Some(place)) => {
+                volumes.failures.push(message);
+                (place, None)
+            }
+            (Err(message), None) => {
+                // The caller tells of the last.
+                lacking.replace(message).inspect(|other| ctx.events.pod(pod, Type::Warning, "FailedMount", other));
+                has_waited |= is_slow;
+                continue;
+            }
+        };
         volumes.refresh_at = [volumes.refresh_at, refresh_at].into_iter().flatten().min();
         volumes.paths.insert(volume.name.clone(), place);
     }
     lacking.map_or(Ok(volumes), Err)
+}
+
+fn failed(volume: &Volume, why: &str) -> String {
+    format!("MountVolume.SetUp failed for volume {:?} : {why}", volume.name)
+}
+
+/// A claim, or a driver's inline volume.
+async fn of_storage(ctx: &Context, pod: &Pod, volume: &Volume, dir: &Path) -> Result<Place> {
+    match &volume.csi {
+        Some(inline) => csi::setup(ctx, pod, volume, &csi::Source::inline(ctx, pod, volume, inline).await?).await,
+        None => claim::setup(ctx, pod, volume, dir).await,
+    }
 }
 
 fn place(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
@@ -147,14 +155,8 @@ async fn one(
     if let Some(source) = &volume.host_path {
         return Ok(((plain::host_path(source)?, false), None));
     }
-    if claim::is_one(volume) {
-        return Box::pin(claim::setup(ctx, pod, volume, dir)).await;
-    }
-    if let Some(inline) = &volume.csi {
-        return Box::pin(async {
-            csi::setup(ctx, pod, volume, &csi::Source::inline(ctx, pod, volume, inline).await?).await
-        })
-        .await;
+    if claim::is_one(volume) || volume.csi.is_some() {
+        return Ok((Box::pin(of_storage(ctx, pod, volume, dir)).await?, None));
     }
     if let Some(source) = &volume.nfs {
         return Ok((Box::pin(nfs::setup(volume, source, &[], dir)).await?, None));

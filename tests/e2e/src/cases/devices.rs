@@ -3,7 +3,10 @@
 use std::process::Command;
 
 use anyhow::ensure;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
+use super::survival::task_pid;
 use crate::cluster::{Background, Cluster, PATIENCE, contains, eventually};
 
 const ONE_DEVICE: &str = "apiVersion: resource.k8s.io/v1
@@ -30,7 +33,7 @@ metadata: {name: gpu}
 spec: {spec: {devices: {requests: [{name: one, exactly: {deviceClassName: gpu}}]}}}
 ";
 
-const DISKS: &str = "apiVersion: storage.k8s.io/v1
+pub const DISKS: &str = "apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: disk.example.com}
 spec: {podInfoOnMount: true, volumeLifecycleModes: [Persistent, Ephemeral], tokenRequests: [{audience: vault}]}
@@ -67,7 +70,7 @@ fn pod(name: &str, uses: &str, more: &str) -> String {
     )
 }
 
-fn plugin(c: &Cluster, kind: &str) -> anyhow::Result<Background> {
+pub fn plugin(c: &Cluster, kind: &str) -> anyhow::Result<Background> {
     let mut command = Command::new(super::clients::PYTHON);
     command.arg("-B").arg(c.root().join("tests/e2e/src/cases/plugins.py"));
     command.arg(c.dir().join("nodes/node-2")).arg(c.root().join("proto/plugins")).arg(kind);
@@ -203,7 +206,7 @@ pub fn a_volume_is_attached_for_as_long_as_it_is_used(c: &Cluster) -> anyhow::Re
     contains(&c.k("exec reader -- ls /v")?, &["written"])?;
     let full = r#"kubelet_volume_stats_used_bytes{namespace="default",persistentvolumeclaim="d1"} 300"#;
     contains(&c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?, &[full, "kubelet_running_pods "])?;
-    grows(c)?;
+    grows(c, &driver)?;
 
     restart_kubelet(c)?;
     c.k("delete pod writer")?;
@@ -223,10 +226,18 @@ pub fn a_volume_is_attached_for_as_long_as_it_is_used(c: &Cluster) -> anyhow::Re
     driver.stop()
 }
 
-fn grows(c: &Cluster) -> anyhow::Result<()> {
+fn grows(c: &Cluster, driver: &Background) -> anyhow::Result<()> {
     c.k(r#"patch pv d1 -p {"spec":{"capacity":{"storage":"2Gi"}}}"#)?;
     set_status(c, "pvc d1", r#"{"allocatedResourceStatuses":{"storage":"NodeResizePending"}}"#)?;
+    // The driver takes its time over that, and a container that ends meanwhile does not wait for it.
+    let hang = c.dir().join("nodes/node-2/hang.NodeExpandVolume");
+    std::fs::write(&hang, "")?;
     c.k("annotate pod writer look=now")?;
+    driver.await_text("NodeExpandVolume")?;
+    let id = c.k("get pod writer -o=jsonpath={..containerID}")?;
+    kill(Pid::from_raw(task_pid(c, "node-2", id.trim_start_matches("containerd://"))?), Signal::SIGKILL)?;
+    c.await_json("pod writer", "{..restartCount} {..ready}", "1 true")?;
+    std::fs::remove_file(hang)?;
     c.await_json("pvc d1", "{.status.capacity.storage}{.status.allocatedResourceStatuses}", "2Gi")
 }
 

@@ -176,10 +176,22 @@ pub fn pods_end_by_their_priority_before_a_shutdown(c: &Cluster) -> anyhow::Resu
     let seen = (|| {
         logind.await_text("locked shutdown kubelet")?;
         let slow = |name| client(name).replace("Seconds: 0", "Seconds: 3\n  nodeName: node-2");
-        c.apply(&slow("common"))?;
+        let driver = super::devices::plugin(c, "volumes")?;
+        c.apply(super::devices::DISKS)?;
+        let volume =
+            "    volumeMounts: [{name: v, mountPath: /v}]\n  volumes: [{name: v, csi: {driver: disk.example.com}}]";
+        c.apply(&(slow("common") + volume))?;
         c.apply(&slow("critical").replace("spec:\n", "spec:\n  priorityClassName: system-node-critical\n"))?;
         c.k("wait pod/common pod/critical --for=condition=Ready --timeout=60s")?;
+        // The critical pod may be the driver, which is slow to take the other's volume back.
+        let hang = c.dir().join("nodes/node-2/hang.NodeUnpublishVolume");
+        std::fs::write(&hang, "")?;
         kill(Pid::from_raw(pid), Signal::SIGUSR1)?;
+        driver.await_text("NodeUnpublishVolume")?;
+        c.await_json("pod common", "{.status.phase}", "Failed")?;
+        let told = c.k("exec critical -- sleep 1").and_then(|_| c.k("events --for=pod/critical"));
+        std::fs::remove_file(hang)?;
+        ensure!(!told?.contains("Killing"), "the volume was not waited for");
         logind.await_text("down\n")?;
         let ends = c.k("get pod common critical -o=jsonpath={..terminated.finishedAt}")?;
         ensure!(ends.split_once(' ').is_some_and(|(common, critical)| common < critical), "they ended at {ends}");
@@ -187,12 +199,30 @@ pub fn pods_end_by_their_priority_before_a_shutdown(c: &Cluster) -> anyhow::Resu
         contains(&c.k("describe node node-2")?, &["node is shutting down"])?;
         c.apply(&slow("late"))?;
         c.await_json("pod late", "{.status.reason}", "NodeShutdown")?;
-        c.k("delete pod common critical late")
+        c.k("delete pod/common pod/critical pod/late csidriver/disk.example.com secret/disk")?;
+        driver.stop()
     })();
     kubelet.kill()?;
     kubelet.wait()?;
     c.xtask_up(&[])?;
-    seen.map(drop)
+    seen
+}
+
+pub fn a_pod_waits_for_the_network_and_can_be_deleted_meanwhile(c: &Cluster) -> anyhow::Result<()> {
+    c.stop("node-1.kube-podnet")?;
+    std::fs::remove_file(c.dir().join("nodes/node-1/cni/net.d/10-coxswain.conflist"))?;
+    let seen = (|| {
+        c.await_json("node node-1", READY, "False")?;
+        for name in ["waits", "leaves"] {
+            c.apply(&client(name).replace("Seconds: 0", "Seconds: 1\n  nodeName: node-1"))?;
+            eventually(PATIENCE, || contains(&c.k(&format!("events --for=pod/{name}"))?, &["NetworkNotReady"]))?;
+        }
+        c.k("delete pod leaves --timeout=60s")
+    })();
+    c.xtask_up(&[])?;
+    seen?;
+    c.await_json("pod waits", READY, "True")?;
+    c.k("delete pod waits").map(drop)
 }
 
 /// All processes, mounts and namespaces go, and the directories stay.

@@ -1,6 +1,8 @@
 """A driver of volumes, a driver of claims and a device plugin for one node, on another gRPC than the kubelet's.
 
 plugins.py NODE_DIR PROTO_DIR KIND    prints every call as a line of JSON
+
+A call is not answered while there is a file NODE_DIR/hang.METHOD.
 """
 
 import json
@@ -25,6 +27,8 @@ registration, registration_grpc = grpc.protos_and_services("registration.proto")
 def told(method):
     def call(self, request, context):
         print(method.__name__, json.dumps(MessageToDict(request), sort_keys=True), flush=True)
+        while os.path.exists(f"{node}/hang.{method.__name__}"):
+            time.sleep(0.1)
         return method(self, request)
 
     return call

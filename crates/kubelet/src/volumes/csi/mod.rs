@@ -11,7 +11,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Volume};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Api;
@@ -32,8 +31,6 @@ pub use source::Source;
 const ASK: Duration = Duration::from_secs(120);
 /// How long one attempt waits for a volume to be attached. The pod is woken when it is.
 const ATTACH: Duration = Duration::from_secs(10);
-/// A node may read its pods' claims but not watch them, so this often it looks whether one has grown.
-const UPKEEP: SignedDuration = SignedDuration::from_mins(1);
 
 /// A volume of a pod, kept by its name there.
 #[derive(Serialize, Deserialize)]
@@ -98,8 +95,8 @@ pub async fn usage(ctx: &Context, uid: &str, volume: &str) -> Option<Vec<VolumeU
         .map(|said| said.usage)
 }
 
-pub fn next_upkeep() -> Timestamp {
-    Timestamp::now() + UPKEEP
+pub fn are_held(ctx: &Context, uid: &str) -> bool {
+    !records::of_pod::<Held>(&ctx.settings.pod_dir(uid)).is_empty()
 }
 
 fn driver(ctx: &Context, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
@@ -107,8 +104,8 @@ fn driver(ctx: &Context, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
     found.ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
 }
 
-/// Sets a volume up, or keeps it up. Returns where it is, and when to come again.
-pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -> Result<(Place, Option<Timestamp>)> {
+/// Sets a volume up, or keeps it up.
+pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -> Result<Place> {
     let (dir, driver) = (ctx.settings.pod_dir(spec::uid(pod)), driver(ctx, &source.driver)?);
     let mut held = records::read(&dir, &volume.name).unwrap_or_else(|| new(ctx, pod, volume, source, &driver));
     let is_new = !held.is_published();
@@ -133,7 +130,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -
         records::write(&dir, &volume.name, &held)?;
     }
     expand::if_due(ctx, pod, source, &driver, &held).await;
-    Ok(((held.target, held.read_only), held.needs_upkeep.then(next_upkeep)))
+    Ok((held.target, held.read_only))
 }
 
 fn new(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiDriver) -> Held {

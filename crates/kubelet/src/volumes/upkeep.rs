@@ -1,0 +1,62 @@
+//! What drivers are asked from time to time for a pod's published volumes: to publish them again, or to grow them.
+//!
+//! In a task of its own, for a driver may take minutes to answer: that must hold up neither restarts nor projected files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::recorder::Type;
+use daemon::CancellationToken;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use super::{claim, csi};
+use crate::context::Context;
+use crate::pods::Entry;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct Upkeep {
+    task: Option<JoinHandle<()>>,
+    asked: Arc<Notify>,
+    cancel: CancellationToken,
+}
+
+impl Upkeep {
+    /// Begins, if the pod may have such volumes; `is_urgent` brings the next round forward.
+    pub fn keep(&mut self, ctx: &Arc<Context>, entry: &Arc<Entry>, is_urgent: bool) {
+        let may_have = || super::list(&entry.desired().pod).iter().any(|one| claim::is_one(one) || one.csi.is_some());
+        if self.task.is_none() && may_have() {
+            self.task = Some(tokio::spawn(run(ctx.clone(), entry.clone(), self.asked.clone(), self.cancel.clone())));
+        }
+        if is_urgent {
+            self.asked.notify_one();
+        }
+    }
+
+    /// For good. A call under way is waited for: it could publish again what has been given back.
+    pub async fn stop(&mut self) {
+        self.cancel.cancel();
+        if let Some(task) = self.task.take() {
+            task.await.unwrap_or_default();
+        }
+    }
+}
+
+async fn run(ctx: Arc<Context>, entry: Arc<Entry>, asked: Arc<Notify>, cancel: CancellationToken) {
+    let dir = ctx.settings.pod_dir(&entry.uid);
+    while cancel.run_until_cancelled(tokio::time::timeout(INTERVAL, asked.notified())).await.is_some() {
+        let desired = entry.desired();
+        for volume in super::list(&desired.pod) {
+            let is_due = csi::standing(volume, &dir).is_some_and(|(_, needs_upkeep)| needs_upkeep);
+            if is_due
+                && !desired.removed
+                && !cancel.is_cancelled()
+                && let Err(why) = Box::pin(super::of_storage(&ctx, &desired.pod, volume, &dir)).await
+            {
+                ctx.events.pod(&desired.pod, Type::Warning, "FailedMount", &super::failed(volume, &why));
+            }
+        }
+    }
+}
