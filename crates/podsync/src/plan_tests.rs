@@ -388,6 +388,20 @@ fn one_container_makes_all_begin_again() {
 }
 
 #[test]
+fn a_sidecar_that_is_stopped_at_the_end_restarts_nothing() {
+    let mut sidecar = ruled("RestartAllContainers");
+    sidecar["restartPolicy"] = "Always".into();
+    let spec =
+        json!({"restartPolicy": "Never", "initContainers": [sidecar], "containers": [{"name": "b", "image": "i"}]});
+    let pod = |instances| case(spec.clone()).with(instances);
+    check(pod(vec![exited("b", 0, 0, 40), exited("a", 0, 42, 50)]), "stop sb");
+    check(pod(vec![exited("b", 0, 137, 52), exited("a", 0, 42, 50)]), "start a#1");
+    // In its second round, before the other has begun again.
+    let again = Container { created_at: at(60), ..exited("a", 1, 42, 70) };
+    check(pod(vec![again, exited("b", 0, 137, 52)]), "start a#2");
+}
+
+#[test]
 fn what_is_never_restarted_does_not_follow_into_a_new_sandbox() {
     let once = json!({"name": "b", "image": "i", "restartPolicy": "Never"});
     let lost = Container { sandbox_id: "lost".into(), ..exited("b", 0, 137, 50) };

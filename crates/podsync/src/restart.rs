@@ -66,10 +66,22 @@ impl<'a> Cut<'a> {
             runtime.containers.iter().filter(|instance| instance.name == spec.name).filter_map(|by| {
                 let exit =
                     by.exit().filter(|exit| rule(spec, exit.code).is_some_and(|rule| rule.action == RESTART_ALL))?;
-                Some(Self { by, at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) })
+                let cut = Self { by, at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) };
+                (!pod::is_sidecar(spec) || !cut.comes_after_the_end(pod, runtime)).then_some(cut)
             })
         });
         cuts.max_by_key(|cut| cut.at)
+    }
+
+    /// Whether the pod ran its course while this sidecar lived, which was then stopped for that.
+    fn comes_after_the_end(&self, pod: &Pod, runtime: &PodRuntime) -> bool {
+        let ended = |spec: &Spec| {
+            let exit = runtime.latest(&spec.name)?.exit().filter(|exit| !follows(pod, spec, exit.code))?;
+            Some((exit.finished_at.filter(|at| *at <= self.at)?, exit.code))
+        };
+        let all: Option<Vec<_>> = pod::containers(pod).iter().map(ended).collect();
+        let failed_inits = pod::init_containers(pod).iter().filter_map(ended).filter(|(_, code)| *code != 0);
+        all.into_iter().flatten().chain(failed_inits).any(|(at, _)| at >= self.by.created_at)
     }
 
     pub fn voids(&self, instance: &Container) -> bool {
