@@ -159,6 +159,13 @@ impl Entry {
         if waits { podsync::resize::as_given(&pod, &self.view.lock().runtime) } else { pod }
     }
 
+    /// Nor does what it has asked for since its worker last looked: nobody is to fail for a resize that may be refused.
+    pub fn settled(&self) -> Pod {
+        let pod = self.sized();
+        let seen = pod.status.as_ref().and_then(|status| status.observed_generation);
+        if seen == pod.metadata.generation { pod } else { podsync::resize::as_given(&pod, &self.view.lock().runtime) }
+    }
+
     /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.
     pub fn pod(&self) -> Pod {
         let mut pod = Pod::clone(&self.desired.lock().pod);
@@ -205,5 +212,20 @@ mod tests {
         let pod = serde_json::json!({"metadata": {}, "status": {"conditions": [{"type": "gate", "status": "True"}]}});
         let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(entry.pod().status, entry.desired().pod.status);
+    }
+
+    #[test]
+    fn a_resize_that_nobody_has_weighed_takes_no_room_from_a_newcomer() {
+        let cpu = |cpu: &str| serde_json::json!({"requests": {"cpu": cpu}});
+        for (observed, expected) in [(1, 100), (2, 1500)] {
+            let said = serde_json::json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": cpu("100m")});
+            let pod = serde_json::json!({
+                "metadata": {"generation": 2},
+                "spec": {"containers": [{"name": "c", "resources": cpu("1500m")}]},
+                "status": {"observedGeneration": observed, "containerStatuses": [said]},
+            });
+            let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+            assert_eq!(podsync::resources::pod_request_milli(&entry.settled(), "cpu"), expected);
+        }
     }
 }

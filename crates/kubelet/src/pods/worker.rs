@@ -291,7 +291,7 @@ impl Worker {
 
     async fn admit(&mut self, runtime: &PodRuntime) {
         if !std::mem::replace(&mut self.admitted, true) {
-            match admission::take(&self.ctx, &self.pods, &self.entry.sized(), runtime).await {
+            match admission::take(&self.ctx, &self.pods, &self.entry.settled(), runtime).await {
                 Ok(preempted) => self.preempted = preempted,
                 Err(why) => self.rejected = Some(why),
             }
