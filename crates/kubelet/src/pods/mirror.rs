@@ -46,6 +46,7 @@ pub fn ensure(ctx: &Arc<Context>, entry: &Arc<Entry>) {
     let Some(client) = ctx.api.clone() else { return };
     let (ctx, entry) = (ctx.clone(), entry.clone());
     tokio::spawn(async move {
+        let mut has_warned = false;
         loop {
             let desired = entry.desired();
             if desired.removed {
@@ -75,8 +76,13 @@ pub fn ensure(ctx: &Arc<Context>, entry: &Arc<Entry>) {
                     }
                 }
             };
-            if let Err(error) = outcome {
-                tracing::debug!(%error, pod = entry.uid, "mirror pod not made yet");
+            let is_refused =
+                matches!(&outcome, Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422));
+            match outcome {
+                Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => {
+                    tracing::warn!(%error, pod = spec::name(&desired.pod), "a static pod runs without a mirror pod");
+                }
+                outcome => tracing::debug!(?outcome, pod = entry.uid, "mirror pod not made yet"),
             }
             tokio::time::sleep(RETRY).await;
         }

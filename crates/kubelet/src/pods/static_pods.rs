@@ -1,6 +1,6 @@
 //! Static pods: manifests in a directory, followed by inotify.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +83,7 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     if let Some(what) = needed_objects(spec) {
         bail!("static pods may not reference {what}");
     }
+    check_names(spec)?;
     default(spec);
     spec.node_name = Some(node.to_owned());
     let all = k8s_openapi::api::core::v1::Toleration {
@@ -95,7 +96,9 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let name = meta.name.as_deref().filter(|n| !n.is_empty()).context("no name")?;
     ensure!(api::names::dns_1123_subdomain(name).is_empty(), "{name:?} is no name for a pod");
     meta.name = Some(format!("{name}-{node}"));
-    meta.namespace.get_or_insert_with(|| "default".into());
+    let namespace = meta.namespace.take().filter(|given| !given.is_empty()).unwrap_or_else(|| "default".into());
+    ensure!(api::names::dns_1123_label(&namespace).is_empty(), "{namespace:?} is no name for a namespace");
+    meta.namespace = Some(namespace);
     let hash = hex(&Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
     let uid = meta.uid.clone().filter(|uid| !uid.is_empty()).unwrap_or_else(|| hash[..32].to_owned());
     let notes = meta.annotations.get_or_insert_default();
@@ -105,6 +108,19 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     meta.uid = Some(uid);
     pod.status = None;
     Ok(pod)
+}
+
+/// The kubelet tells containers and volumes apart by their names, and makes paths of them.
+fn check_names(spec: &PodSpec) -> anyhow::Result<()> {
+    let containers =
+        spec.containers.iter().chain(spec.init_containers.iter().flatten()).map(|one| ("container", &one.name));
+    let volumes = spec.volumes.iter().flatten().map(|one| ("volume", &one.name));
+    let mut seen = BTreeSet::new();
+    for (kind, name) in containers.chain(volumes) {
+        ensure!(api::names::dns_1123_label(name).is_empty(), "{name:?} is no name for a {kind}");
+        ensure!(seen.insert((kind, name)), "there is more than one {kind} {name:?}");
+    }
+    Ok(())
 }
 
 /// Beside Secrets and ConfigMaps. The mirror of such a pod is refused, so it would run unseen.
@@ -156,9 +172,16 @@ mod tests {
         assert_eq!(pod.metadata.uid, again.metadata.uid, "the same file is the same pod after a restart");
         let changed = parse(&good.replace("image: i", "image: j"), Path::new("/m/web.yaml"), "n1").expect("a pod");
         assert_ne!(pod.metadata.uid, changed.metadata.uid);
-        for bad in
-            ["metadata: {name: web}", "spec: {containers: []}\nmetadata: {name: w}", "]", &good.replace("web", "Web_")]
-        {
+        let nowhere = parse(&good.replace("web", "web, namespace: ''"), Path::new("/m/x"), "n1").expect("a pod");
+        assert_eq!(nowhere.metadata.namespace.as_deref(), Some("default"));
+        for bad in [
+            "metadata: {name: web}",
+            "spec: {containers: []}\nmetadata: {name: w}",
+            "]",
+            &good.replace("web", "Web_"),
+            &good.replace("name: c", "name: ../c"),
+            &good.replace("{containers", "{initContainers: [{name: c, image: i}], containers"),
+        ] {
             assert!(parse(bad, Path::new("/m/x"), "n1").is_err(), "{bad}");
         }
     }
