@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query};
+use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{LowerName, Name, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable as _, DecodeError};
 use parking_lot::Mutex;
@@ -197,10 +197,12 @@ async fn tcp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Mes
     if answers(&answer, question) { Ok(answer) } else { Err(Error::Stray { server }) }
 }
 
+/// Some servers do not repeat a question that they turn down.
 fn answers(answer: &Message, question: &Message) -> bool {
+    let is_turned_down = !matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
     answer.metadata.id == question.metadata.id
         && answer.metadata.message_type == MessageType::Response
-        && answer.queries == question.queries
+        && (answer.queries == question.queries || (answer.queries.is_empty() && is_turned_down))
 }
 
 #[cfg(test)]
@@ -216,6 +218,16 @@ mod tests {
         assert_eq!(forwarder.servers_for(&name("a.CORP.")), [at(2), at(4)]);
         assert_eq!(forwarder.servers_for(&name("a.lab.corp.")), [at(3)]);
         assert_eq!(forwarder.servers_for(&name("notcorp.")), [at(1)]);
+    }
+
+    #[test]
+    fn only_a_refusal_may_leave_the_question_out() {
+        let asked = question(&Name::root(), RecordType::A, Dnssec::default());
+        for (code, counts) in
+            [(ResponseCode::Refused, true), (ResponseCode::NXDomain, false), (ResponseCode::NoError, false)]
+        {
+            assert_eq!(answers(&Message::error_msg(asked.metadata.id, OpCode::Query, code), &asked), counts);
+        }
     }
 
     #[tokio::test]
