@@ -39,6 +39,26 @@ impl Group {
     }
 }
 
+/// What a node has promised a pod: as a whole, and for each container, whose order never changes.
+#[derive(Debug, Clone)]
+pub struct Allocation(Option<ResourceRequirements>, Vec<Option<ResourceRequirements>>);
+
+impl Allocation {
+    pub fn of(pod: &Pod) -> Allocation {
+        let containers = pod::containers(pod).iter().chain(pod::init_containers(pod));
+        let whole = pod.spec.as_ref().and_then(|spec| spec.resources.clone());
+        Allocation(whole, containers.map(|one| one.resources.clone()).collect())
+    }
+
+    /// In the place of what the pod asks for by now.
+    pub fn put_into(&self, pod: &mut Pod) {
+        let spec = pod.spec.get_or_insert_default();
+        spec.resources.clone_from(&self.0);
+        let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+        containers.zip(&self.1).for_each(|(container, promised)| container.resources.clone_from(promised));
+    }
+}
+
 /// Nothing asked for is the same as nothing said.
 fn of(spec: &Spec) -> ResourceRequirements {
     spec.resources.clone().unwrap_or_default()

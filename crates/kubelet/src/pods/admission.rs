@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
 use podsync::admit::{PREEMPTING, admit, ahead_of, bears, victims};
-use podsync::{PodRuntime, Reason, pod as spec, resize};
+use podsync::resize::{self, Allocation};
+use podsync::{PodRuntime, Reason, pod as spec};
 
 use crate::context::Context;
 use crate::pods::{Entry, Pods, housekeeping};
@@ -24,7 +25,7 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
         tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
     }
     let _one_at_a_time = pods.admitting.lock();
-    let verdict = if is_new { decide(ctx, pods, pod) } else { Ok(Vec::new()) };
+    let verdict = if is_new { decide(ctx, pods, &resize::as_given(pod, runtime)) } else { Ok(Vec::new()) };
     pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
     verdict
 }
@@ -65,17 +66,23 @@ pub fn granted(
     unresized: &mut Option<Reason>,
 ) -> Arc<Pod> {
     let before = unresized.take();
-    if !resize::is_asked(&pod, runtime) {
-        return pod;
-    }
-    let others = pods.active_except(spec::uid(&pod));
-    let others = others.iter().map(AsRef::as_ref);
-    let pinned = ctx.processors.as_ref().and_then(|_| resize::refused_for_processors(&pod, runtime));
-    let refused = pinned.or_else(|| resize::refused(&pod, runtime, others, &ctx.machine.allocatable));
-    let Some((kept, why)) = refused else { return pod };
-    if before.as_ref() != Some(&why) {
-        ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
-    }
-    *unresized = Some(why);
-    Arc::new(kept)
+    let one_at_a_time = resize::is_asked(&pod, runtime).then(|| pods.admitting.lock());
+    let pod = match one_at_a_time.as_ref().and_then(|_| refusal(ctx, pods, &pod, runtime)) {
+        None => pod,
+        Some((kept, why)) => {
+            if before.as_ref() != Some(&why) {
+                ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
+            }
+            *unresized = Some(why);
+            Arc::new(kept)
+        }
+    };
+    pods.get(spec::uid(&pod)).inspect(|entry| *entry.allocation.lock() = Some(Allocation::of(&pod)));
+    pod
+}
+
+fn refusal(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> Option<(Pod, Reason)> {
+    let others = pods.wanting_room_beside(spec::uid(pod));
+    let pinned = ctx.processors.as_ref().and_then(|_| resize::refused_for_processors(pod, runtime));
+    pinned.or_else(|| resize::refused(pod, runtime, others.iter().map(AsRef::as_ref), &ctx.machine.allocatable))
 }

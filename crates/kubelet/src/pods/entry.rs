@@ -62,6 +62,8 @@ pub struct Entry {
     pub log_readers: Arc<Semaphore>,
     /// Whether the node has taken it; `None` until that is decided.
     pub is_admitted: Mutex<Option<bool>>,
+    /// Grows only under the lock of admissions. Until its worker has looked, what an earlier kubelet has reported counts.
+    pub allocation: Mutex<Option<podsync::resize::Allocation>>,
     /// Why the node ends the pod, and how many seconds it has for that.
     eviction: Mutex<Option<(Reason, i64)>>,
     /// Pods that are to have its room, by their uids.
@@ -86,6 +88,7 @@ impl Entry {
             volumes: Mutex::default(),
             measured: Measurements::default(),
             log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),
+            allocation: Mutex::default(),
             eviction: Mutex::default(),
             heirs: Mutex::default(),
             wake: Notify::new(),
@@ -148,22 +151,14 @@ impl Entry {
         self.view.lock().runtime.any_running()
     }
 
-    /// [`Entry::pod`] by the room that it takes: what it has asked for in vain does not count.
+    /// [`Entry::pod`] by the room that it takes: what it has asked for counts only once that is granted.
     pub fn sized(&self) -> Pod {
-        let pod = self.pod();
-        let waits = pod
-            .status
-            .iter()
-            .flat_map(|status| status.conditions.iter().flatten())
-            .any(|c| c.type_ == "PodResizePending");
-        if waits { podsync::resize::as_given(&pod, &self.view.lock().runtime) } else { pod }
-    }
-
-    /// Nor does what it has asked for since its worker last looked: nobody is to fail for a resize that may be refused.
-    pub fn settled(&self) -> Pod {
-        let pod = self.sized();
-        let seen = pod.status.as_ref().and_then(|status| status.observed_generation);
-        if seen == pod.metadata.generation { pod } else { podsync::resize::as_given(&pod, &self.view.lock().runtime) }
+        let mut pod = self.pod();
+        let Some(allocation) = &*self.allocation.lock() else {
+            return podsync::resize::as_given(&pod, &PodRuntime::default());
+        };
+        allocation.put_into(&mut pod);
+        pod
     }
 
     /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.
@@ -215,17 +210,19 @@ mod tests {
     }
 
     #[test]
-    fn a_resize_that_nobody_has_weighed_takes_no_room_from_a_newcomer() {
+    fn a_resize_takes_room_from_when_it_is_granted() {
         let cpu = |cpu: &str| serde_json::json!({"requests": {"cpu": cpu}});
-        for (observed, expected) in [(1, 100), (2, 1500)] {
+        let asking = |asked: &str| -> Arc<Pod> {
             let said = serde_json::json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": cpu("100m")});
-            let pod = serde_json::json!({
-                "metadata": {"generation": 2},
-                "spec": {"containers": [{"name": "c", "resources": cpu("1500m")}]},
-                "status": {"observedGeneration": observed, "containerStatuses": [said]},
-            });
-            let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
-            assert_eq!(podsync::resources::pod_request_milli(&entry.settled(), "cpu"), expected);
-        }
+            let spec = serde_json::json!({"containers": [{"name": "c", "resources": cpu(asked)}]});
+            let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"containerStatuses": [said]}});
+            Arc::new(serde_json::from_value(pod).expect("a pod"))
+        };
+        let entry = Entry::new(asking("1500m"));
+        let taken = || podsync::resources::pod_request_milli(&entry.sized(), "cpu");
+        assert_eq!(taken(), 100);
+        *entry.allocation.lock() = Some(podsync::resize::Allocation::of(&entry.pod()));
+        entry.update(|desired| desired.pod = asking("3"));
+        assert_eq!(taken(), 1500);
     }
 }

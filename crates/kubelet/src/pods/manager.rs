@@ -198,7 +198,12 @@ impl Pods {
 
     /// Pods that take up room on the node, but for one.
     pub fn active_except(&self, uid: &str) -> Vec<Arc<Pod>> {
-        self.active(Entry::sized, |entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
+        self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
+    }
+
+    /// Those that a pod must fit beside to grow. Who is yet to be admitted comes first: it would fail, where a resize waits.
+    pub fn wanting_room_beside(&self, uid: &str) -> Vec<Arc<Pod>> {
+        self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false))
     }
 
     /// Those that a newcomer must fit beside. One that was deleted by force is still being stopped, but the scheduler has
@@ -206,17 +211,16 @@ impl Pods {
     /// First those that were admitted, then those that are yet to be.
     pub fn staying_beside(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
         let stays = |entry: &Entry| entry.uid != spec::uid(pod) && !entry.desired().removed;
-        [Some(true), None]
-            .map(|verdict| self.active(Entry::settled, |entry| stays(entry) && *entry.is_admitted.lock() == verdict))
+        [Some(true), None].map(|verdict| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == verdict))
     }
 
-    fn active(&self, size: fn(&Entry) -> Pod, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {
+    fn active(&self, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {
         let others = self.all().into_iter().filter(counts);
         let ended = |pod: &Pod| {
             let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
             matches!(phase, Some("Succeeded" | "Failed"))
         };
-        others.map(|entry| Arc::new(size(&entry))).filter(|pod| !ended(pod)).collect()
+        others.map(|entry| Arc::new(entry.sized())).filter(|pod| !ended(pod)).collect()
     }
 
     pub fn wake(&self, uid: &str) {

@@ -101,6 +101,7 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     meta.namespace = Some(namespace);
     let hash = hex(&Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
     let uid = meta.uid.clone().filter(|uid| !uid.is_empty()).unwrap_or_else(|| hash[..32].to_owned());
+    ensure!(uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'), "{uid:?} is no uid");
     let notes = meta.annotations.get_or_insert_default();
     notes.insert(labels::CONFIG_HASH.into(), hash[..32].to_owned());
     notes.insert(labels::CONFIG_SOURCE.into(), "file".into());
@@ -180,6 +181,7 @@ mod tests {
             "]",
             &good.replace("web", "Web_"),
             &good.replace("name: c", "name: ../c"),
+            &good.replace("web", "web, uid: ../up"),
             &good.replace("{containers", "{initContainers: [{name: c, image: i}], containers"),
         ] {
             assert!(parse(bad, Path::new("/m/x"), "n1").is_err(), "{bad}");

@@ -253,9 +253,9 @@ impl Worker {
                 return Next::At(Some(Timestamp::now() + RUNTIME_RETRY));
             }
         };
-        self.admit(&runtime).await;
-        let now = Timestamp::now();
         let pod = Arc::new(self.entry.pod());
+        self.admit(&pod, &runtime).await;
+        let now = Timestamp::now();
         // Whatever is under way may have read what was before: the mark stays until the end of that.
         let marked = !self.refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
@@ -289,9 +289,9 @@ impl Worker {
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
-    async fn admit(&mut self, runtime: &PodRuntime) {
+    async fn admit(&mut self, pod: &Pod, runtime: &PodRuntime) {
         if !std::mem::replace(&mut self.admitted, true) {
-            match admission::take(&self.ctx, &self.pods, &self.entry.settled(), runtime).await {
+            match admission::take(&self.ctx, &self.pods, pod, runtime).await {
                 Ok(preempted) => self.preempted = preempted,
                 Err(why) => self.rejected = Some(why),
             }
