@@ -1,8 +1,10 @@
 //! Resources that change while their containers run (KEP-1287).
 //!
-//! What a container was last given is known from the runtime, and before its first instance from the pod's status. Where the spec asks for something else, and the node has
-//! room for it, the kernel's limits are changed in place, or the container is made anew if its policy wants that.
+//! There are three figures: what the spec asks for, what the node has promised, and what a container has. A wish is weighed
+//! against the promises to all pods. Where a container has something else than it is promised, the kernel's limits are changed
+//! in place, or it is made anew if its policy wants that.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
@@ -10,8 +12,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::plan::Reason;
 use crate::resources::{Limits, container_limits, pod_limits, pod_request_milli};
-use crate::runtime::{Container, PodRuntime};
-use crate::{admit, cpus, pod, quantity};
+use crate::runtime::Container;
+use crate::{admit, cpus, pod, qos, quantity};
 
 /// New resources for a container that goes on running.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,6 +21,7 @@ pub struct Resize {
     pub id: String,
     pub name: String,
     pub resources: ResourceRequirements,
+    pub before: ResourceRequirements,
     pub limits: Limits,
     /// The memory limit gets lower than it was.
     pub shrinks: bool,
@@ -39,24 +42,50 @@ impl Group {
     }
 }
 
-/// What a node has promised a pod: as a whole, and for each container, whose order never changes.
-#[derive(Debug, Clone)]
-pub struct Allocation(Option<ResourceRequirements>, Vec<Option<ResourceRequirements>>);
+/// What a node has promised a pod.
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Allocation {
+    whole: Option<ResourceRequirements>,
+    /// In their order, which never changes; then the init containers.
+    containers: Vec<ResourceRequirements>,
+}
 
 impl Allocation {
+    /// All that it asks for.
     pub fn of(pod: &Pod) -> Allocation {
-        let containers = pod::containers(pod).iter().chain(pod::init_containers(pod));
         let whole = pod.spec.as_ref().and_then(|spec| spec.resources.clone());
-        Allocation(whole, containers.map(|one| one.resources.clone()).collect())
+        Allocation { whole, containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(of).collect() }
     }
 
-    /// In the place of what the pod asks for by now.
-    pub fn put_into(&self, pod: &mut Pod) {
-        let spec = pod.spec.get_or_insert_default();
-        spec.resources.clone_from(&self.0);
-        let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-        containers.zip(&self.1).for_each(|(container, promised)| container.resources.clone_from(promised));
+    /// For a pod of which no resize was written down: what an earlier kubelet has reported, or else what it comes with.
+    pub fn reported(pod: &Pod) -> Allocation {
+        let lists = || pod.status.iter().flat_map(|said| [&said.container_statuses, &said.init_container_statuses]);
+        let has = |spec: &Spec| {
+            let said = lists().flatten().flatten().find(|said| said.name == spec.name);
+            said.and_then(|said| said.resources.clone()).unwrap_or_else(|| of(spec))
+        };
+        Allocation {
+            whole: pod.status.as_ref().and_then(|said| said.resources.clone()).or_else(|| Allocation::of(pod).whole),
+            containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(has).collect(),
+        }
     }
+
+    /// The pod with this in the place of what it asks for.
+    pub fn put_into(&self, mut pod: Pod) -> Pod {
+        let spec = pod.spec.get_or_insert_default();
+        spec.resources.clone_from(&self.whole);
+        let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+        for (container, promised) in containers.zip(&self.containers).filter(|(one, promised)| of(one) != **promised) {
+            container.resources = Some(promised.clone());
+        }
+        pod
+    }
+}
+
+/// A pod as it asks to be, and as it is promised.
+pub struct Wish {
+    pub asked: Pod,
+    pub kept: Pod,
 }
 
 /// Nothing asked for is the same as nothing said.
@@ -71,12 +100,21 @@ pub fn given(resources: &ResourceRequirements) -> Limits {
 /// What is to be done about a running container, unless it has to be made anew.
 pub fn due(spec: &Spec, container: &Container) -> Option<Resize> {
     let (has, wants) = (container.resources.as_ref()?, of(spec));
-    if *has == wants {
+    if *has == wants && !container.is_being_resized {
         return None;
     }
     let (before, limits) = (given(has), given(&wants));
-    let shrinks = limits.memory_bytes > 0 && (before.memory_bytes == 0 || limits.memory_bytes < before.memory_bytes);
-    Some(Resize { id: container.id.clone(), name: spec.name.clone(), resources: wants, limits, shrinks })
+    let may_have_more =
+        container.is_being_resized || before.memory_bytes == 0 || limits.memory_bytes < before.memory_bytes;
+    let shrinks = limits.memory_bytes > 0 && may_have_more;
+    Some(Resize {
+        id: container.id.clone(),
+        name: spec.name.clone(),
+        resources: wants,
+        before: has.clone(),
+        limits,
+        shrinks,
+    })
 }
 
 /// Whether the container's policy wants a restart for what changes.
@@ -91,70 +129,49 @@ pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
     policies.into_iter().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
 }
 
-fn held<'a>(pod: &'a Pod, runtime: &'a PodRuntime, name: &str) -> Option<&'a ResourceRequirements> {
-    if let Some(instance) = runtime.latest(name) {
-        return instance.resources.as_ref();
+/// Why a pod cannot have what it asks for; `None` when it can. Deferred wishes of a higher priority, then class, come first.
+pub fn refused(wish: &Wish, others: &[Wish], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
+    let rank = |of: &Wish| {
+        (Reverse(of.asked.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)), qos::class(&of.asked) as u8)
+    };
+    let mut ahead: Vec<usize> =
+        (0..others.len()).filter(|at| rank(&others[*at]) < rank(wish) && is_deferred(&others[*at].asked)).collect();
+    ahead.sort_by_key(|at| rank(&others[*at]));
+    let mut counted: Vec<&Pod> = others.iter().map(|other| &other.kept).collect();
+    for at in ahead {
+        counted[at] = &wish.kept;
+        let fits = lack(&others[at], &counted, allocatable).is_none();
+        counted[at] = if fits { &others[at].asked } else { &others[at].kept };
     }
-    let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
-    lists.flatten().flatten().find(|said| said.name == name)?.resources.as_ref()
+    lack(wish, &counted, allocatable)
 }
 
-/// Whether the pod asks for other resources than it has.
-pub fn is_asked(pod: &Pod, runtime: &PodRuntime) -> bool {
-    held_as_a_whole(pod, runtime) != pod.spec.as_ref().and_then(|spec| spec.resources.as_ref())
-        || pod::containers(pod)
-            .iter()
-            .chain(pod::init_containers(pod))
-            .any(|spec| held(pod, runtime, &spec.name).is_some_and(|has| *has != of(spec)))
+fn is_deferred(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|one| one.type_ == "PodResizePending" && one.reason.as_deref() == Some("Deferred"))
 }
 
-/// What it has as a whole; what it asks for, until it has been given anything.
-fn held_as_a_whole<'a>(pod: &'a Pod, runtime: &PodRuntime) -> Option<&'a ResourceRequirements> {
-    let asked = || pod.spec.as_ref()?.resources.as_ref().filter(|_| runtime.sandboxes.is_empty());
-    pod.status.as_ref().and_then(|status| status.resources.as_ref()).or_else(asked)
-}
-
-/// The pod with the resources that it has.
-pub fn as_given(pod: &Pod, runtime: &PodRuntime) -> Pod {
-    let mut kept = pod.clone();
-    let spec = kept.spec.get_or_insert_default();
-    spec.resources = held_as_a_whole(pod, runtime).cloned();
-    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
-        if let Some(given) = held(pod, runtime, &container.name) {
-            container.resources = Some(given.clone());
-        }
-    }
-    kept
-}
-
-/// That, and why it cannot have those it asks for; `None` when it can.
-pub fn refused<'a>(
-    pod: &Pod,
-    runtime: &PodRuntime,
-    others: impl Iterator<Item = &'a Pod> + Clone,
-    allocatable: &BTreeMap<String, Quantity>,
-) -> Option<(Pod, Reason)> {
-    let kept = as_given(pod, runtime);
-    let grown = |name: &&str| pod_request_milli(pod, name) > pod_request_milli(&kept, name);
+fn lack(Wish { asked, kept }: &Wish, others: &[&Pod], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
+    let grown = |name: &&str| pod_request_milli(asked, name) > pod_request_milli(kept, name);
     let grown: Vec<&str> = ["cpu", "memory"].into_iter().filter(grown).collect();
     let reason = grown.iter().find_map(|name| {
         let capacity = allocatable.get(*name).map(quantity::milli)?;
-        let wanted = pod_request_milli(pod, name);
+        let wanted = pod_request_milli(asked, name);
         let unit = if *name == "cpu" { 1 } else { 1000 };
         let (wanted, capacity) = (wanted / unit, capacity / unit);
         let text = format!("Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}");
         (wanted > capacity).then(|| Reason::new("Infeasible", text))
     });
-    let deferred = || admit::fits(pod, others, allocatable).err().map(|full| Reason::new("Deferred", full.message));
-    let reason = reason.or_else(|| if grown.is_empty() { None } else { deferred() })?;
-    Some((kept, reason))
+    let deferred = || {
+        admit::fits(asked, others.iter().copied(), allocatable).err().map(|full| Reason::new("Deferred", full.message))
+    };
+    reason.or_else(|| if grown.is_empty() { None } else { deferred() })
 }
 
 /// The same under the static policy, which gives processors out once: a pod would keep what it is no longer counted for.
-pub fn refused_for_processors(pod: &Pod, runtime: &PodRuntime) -> Option<(Pod, Reason)> {
-    let kept = as_given(pod, runtime);
+pub fn refused_for_processors(wish: &Wish) -> Option<Reason> {
     let text = r#"Resize is infeasible for Guaranteed Pods alongside CPU Manager policy "static""#;
-    (cpus::counts(pod) != cpus::counts(&kept)).then(|| (kept, Reason::new("Infeasible", text.to_owned())))
+    (cpus::counts(&wish.asked) != cpus::counts(&wish.kept)).then(|| Reason::new("Infeasible", text.to_owned()))
 }
 
 #[cfg(test)]
@@ -162,6 +179,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::runtime::PodRuntime;
     use crate::testing::{pod_of, running};
 
     fn pod(resources: &Value, policy: &str) -> Pod {
@@ -194,45 +212,59 @@ mod tests {
     }
 
     #[test]
+    fn a_change_that_was_broken_off_is_made_again() {
+        let same = json!({"limits": {"memory": "64Mi"}});
+        let unsure = Container { is_being_resized: true, ..runtime(&same).containers.remove(0) };
+        assert!(due(&pod::containers(&pod(&same, "NotRequired"))[0], &unsure).is_some_and(|resize| resize.shrinks));
+    }
+
+    fn cpu(cpu: &str) -> Value {
+        json!({"requests": {"cpu": cpu}})
+    }
+
+    fn wish(has: &Value, wants: &Value) -> Wish {
+        Wish { asked: pod(wants, "NotRequired"), kept: pod(has, "NotRequired") }
+    }
+
+    fn verdict(wish: &Wish, others: &[Wish]) -> Option<String> {
+        refused(wish, others, &[("cpu".to_owned(), Quantity("2".into()))].into()).map(|why| why.reason)
+    }
+
+    #[test]
     fn a_node_without_room_keeps_things_as_they_are() {
-        let cpu = |cpu: &str| json!({"requests": {"cpu": cpu}});
-        let allocatable = BTreeMap::from([("cpu".to_owned(), Quantity("2".into()))]);
         let check = |has: &str, wants: &str, other: &str, expected: Option<&str>| {
-            let (pod, runtime, other) =
-                (pod(&cpu(wants), "NotRequired"), runtime(&cpu(has)), pod(&cpu(other), "NotRequired"));
-            let found = refused(&pod, &runtime, std::iter::once(&other), &allocatable);
-            assert_eq!(found.as_ref().map(|(_, reason)| reason.reason.as_str()), expected, "{has} {wants}");
-            if let Some((kept, _)) = found {
-                assert!(!is_asked(&kept, &runtime), "what is kept asks for nothing");
-            }
+            let found = verdict(&wish(&cpu(has), &cpu(wants)), &[wish(&cpu(other), &cpu("2"))]);
+            assert_eq!(found.as_deref(), expected, "{has} {wants}");
         };
         check("1", "1500m", "500m", None);
         check("1", "1500m", "1", Some("Deferred"));
         check("1", "3", "0", Some("Infeasible"));
         check("1", "500m", "2", None);
         // What is asked for the pod as a whole counts alike.
-        let mut whole = pod(&json!({}), "NotRequired");
-        whole.spec.as_mut().expect("a spec").resources = serde_json::from_value(cpu("3")).expect("resources");
-        let given = serde_json::from_value(json!({"resources": cpu("1")})).expect("a status");
-        whole.status = Some(given);
-        let runtime = PodRuntime { sandboxes: vec![crate::testing::sandbox("s", true)], ..runtime(&json!({})) };
-        assert!(is_asked(&whole, &runtime));
-        let (kept, why) = refused(&whole, &runtime, std::iter::empty(), &allocatable).expect("too much");
-        assert_eq!(why.reason, "Infeasible");
-        assert!(!is_asked(&kept, &runtime));
+        let mut whole = wish(&json!({}), &json!({}));
+        whole.asked.spec.get_or_insert_default().resources = serde_json::from_value(cpu("3")).expect("resources");
+        assert_eq!(verdict(&whole, &[]).as_deref(), Some("Infeasible"));
     }
 
     #[test]
-    fn a_container_that_is_yet_to_be_made_has_what_its_status_says() {
-        let cpu = |cpu: &str| json!({"requests": {"cpu": cpu}});
-        let (mut waiting, nothing) = (pod(&cpu("1900m"), "NotRequired"), PodRuntime::default());
-        assert!(!is_asked(&waiting, &nothing), "a pod that has just come");
+    fn who_is_more_important_has_the_room_if_it_is_enough() {
+        for (priority, wants, expected) in [(1, "1200m", Some("Deferred")), (1, "2", None), (0, "1200m", None)] {
+            let mut other = wish(&cpu("10m"), &cpu(wants));
+            other.asked.spec.get_or_insert_default().priority = Some(priority);
+            let deferred =
+                json!({"conditions": [{"type": "PodResizePending", "status": "True", "reason": "Deferred"}]});
+            other.asked.status = serde_json::from_value(deferred).expect("a status");
+            assert_eq!(verdict(&wish(&cpu("10m"), &cpu("1200m")), &[other]).as_deref(), expected, "{priority} {wants}");
+        }
+    }
+
+    #[test]
+    fn a_pod_is_promised_what_was_reported_of_it() {
+        let mut waiting = pod(&cpu("1900m"), "NotRequired");
+        assert_eq!(Allocation::reported(&waiting), Allocation::of(&waiting), "a pod that has just come");
         let said = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "resources": cpu("100m")});
         waiting.status = serde_json::from_value(json!({"containerStatuses": [said]})).expect("a status");
-        let (allocatable, other) = ([("cpu".to_owned(), Quantity("2".into()))].into(), pod(&cpu("1"), "NotRequired"));
-        assert!(is_asked(&waiting, &nothing));
-        let (kept, why) = refused(&waiting, &nothing, std::iter::once(&other), &allocatable).expect("no room");
-        assert_eq!((pod_request_milli(&kept, "cpu"), why.reason.as_str()), (100, "Deferred"));
+        assert_eq!(pod_request_milli(&Allocation::reported(&waiting).put_into(waiting), "cpu"), 100);
     }
 
     #[test]
@@ -242,8 +274,11 @@ mod tests {
         for (has, wants, is_refused) in
             [("1", "10m", true), ("500m", "1", true), ("1", "2", true), ("1", "1", false), ("500m", "600m", false)]
         {
-            let found = refused_for_processors(&pod(&both(wants), "NotRequired"), &runtime(&both(has)));
-            assert_eq!(found.is_some(), is_refused, "{has} to {wants}");
+            assert_eq!(
+                refused_for_processors(&wish(&both(has), &both(wants))).is_some(),
+                is_refused,
+                "{has} to {wants}"
+            );
         }
     }
 }

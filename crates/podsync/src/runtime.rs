@@ -31,6 +31,8 @@ pub struct Container {
     pub hash: String,
     /// What it was last given; unknown of a container that another kubelet made.
     pub resources: Option<ResourceRequirements>,
+    /// A change of them was begun and is not known to be through: the kernel may have either.
+    pub is_being_resized: bool,
     pub created_at: Timestamp,
     /// The reference the user wrote and what it resolved to.
     pub image: String,

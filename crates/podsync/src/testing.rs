@@ -33,6 +33,7 @@ pub fn container(name: &str, restart_count: u32, state: State) -> Container {
         restart_count,
         hash: crate::pod::container_hash(&spec),
         resources: None,
+        is_being_resized: false,
         created_at: at(i64::from(restart_count)),
         image: "i".into(),
         image_id: "sha256:0".into(),

@@ -6,11 +6,14 @@ use std::sync::atomic::Ordering;
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
 use podsync::admit::{PREEMPTING, admit, ahead_of, bears, victims};
-use podsync::resize::{self, Allocation};
+use podsync::resize::{self, Allocation, Wish};
 use podsync::{PodRuntime, Reason, pod as spec};
 
 use crate::context::Context;
 use crate::pods::{Entry, Pods, housekeeping};
+use crate::records::{self, Record};
+
+const RECORD: &str = "pod";
 
 /// The pods that are being ended to make room for it, or why it is refused. A pod that already has something running here
 /// was admitted by an earlier kubelet.
@@ -25,7 +28,7 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
         tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
     }
     let _one_at_a_time = pods.admitting.lock();
-    let verdict = if is_new { decide(ctx, pods, &resize::as_given(pod, runtime)) } else { Ok(Vec::new()) };
+    let verdict = if is_new { decide(ctx, pods, pod) } else { Ok(Vec::new()) };
     pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
     verdict
 }
@@ -57,32 +60,43 @@ fn decide(ctx: &Context, pods: &Pods, pod: &Pod) -> Result<Vec<Arc<Entry>>, Reas
     Ok(victims.into_iter().filter_map(preempt).collect())
 }
 
-/// A pod keeps the resources that it has while the node has no room for those that it asks for; `unresized` says why.
-pub fn granted(
-    ctx: &Context,
-    pods: &Pods,
-    pod: Arc<Pod>,
-    runtime: &PodRuntime,
-    unresized: &mut Option<Reason>,
-) -> Arc<Pod> {
-    let before = unresized.take();
-    let one_at_a_time = resize::is_asked(&pod, runtime).then(|| pods.admitting.lock());
-    let pod = match one_at_a_time.as_ref().and_then(|_| refusal(ctx, pods, &pod, runtime)) {
-        None => pod,
-        Some((kept, why)) => {
-            if before.as_ref() != Some(&why) {
-                ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
-            }
-            *unresized = Some(why);
-            Arc::new(kept)
-        }
-    };
-    pods.get(spec::uid(&pod)).inspect(|entry| *entry.allocation.lock() = Some(Allocation::of(&pod)));
-    pod
+impl Record for Allocation {
+    const FOLDER: &str = "allocated";
 }
 
-fn refusal(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -> Option<(Pod, Reason)> {
-    let others = pods.wanting_room_beside(spec::uid(pod));
-    let pinned = ctx.processors.as_ref().and_then(|_| resize::refused_for_processors(pod, runtime));
-    pinned.or_else(|| resize::refused(pod, runtime, others.iter().map(AsRef::as_ref), &ctx.machine.allocatable))
+/// What an earlier kubelet has granted, if the pod was resized.
+pub fn recalled(ctx: &Context, uid: &str) -> Option<Allocation> {
+    records::read(&ctx.settings.pod_dir(uid), RECORD)
+}
+
+/// A pod keeps what it is promised while the node has no room for what it asks for; `unresized` says why.
+pub fn granted(ctx: &Context, pods: &Pods, entry: &Entry, pod: Arc<Pod>, unresized: &mut Option<Reason>) -> Arc<Pod> {
+    let (before, promised) = (unresized.take(), entry.allocation.lock().clone());
+    if promised == Allocation::of(&pod) {
+        return pod;
+    }
+    let wish = Wish { asked: Pod::clone(&pod), kept: promised.put_into(Pod::clone(&pod)) };
+    if entry.view().status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
+        return Arc::new(wish.kept);
+    }
+    let Err(why) = grant(ctx, pods, entry, &wish) else { return pod };
+    if before.as_ref() != Some(&why) {
+        ctx.events.pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
+    }
+    *unresized = Some(why);
+    Arc::new(wish.kept)
+}
+
+fn grant(ctx: &Context, pods: &Pods, entry: &Entry, wish: &Wish) -> Result<(), Reason> {
+    let _one_at_a_time = pods.admitting.lock();
+    let early =
+        || (!pods.sources_are_ready()).then(|| Reason::new("Deferred", "The node's other pods are not known yet"));
+    let pinned = ctx.processors.as_ref().and_then(|_| resize::refused_for_processors(wish));
+    let lack = || resize::refused(wish, &pods.wanting_room_beside(&entry.uid), &ctx.machine.allocatable);
+    pinned.or_else(lack).or_else(early).map_or(Ok(()), Err)?;
+    let allocation = Allocation::of(&wish.asked);
+    records::write(&ctx.settings.pod_dir(&entry.uid), RECORD, &allocation)
+        .map_err(|why| Reason::new("Deferred", why))?;
+    *entry.allocation.lock() = allocation;
+    Ok(())
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use daemon::CancellationToken;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::Mutex;
+use podsync::resize::Allocation;
 use podsync::{PodRuntime, Probed, Reason};
 use tokio::sync::{Notify, Semaphore};
 
@@ -62,8 +63,8 @@ pub struct Entry {
     pub log_readers: Arc<Semaphore>,
     /// Whether the node has taken it; `None` until that is decided.
     pub is_admitted: Mutex<Option<bool>>,
-    /// Grows only under the lock of admissions. Until its worker has looked, what an earlier kubelet has reported counts.
-    pub allocation: Mutex<Option<podsync::resize::Allocation>>,
+    /// Changes only under the lock of admissions, and after it is on the disk.
+    pub allocation: Mutex<Allocation>,
     /// Why the node ends the pod, and how many seconds it has for that.
     eviction: Mutex<Option<(Reason, i64)>>,
     /// Pods that are to have its room, by their uids.
@@ -75,6 +76,9 @@ pub struct Entry {
 impl Entry {
     pub fn new(pod: Arc<Pod>) -> Entry {
         let probes = Mutex::new(seed(&pod));
+        let mut whole = Pod::clone(&pod);
+        podsync::resources::inherit(&mut whole);
+        let allocation = Mutex::new(Allocation::reported(&whole));
         let view = View { status: pod.status.clone(), ..View::default() };
         Entry {
             uid: podsync::pod::uid(&pod).to_owned(),
@@ -88,7 +92,7 @@ impl Entry {
             volumes: Mutex::default(),
             measured: Measurements::default(),
             log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),
-            allocation: Mutex::default(),
+            allocation,
             eviction: Mutex::default(),
             heirs: Mutex::default(),
             wake: Notify::new(),
@@ -153,12 +157,8 @@ impl Entry {
 
     /// [`Entry::pod`] by the room that it takes: what it has asked for counts only once that is granted.
     pub fn sized(&self) -> Pod {
-        let mut pod = self.pod();
-        let Some(allocation) = &*self.allocation.lock() else {
-            return podsync::resize::as_given(&pod, &PodRuntime::default());
-        };
-        allocation.put_into(&mut pod);
-        pod
+        let pod = self.pod();
+        self.allocation.lock().put_into(pod)
     }
 
     /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.
@@ -221,7 +221,7 @@ mod tests {
         let entry = Entry::new(asking("1500m"));
         let taken = || podsync::resources::pod_request_milli(&entry.sized(), "cpu");
         assert_eq!(taken(), 100);
-        *entry.allocation.lock() = Some(podsync::resize::Allocation::of(&entry.pod()));
+        *entry.allocation.lock() = Allocation::of(&entry.pod());
         entry.update(|desired| desired.pod = asking("3"));
         assert_eq!(taken(), 1500);
     }

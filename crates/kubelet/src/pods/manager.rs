@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use podsync::pod as spec;
+use podsync::resize::Wish;
 
 use crate::context::Context;
 use crate::objects::Reference;
@@ -120,6 +121,9 @@ impl Pods {
 
     fn start(self: &Arc<Self>, ctx: &Arc<Context>, pod: Arc<Pod>) {
         let entry = Arc::new(Entry::new(pod.clone()));
+        if let Some(allocation) = super::admission::recalled(ctx, &entry.uid) {
+            *entry.allocation.lock() = allocation;
+        }
         if spec::is_static(&pod) {
             let mirror = self.table.lock().mirrors.get(&key(&pod)).cloned();
             entry.update(|desired| desired.mirror = mirror);
@@ -202,8 +206,13 @@ impl Pods {
     }
 
     /// Those that a pod must fit beside to grow. Who is yet to be admitted comes first: it would fail, where a resize waits.
-    pub fn wanting_room_beside(&self, uid: &str) -> Vec<Arc<Pod>> {
-        self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false))
+    pub fn wanting_room_beside(&self, uid: &str) -> Vec<Wish> {
+        let kept = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
+        let wish = |kept: Arc<Pod>| {
+            let kept = Arc::unwrap_or_clone(kept);
+            Wish { asked: self.get(spec::uid(&kept)).map_or_else(|| kept.clone(), |entry| entry.pod()), kept }
+        };
+        kept.into_iter().map(wish).collect()
     }
 
     /// Those that a newcomer must fit beside. One that was deleted by force is still being stopped, but the scheduler has

@@ -146,6 +146,7 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
     let resized = crate::records::read::<Resized>(&ctx.settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
     Container {
         hash: note(labels::CONTAINER_HASH),
+        is_being_resized: resized.as_ref().is_some_and(|to| to.is_changing),
         resources: resized
             .map(|to| to.resources)
             .or_else(|| serde_json::from_str(&note(labels::CONTAINER_RESOURCES)).ok()),

@@ -20,6 +20,9 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct Resized {
     pub id: String,
     pub resources: ResourceRequirements,
+    /// The runtime is being asked for others.
+    #[serde(default)]
+    pub is_changing: bool,
 }
 
 impl Record for Resized {
@@ -34,9 +37,7 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
     let mut done = Vec::new();
     let mut failure = None;
     for resize in resizes {
-        let record = Resized { id: resize.id.clone(), resources: resize.resources.clone() };
-        let dir = ctx.settings.pod_dir(podsync::pod::uid(pod));
-        match one(ctx, pod, &resize).await.and_then(|()| records::write(&dir, &resize.name, &record)) {
+        match one(ctx, pod, &resize).await {
             Ok(()) => {
                 let text = format!("Container {} was resized", resize.name);
                 ctx.events.container(pod, &resize.name, Type::Normal, "ResizeCompleted", &text);
@@ -71,7 +72,13 @@ async fn one(ctx: &Context, pod: &Pod, resize: &Resize) -> Result<(), String> {
     }
     let linux = ctx.cgroups.for_runtime(limits);
     let request = UpdateContainerResourcesRequest { container_id: resize.id.clone(), linux: Some(linux) };
-    ctx.cri.update_container_resources(request).await.map(|_| ()).map_err(|error| error.to_string())
+    let note = |resources: &ResourceRequirements, is_changing| {
+        let record = Resized { id: resize.id.clone(), resources: resources.clone(), is_changing };
+        records::write(&ctx.settings.pod_dir(podsync::pod::uid(pod)), &resize.name, &record)
+    };
+    note(&resize.before, true)?;
+    ctx.cri.update_container_resources(request).await.map_err(|error| error.to_string())?;
+    note(&resize.resources, false)
 }
 
 /// The kernel would kill a container that uses more than its new limit.

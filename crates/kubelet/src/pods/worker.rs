@@ -253,9 +253,9 @@ impl Worker {
                 return Next::At(Some(Timestamp::now() + RUNTIME_RETRY));
             }
         };
-        let pod = Arc::new(self.entry.pod());
-        self.admit(&pod, &runtime).await;
+        self.admit(&runtime).await;
         let now = Timestamp::now();
+        let pod = Arc::new(self.entry.pod());
         // Whatever is under way may have read what was before: the mark stays until the end of that.
         let marked = !self.refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
@@ -263,7 +263,7 @@ impl Worker {
             self.memory.retry_at = None;
         }
         let stage = self.stage(&pod, now);
-        let pod = admission::granted(&self.ctx, &self.pods, pod, &runtime, &mut self.memory.unresized);
+        let pod = admission::granted(&self.ctx, &self.pods, &self.entry, pod, &mut self.memory.unresized);
         self.memory.record_specs(&pod);
         let verdicts = self.entry.probes.lock().clone();
         let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
@@ -289,9 +289,9 @@ impl Worker {
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
-    async fn admit(&mut self, pod: &Pod, runtime: &PodRuntime) {
+    async fn admit(&mut self, runtime: &PodRuntime) {
         if !std::mem::replace(&mut self.admitted, true) {
-            match admission::take(&self.ctx, &self.pods, pod, runtime).await {
+            match admission::take(&self.ctx, &self.pods, &self.entry.sized(), runtime).await {
                 Ok(preempted) => self.preempted = preempted,
                 Err(why) => self.rejected = Some(why),
             }

@@ -49,6 +49,7 @@ cases![FAULTS:
     upkeep::a_deleted_node_comes_back_with_its_kubelet_and_another_range,
     faults::pods_end_by_their_priority_before_a_shutdown,
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,
+    sizes::room_that_was_given_up_is_not_taken_back,
     faults::pods_come_back_after_a_reboot,
     faults::fifty_pods_outlive_their_kubelet_and_their_runtime,
     faults::a_runtime_that_hangs_makes_its_node_not_ready,

@@ -1,5 +1,7 @@
 //! Resources that change while pods run.
 
+use serde_json::json;
+
 use crate::cluster::{Cluster, PATIENCE, contains, eventually};
 
 /// One of the two files, by the kernel's version of cgroups.
@@ -76,6 +78,32 @@ spec:
     let refusal = c.refused(&too_small.each_ref().map(String::as_str))?;
     contains(&refusal, &["must be greater than or equal to aggregate container requests of 16Mi"])?;
     c.k("delete pod roomy --now").map(drop)
+}
+
+/// A pod that cannot shrink yet has given its room away all the same, also in the eyes of the next kubelet.
+pub fn room_that_was_given_up_is_not_taken_back(c: &Cluster) -> anyhow::Result<()> {
+    let most = format!("{}m", c.k("get node node-2 -o jsonpath={.status.capacity.cpu}")?.parse::<u32>()? * 550);
+    let resources =
+        |cpu: &str, memory: &str| json!({"requests": {"cpu": cpu, "memory": "8Mi"}, "limits": {"memory": memory}});
+    for (name, cpu) in [("giver", most.as_str()), ("taker", "10m")] {
+        let container = json!({"name": "c", "image": "busybox:1.36", "command": ["sleep", "infinity"], "resources": resources(cpu, "64Mi")});
+        let spec = json!({"nodeName": "node-2", "terminationGracePeriodSeconds": 0, "containers": [container]});
+        c.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}).to_string())?;
+    }
+    c.k("wait pod/giver pod/taker --for=condition=Ready --timeout=60s")?;
+    c.k("exec giver -- dd if=/dev/zero of=/dev/shm/kept bs=1M count=32")?;
+    let resize = |pod: &str, cpu: &str, memory: &str, expected: &str| {
+        let patch = json!({"spec": {"containers": [{"name": "c", "resources": resources(cpu, memory)}]}});
+        c.k(&format!("patch pod {pod} --subresource=resize -p {patch}"))?;
+        let shown = r#"{..allocatedResources.cpu}{.status.conditions[?(@.type=="PodResizePending")].reason}"#;
+        c.await_json(&format!("pod {pod}"), shown, expected)
+    };
+    resize("giver", "10m", "16Mi", "10m")?;
+    resize("taker", &most, "64Mi", &most)?;
+    c.kill("node-2.kubelet")?;
+    c.xtask_up(&[])?;
+    resize("giver", &most, "64Mi", "10mDeferred")?;
+    c.k("delete pod giver taker").map(drop)
 }
 
 /// Here: it failed with OutOfcpu, for good, while the other was being stopped.
