@@ -32,15 +32,29 @@ fn file<R: Record>(pod_dir: &Path, name: &str) -> PathBuf {
 
 /// All of it or nothing, and on the disk when this returns.
 pub fn write<R: Record>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
+    store(pod_dir, name, record, std::fs::File::sync_all)
+}
+
+/// Without waiting for the disk: it outlives this process, but perhaps not a power cut.
+pub fn jot<R: Record>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
+    store(pod_dir, name, record, |_| Ok(()))
+}
+
+fn store<R: Record>(
+    pod_dir: &Path,
+    name: &str,
+    record: &R,
+    sync: fn(&std::fs::File) -> std::io::Result<()>,
+) -> Result<(), String> {
     let (folder, file) = (folder::<R>(pod_dir), file::<R>(pod_dir, name));
     let draft = file.with_extension("new");
     let write = || {
         std::fs::create_dir_all(&folder)?;
         let mut out = std::fs::File::create(&draft)?;
         out.write_all(&serde_json::to_vec(record)?)?;
-        out.sync_data()?;
+        sync(&out)?;
         std::fs::rename(&draft, &file)?;
-        std::fs::File::open(&folder)?.sync_all()
+        sync(&std::fs::File::open(&folder)?)
     };
     write().map_err(|error| format!("cannot write {}: {error}", file.display()))
 }

@@ -57,7 +57,7 @@ impl Allocation {
         Allocation { whole, containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(of).collect() }
     }
 
-    /// For a pod of which no resize was written down: what an earlier kubelet has reported, or else what it comes with.
+    /// For a pod of which nothing is written down: what an earlier kubelet has reported, or else what it comes with.
     pub fn reported(pod: &Pod) -> Allocation {
         let lists = || pod.status.iter().flat_map(|said| [&said.container_statuses, &said.init_container_statuses]);
         let has = |spec: &Spec| {

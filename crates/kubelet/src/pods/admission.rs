@@ -27,9 +27,19 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
     {
         tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
     }
-    let _one_at_a_time = pods.admitting.lock();
+    let one_at_a_time = pods.admitting.lock();
     let verdict = if is_new { decide(ctx, pods, pod) } else { Ok(Vec::new()) };
     pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
+    drop(one_at_a_time);
+    // The next kubelet may find another spec, and a status that lags. After a power cut that status has to do.
+    if verdict.is_ok()
+        && !over
+        && !spec::is_static(pod)
+        && recalled(ctx, spec::uid(pod)).is_none()
+        && let Err(why) = records::jot(&ctx.settings.pod_dir(spec::uid(pod)), RECORD, &Allocation::of(pod))
+    {
+        tracing::warn!(why, pod = spec::name(pod), "cannot note what the pod was admitted with");
+    }
     verdict
 }
 
@@ -64,7 +74,7 @@ impl Record for Allocation {
     const FOLDER: &str = "allocated";
 }
 
-/// What an earlier kubelet has granted, if the pod was resized.
+/// What an earlier kubelet has promised.
 pub fn recalled(ctx: &Context, uid: &str) -> Option<Allocation> {
     records::read(&ctx.settings.pod_dir(uid), RECORD)
 }

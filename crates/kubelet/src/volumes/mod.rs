@@ -115,7 +115,7 @@ fn failed(volume: &Volume, why: &str) -> String {
 async fn of_storage(ctx: &Context, pod: &Pod, volume: &Volume, dir: &Path) -> Result<Place> {
     match &volume.csi {
         Some(inline) => csi::setup(ctx, pod, volume, &csi::Source::inline(ctx, pod, volume, inline).await?).await,
-        None => claim::setup(ctx, pod, volume, dir).await,
+        None => Box::pin(claim::setup(ctx, pod, volume, dir)).await,
     }
 }
 

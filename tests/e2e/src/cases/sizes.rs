@@ -103,7 +103,19 @@ pub fn room_that_was_given_up_is_not_taken_back(c: &Cluster) -> anyhow::Result<(
     c.kill("node-2.kubelet")?;
     c.xtask_up(&[])?;
     resize("giver", &most, "64Mi", "10mDeferred")?;
-    c.k("delete pod giver taker").map(drop)
+    c.k("delete pod giver")?;
+    // What a pod asks for as a whole only later is no more granted by a restart.
+    let whole = json!({"spec": {"resources": {"requests": {"cpu": most}}}});
+    c.apply(
+        &(super::client("later").replace("spec:\n", "spec:\n  nodeName: node-2\n")
+            + "    resources: {requests: {cpu: 10m}}"),
+    )?;
+    c.k("wait pod/later --for=condition=Ready --timeout=60s")?;
+    c.kill("node-2.kubelet")?;
+    c.k(&format!("patch pod later --subresource=resize -p {whole}"))?;
+    c.xtask_up(&[])?;
+    c.await_json("pod later", r#"{.status.conditions[?(@.type=="PodResizePending")].reason}"#, "Deferred")?;
+    c.k("delete pod later taker").map(drop)
 }
 
 /// Here: it failed with OutOfcpu, for good, while the other was being stopped.
