@@ -1,4 +1,4 @@
-//! Faults of a node, which together take a quarter of an hour: `hack/test faults`.
+//! Faults of a node, which together take twenty minutes: `hack/test faults`.
 
 use std::time::Duration;
 
