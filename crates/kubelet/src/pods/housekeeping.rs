@@ -47,14 +47,15 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
     // Pods come while this waits for runtimes and drivers.
     let gone =
         |uid: &str| pods.get(uid).is_none() && !known.contains(uid) && !orphans.iter().any(|o| o.as_str() == uid);
-    for entry in std::fs::read_dir(ctx.settings.pods_dir()).into_iter().flatten().flatten() {
-        let uid = entry.file_name().to_string_lossy().into_owned();
-        if gone(&uid)
-            && let Err(error) = volumes::remove(ctx, &uid).await
-        {
+    let dirs = std::fs::read_dir(ctx.settings.pods_dir()).into_iter().flatten().flatten();
+    let left = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(|uid| gone(uid));
+    // All at once: one whose driver hangs is not to keep the devices and processors of the others.
+    futures::future::join_all(left.map(|uid| async move {
+        if let Err(error) = volumes::remove(ctx, &uid).await {
             tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod's volumes");
         }
-    }
+    }))
+    .await;
     for uid in ctx.cgroups.pods().iter().filter(|uid| gone(uid)) {
         ctx.cgroups.remove_pod(uid).await;
     }

@@ -34,6 +34,7 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
         () = follow_events(&ctx, &pods, Source::Containerd, &streams) => {}
         () = relist_without_events(&ctx, &pods, streams.subscribe()) => {}
         () = relist(&ctx, &pods) => {}
+        () = sweep(&ctx, &pods) => {}
         () = rotate::run(&ctx, &pods) => {}
     }
 }
@@ -143,12 +144,21 @@ async fn relist(ctx: &Arc<Context>, pods: &Arc<Pods>) {
         if wake_changed(ctx, pods, &mut last).await.is_err() {
             continue;
         }
-        housekeeping::sweep(ctx, pods, last.keys()).await;
         volumes::claim::sweep(ctx).await;
         crate::devices::cpus::confine(ctx).await;
         ctx.cgroups.weigh(&pods.active_except(""));
         if let Err(error) = ctx.cgroups.settle().await {
             tracing::warn!(error = format!("{error:#}"), "cannot set up the pods' cgroups");
+        }
+    }
+}
+
+/// Apart from the relist, for it waits for drivers.
+async fn sweep(ctx: &Context, pods: &Pods) {
+    loop {
+        tokio::time::sleep(RELIST).await;
+        if let Ok(running) = snapshot(ctx).await {
+            housekeeping::sweep(ctx, pods, running.keys()).await;
         }
     }
 }

@@ -52,6 +52,7 @@ pub fn ensure(ctx: &Arc<Context>, entry: &Arc<Entry>) {
             if desired.removed {
                 return;
             }
+            let knows_node = ctx.node.get().is_some();
             let outcome: kube::Result<()> = match &desired.mirror {
                 Some(mirror)
                     if mirrored_hash(mirror) == hash(&desired.pod) && mirror.metadata.deletion_timestamp.is_none() =>
@@ -78,6 +79,8 @@ pub fn ensure(ctx: &Arc<Context>, entry: &Arc<Entry>) {
             };
             let is_refused =
                 matches!(&outcome, Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422));
+            // Before the node is known, a mirror has no owner and is refused for that.
+            let is_refused = is_refused && knows_node;
             match outcome {
                 Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => {
                     tracing::warn!(%error, pod = spec::name(&desired.pod), "a static pod runs without a mirror pod");

@@ -171,3 +171,41 @@ pub fn the_image_of_a_volume_is_not_asked_for_without_pause(c: &Cluster) -> anyh
     eventually(PATIENCE, || contains(&c.k("describe pod wanting")?, &["ErrImagePull", "Back-off pulling image"]))?;
     c.k("delete pod wanting").map(drop)
 }
+
+pub fn a_driver_that_hangs_over_an_orphan_holds_up_nothing_else(c: &Cluster) -> anyhow::Result<()> {
+    let driver = super::devices::plugin(c, "volumes")?;
+    c.apply(super::devices::DISKS)?;
+    for name in ["orphan-1", "orphan-2"] {
+        c.apply(&doing(name, "true", "").replace("emptyDir: {}", "csi: {driver: disk.example.com}"))?;
+    }
+    c.k("wait pod/orphan-1 pod/orphan-2 --for=condition=Ready --timeout=60s")?;
+    c.kill("node-2.kubelet")?;
+    c.k("delete pod orphan-1 orphan-2 --force")?;
+    let hang = c.dir().join("nodes/node-2/hang.NodeUnpublishVolume");
+    std::fs::write(&hang, "")?;
+    c.xtask_up(&[])?;
+    let relists = || {
+        let metrics = c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?;
+        anyhow::Ok(
+            metrics
+                .lines()
+                .find(|line| line.starts_with("kubelet_pleg_relist_duration_seconds_count"))
+                .map(str::to_owned),
+        )
+    };
+    let seen = (|| {
+        eventually(2 * PATIENCE, || {
+            ensure!(driver.text().matches("NodeUnpublishVolume").count() == 2, "not both volumes are being given back");
+            Ok(())
+        })?;
+        let before = relists()?;
+        eventually(PATIENCE, || {
+            ensure!(relists()? != before, "the runtime is listed no more");
+            Ok(())
+        })
+    })();
+    std::fs::remove_file(hang)?;
+    seen?;
+    c.k("delete csidriver/disk.example.com secret/disk")?;
+    driver.stop()
+}
