@@ -38,8 +38,10 @@ impl Upkeep {
     /// For good. A call under way is waited for: it could publish again what has been given back.
     pub async fn stop(&mut self) {
         self.cancel.cancel();
-        if let Some(task) = self.task.take() {
-            task.await.unwrap_or_default();
+        if let Some(task) = self.task.take()
+            && let Err(error) = task.await
+        {
+            tracing::error!(%error, "the upkeep of a pod's volumes had ended before its time");
         }
     }
 }
