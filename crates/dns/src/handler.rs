@@ -173,8 +173,11 @@ impl Handler {
                 Answer::Records(more) => records.extend(more),
                 Answer::Alias(alias) => {
                     let (record, target) = *alias;
-                    records.push(record);
-                    next = Some(target);
+                    // A ring is told once.
+                    if !records.iter().any(|known| known.name == record.name) {
+                        records.push(record);
+                        next = Some(target);
+                    }
                 }
                 Answer::NotOurs => {
                     let found = self.forwarder.ask(&target, record_type, Dnssec::default()).await;

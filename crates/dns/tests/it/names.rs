@@ -21,6 +21,7 @@ async fn shop() -> Server {
     let endpoints = [json!({"addresses": ["10.244.0.6"], "hostname": "db-0"}), json!({"addresses": ["10.244.0.7"]})];
     server.slice("shop", "db", json!([endpoints[0], endpoints[1], not_ready]));
     server.service("shop", "out", json!({"type": "ExternalName", "externalName": "web.shop.svc.cluster.local"}));
+    server.service("shop", "ring", json!({"type": "ExternalName", "externalName": "ring.shop.svc.cluster.local"}));
     server.service("shop", "far", json!({"type": "ExternalName", "externalName": "example.com"}));
     server
 }
@@ -111,6 +112,7 @@ async fn external_names_and_the_zone_itself() {
         ("out.shop.svc.cluster.local.", A, "NOERROR: A 10.96.0.20, CNAME web.shop.svc.cluster.local. | "),
         ("out.shop.svc.cluster.local.", CNAME, "NOERROR: CNAME web.shop.svc.cluster.local. | "),
         ("far.shop.svc.cluster.local.", A, "NOERROR: CNAME example.com. | "),
+        ("ring.shop.svc.cluster.local.", A, "NOERROR: CNAME ring.shop.svc.cluster.local. | "),
         ("dns-version.cluster.local.", TXT, "NOERROR: TXT 1.1.0 | "),
         ("cluster.local.", SOA, "NOERROR: SOA ns.dns.cluster.local. hostmaster.cluster.local. 1 7200 1800 86400 5 | "),
         ("example.com.", A, REFUSED),
