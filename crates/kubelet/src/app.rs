@@ -120,7 +120,8 @@ impl App {
         start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
         let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {
-            tasks.spawn(static_pods::run(self.ctx.clone(), self.pods.clone(), dir, token.clone()));
+            let following = static_pods::start(self.ctx.clone(), self.pods.clone(), dir);
+            tasks.spawn(token.clone().run_until_cancelled_owned(following));
         }
         tasks.spawn(lifecycle::run(self.ctx.clone(), self.pods.clone(), token.clone()));
         tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone(), token.clone()));
@@ -139,6 +140,8 @@ impl App {
         tracing::info!(node = self.ctx.settings.node_name, "kubelet started");
         let pods = self.pods.clone();
         tokio::select! {
+            // The wait for an informer ends when that is stopped, too.
+            biased;
             () = token.cancelled() => {}
             () = async {
                 if let Some(informer) = informer {

@@ -41,6 +41,8 @@ pub struct Memory {
     pub launching: BTreeSet<String>,
     /// No job before this instant: the last one failed as a whole (volumes, network).
     pub retry_at: Option<Timestamp>,
+    /// What containers that have not been tried say of that failure: the image of a volume is not to be had.
+    pub blocked: Option<Reason>,
     /// Containers that ended because their sandbox was lost, by id, and what the back-off of the next instance is
     /// counted from: their end is no crash, nor is an exit code of 0 a success.
     pub displaced: BTreeMap<String, Option<Timestamp>>,
@@ -66,6 +68,7 @@ impl Memory {
 
     /// Notes that `start` is being carried out: its next crash waits longer.
     pub fn record_start(&mut self, start: &Start, now: Timestamp) {
+        self.blocked = None;
         self.launching.insert(start.name.clone());
         if let Some(crashed_at) = start.crashed_at.filter(|_| !self.lacks_image(&start.name)) {
             self.crashes.next(&start.name, crashed_at, now);
@@ -95,7 +98,8 @@ impl Memory {
     }
 
     /// The job failed before any container's turn came.
-    pub fn record_job_failure(&mut self, now: Timestamp) {
+    pub fn record_job_failure(&mut self, shown: Option<Reason>, now: Timestamp) {
+        self.blocked = shown;
         self.retry_at = Some(now + RETRY);
     }
 

@@ -333,7 +333,8 @@ impl View<'_> {
 
     fn default_reason(&self) -> Reason {
         let initializes = !pod::init_containers(self.input.pod).is_empty();
-        Reason::new(if initializes { "PodInitializing" } else { "ContainerCreating" }, "")
+        let usual = || Reason::new(if initializes { "PodInitializing" } else { "ContainerCreating" }, "");
+        self.input.memory.blocked.clone().unwrap_or_else(usual)
     }
 
     fn waiting(&self, spec: &Spec) -> ContainerState {

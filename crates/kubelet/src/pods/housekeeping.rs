@@ -32,30 +32,19 @@ pub async fn collect(ctx: &Context, pod: &Pod, runtime: &podsync::PodRuntime, pl
     }
 }
 
+/// `running` are the pods that the runtime had before this call.
 pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &String>) {
-    if !pods.sources_are_ready() {
-        return;
-    }
-    let known: BTreeSet<String> = pods.all().iter().map(|entry| entry.uid.clone()).collect();
-    let orphans: BTreeSet<&String> = running.filter(|uid| !known.contains(*uid)).collect();
-    futures::future::join_all(orphans.iter().map(|uid| async move {
-        if let Err(error) = remove_runtime(ctx, uid, ORPHAN_GRACE_SECONDS).await {
-            tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod");
-        }
-    }))
-    .await;
-    // Pods come while this waits for runtimes and drivers.
-    let gone =
-        |uid: &str| pods.get(uid).is_none() && !known.contains(uid) && !orphans.iter().any(|o| o.as_str() == uid);
     let dirs = std::fs::read_dir(ctx.settings.pods_dir()).into_iter().flatten().flatten();
-    let left = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(|uid| gone(uid));
+    let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
+    let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
     // All at once: one whose driver hangs is not to keep the devices and processors of the others.
-    futures::future::join_all(left.map(|uid| async move {
-        if let Err(error) = volumes::remove(ctx, &uid).await {
-            tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod's volumes");
-        }
-    }))
-    .await;
+    let ends = orphans.iter().map(|uid| async move { (!clear(ctx, pods, uid).await).then_some(uid.as_str()) });
+    let stuck = futures::future::join_all(ends).await;
+    if !orphans.is_empty() {
+        crate::devices::cpus::confine(ctx).await;
+        pods.mark_waiting();
+    }
+    let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
     for uid in ctx.cgroups.pods().iter().filter(|uid| gone(uid)) {
         ctx.cgroups.remove_pod(uid).await;
     }
@@ -67,6 +56,21 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
     }
     let used: HashSet<_> = pods.all().iter().flat_map(|entry| references(&entry.desired().pod)).collect();
     ctx.objects.retain(|reference| used.contains(reference));
+}
+
+/// Whether the runtime has nothing left of the orphan.
+async fn clear(ctx: &Context, pods: &Pods, uid: &str) -> bool {
+    if let Err(error) = remove_runtime(ctx, uid, ORPHAN_GRACE_SECONDS).await {
+        tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod");
+        return false;
+    }
+    // A manifest may have come back meanwhile.
+    if pods.get(uid).is_none()
+        && let Err(error) = volumes::remove(ctx, uid).await
+    {
+        tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod's volumes");
+    }
+    true
 }
 
 /// Everything a pod may read: its volumes, environment and pull secrets.
@@ -107,6 +111,8 @@ pub async fn end_predecessors(ctx: &Context, pods: &Pods, pod: &Pod) -> cri::Res
 }
 
 async fn remove_runtime(ctx: &Context, uid: &str, grace_seconds: i64) -> cri::Result<()> {
+    // Who comes second does not cut short the grace that the first has given.
+    let _turn = ctx.turns.take(uid).await;
     let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
     let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
     let containers = ctx.cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;

@@ -155,11 +155,12 @@ async fn relist(ctx: &Arc<Context>, pods: &Arc<Pods>) {
 
 /// Apart from the relist, for it waits for drivers.
 async fn sweep(ctx: &Context, pods: &Pods) {
+    pods.sources_become_ready().await;
     loop {
-        tokio::time::sleep(RELIST).await;
         if let Ok(running) = snapshot(ctx).await {
             housekeeping::sweep(ctx, pods, running.keys()).await;
         }
+        tokio::time::sleep(RELIST).await;
     }
 }
 

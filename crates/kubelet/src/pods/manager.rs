@@ -77,10 +77,8 @@ impl Pods {
         }
     }
 
-    /// The static pods now in the directory. What is not among them any more ends.
-    pub fn apply_static(self: &Arc<Self>, ctx: &Arc<Context>, mut pods: Vec<Pod>) {
-        let mut names = BTreeSet::new();
-        pods.retain(|pod| names.insert(key(pod)));
+    /// The static pods now in the directory, one of each name. What is not among them any more ends.
+    pub fn apply_static(self: &Arc<Self>, ctx: &Arc<Context>, pods: Vec<Pod>) {
         let starting = self.starting.lock();
         for entry in self.all() {
             let desired = entry.desired();

@@ -13,7 +13,7 @@ use crate::devices::cpus;
 use crate::records::{self, Record};
 
 /// After something could not be changed.
-const RETRY: Duration = Duration::from_secs(5);
+pub const RETRY: Duration = Duration::from_secs(5);
 
 /// By a container's name: the runtime remembers only what an instance was made with.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -55,9 +55,6 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
         tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "cannot resize the pod");
         ctx.events.pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));
         failure = failure.or_else(|| Some(format!("{error:#}")));
-    }
-    if failure.is_some() {
-        tokio::time::sleep(RETRY).await;
     }
     (done, grouped.ok().map(|()| Group::of(pod)), failure)
 }

@@ -35,8 +35,8 @@ pub enum Note {
     /// It runs, and its hook is through.
     Started(String),
     Failed(String, Reason),
-    /// Nothing could be started at all.
-    Blocked,
+    /// Nothing could be started at all; what the containers are to say of it.
+    Blocked(Option<Reason>),
 }
 
 pub struct Starter {
@@ -57,9 +57,19 @@ pub struct Starter {
 
 impl Starter {
     pub async fn run(self) {
-        if let Err((reason, message)) = self.try_run().await {
+        let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
+        let before = config::facts(&self.ctx, &known_ips);
+        let volumes = tokio::select! {
+            volumes = volumes::setup(&self.ctx, &self.pod, &before, self.volumes.as_ref()) => volumes,
+            () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return,
+        };
+        let (outcome, shown) = match volumes {
+            Ok(volumes) => (self.try_run(volumes).await, None),
+            Err(lack) => (Err(("FailedMount", lack.message)), lack.of_image),
+        };
+        if let Err((reason, message)) = outcome {
             self.ctx.events.pod(&self.pod, Type::Warning, reason, &message);
-            self.note(Note::Blocked).await;
+            self.note(Note::Blocked(shown)).await;
         }
     }
 
@@ -68,16 +78,7 @@ impl Starter {
         let _ = self.notes.send(note).await;
     }
 
-    async fn try_run(&self) -> Result<(), (&'static str, String)> {
-        let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
-        let mount = |message: String| ("FailedMount", message);
-        let before = config::facts(&self.ctx, &known_ips);
-        let earlier = self.volumes.as_ref();
-        let setup = volumes::setup(&self.ctx, &self.pod, &before, earlier);
-        let mut volumes = tokio::select! {
-            volumes = setup => volumes.map_err(mount)?,
-            () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return Ok(()),
-        };
+    async fn try_run(&self, mut volumes: Volumes) -> Result<(), (&'static str, String)> {
         Box::pin(crate::devices::prepare(&self.ctx, &self.pod)).await?;
         self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
@@ -93,7 +94,8 @@ impl Starter {
                 let made = made.map_err(|e| failed(e.to_string()))?;
                 // Files made from the pod's address could not be right before.
                 let facts = config::facts(&self.ctx, &made.1);
-                volumes = volumes::setup(&self.ctx, &self.pod, &facts, Some(&volumes)).await.map_err(mount)?;
+                let again = volumes::setup(&self.ctx, &self.pod, &facts, Some(&volumes)).await;
+                volumes = again.map_err(|lack| ("FailedMount", lack.message))?;
                 made
             }
         };

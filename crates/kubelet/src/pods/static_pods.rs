@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use daemon::CancellationToken;
 use daemon::watch_file::Watch;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 use podsync::labels;
@@ -20,29 +19,36 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Nothing tells when the file changes that a link leads to.
 const FOLLOW_LINKS: Duration = Duration::from_secs(20);
 
-pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, dir: PathBuf, token: CancellationToken) {
-    let mut known = BTreeMap::new();
-    let follow = async {
-        loop {
-            let is_file = dir.is_file()
-                || (!dir.exists() && dir.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json"));
-            let watched = dir.parent().filter(|_| is_file).unwrap_or(&dir);
-            let watch = std::fs::create_dir_all(watched).and_then(|()| Watch::new([watched]));
-            match watch {
-                Ok(mut watch) => loop {
-                    pods.apply_static(&ctx, read(&dir, &ctx.settings.node_name, &mut known));
-                    let patience =
-                        if manifests(&dir).iter().any(|path| path.is_symlink()) { FOLLOW_LINKS } else { Duration::MAX };
-                    if let Ok(Err(_)) = tokio::time::timeout(patience, watch.changed()).await {
-                        break;
-                    }
-                },
-                Err(error) => tracing::warn!(%error, dir = %dir.display(), "cannot watch the static pods"),
+/// Has read the directory once when it returns: a pod that is not known by then is an orphan. The future follows it.
+pub fn start(ctx: Arc<Context>, pods: Arc<Pods>, dir: PathBuf) -> impl Future<Output = ()> {
+    let (mut known, from) = (BTreeMap::new(), dir.clone());
+    let mut apply = move || pods.apply_static(&ctx, read(&from, &ctx.settings.node_name, &mut known));
+    apply();
+    follow(dir, apply)
+}
+
+async fn follow(dir: PathBuf, mut apply: impl FnMut()) {
+    loop {
+        let is_file = dir.is_file()
+            || (!dir.exists() && dir.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json"));
+        let watched = dir.parent().filter(|_| is_file).unwrap_or(&dir);
+        match std::fs::create_dir_all(watched).and_then(|()| Watch::new([watched])) {
+            Ok(mut watch) => loop {
+                apply();
+                let patience =
+                    if manifests(&dir).iter().any(|path| path.is_symlink()) { FOLLOW_LINKS } else { Duration::MAX };
+                if let Ok(Err(_)) = tokio::time::timeout(patience, watch.changed()).await {
+                    break;
+                }
+            },
+            Err(error) => {
+                // Pods can use up all of inotify's instances.
+                tracing::warn!(%error, dir = %dir.display(), "cannot watch the static pods");
+                apply();
             }
-            tokio::time::sleep(RETRY).await;
         }
-    };
-    tokio::select! { () = token.cancelled() => {}, () = follow => {} }
+        tokio::time::sleep(RETRY).await;
+    }
 }
 
 /// `dir` may be a single one.
@@ -69,7 +75,16 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
             Err(error) => tracing::warn!(error = format!("{error:#}"), file = %path.display(), "not a static pod"),
         }
     }
-    known.values().cloned().collect()
+    let (mut names, mut uids) = (BTreeSet::new(), BTreeSet::new());
+    let first = known.iter().filter(|(path, pod)| {
+        let (name, uid) = ((&pod.metadata.namespace, &pod.metadata.name), &pod.metadata.uid);
+        let is_first = !uids.contains(uid) && names.insert(name) && uids.insert(uid);
+        if !is_first {
+            tracing::warn!(file = %path.display(), "an earlier manifest has the same name or uid: this one is left out");
+        }
+        is_first
+    });
+    first.map(|(_, pod)| pod.clone()).collect()
 }
 
 /// As upstream completes one: named after the node, an identity made of its contents, and
@@ -203,6 +218,25 @@ mod tests {
         assert!(read(dir.path(), "n1", &mut known.clone()).is_empty());
         std::fs::remove_file(file).expect("removed");
         assert!(read(dir.path(), "n1", &mut known).is_empty());
+    }
+
+    #[test]
+    fn of_two_with_one_name_or_uid_the_first_counts() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (file, meta) in [("a", "a, uid: u"), ("b", "b, uid: u"), ("c", "a, uid: v"), ("d", "b, uid: v")] {
+            let text = format!("metadata: {{name: {meta}}}\nspec: {{containers: [{{name: c, image: i}}]}}\n");
+            std::fs::write(dir.path().join(file), text).expect("written");
+        }
+        let pods = read(dir.path(), "n1", &mut BTreeMap::new());
+        let taken = Vec::from_iter(pods.iter().map(|pod| (podsync::pod::name(pod), podsync::pod::uid(pod))));
+        assert_eq!(taken, [("a-n1", "u"), ("b-n1", "v")]);
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_watched_is_read_all_the_same() {
+        let mut reads = 0;
+        futures::FutureExt::now_or_never(follow("/dev/null/manifests".into(), || reads += 1));
+        assert_eq!(reads, 1);
     }
 
     #[test]

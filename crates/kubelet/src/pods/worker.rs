@@ -10,6 +10,7 @@ use std::time::Duration;
 use client::recorder::Type;
 use cri::v1::StopPodSandboxRequest;
 use daemon::CancellationToken;
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use podsync::plan::{Part, deadline};
@@ -45,6 +46,8 @@ enum Done {
     Refreshed(volumes::Result<volumes::Volumes>),
     /// The containers that run with other resources now, the pod's own group, and what failed.
     Resized(Vec<Resize>, Option<Group>, Option<String>),
+    /// The pause after a resize that has failed.
+    Rested,
 }
 
 pub struct Worker {
@@ -181,7 +184,7 @@ impl Worker {
             Note::Running => {}
             Note::Started(name) => self.memory.record_started(&name),
             Note::Failed(name, reason) => self.memory.record_failure(&name, reason, now),
-            Note::Blocked => self.memory.record_job_failure(now),
+            Note::Blocked(shown) => self.memory.record_job_failure(shown, now),
         }
     }
 
@@ -204,14 +207,18 @@ impl Worker {
                 }
             }
             Some(Done::Resized(resizes, group, failure)) => {
+                self.resizing = failure.is_some();
+                if self.resizing {
+                    self.tasks.spawn(tokio::time::sleep(resizer::RETRY).map(|()| Done::Rested));
+                }
                 self.memory.resize_failure = failure;
-                self.resizing = false;
                 // Files of the downward API may tell them.
                 if !resizes.is_empty() {
                     self.pods.mark(&self.entry);
                 }
                 self.memory.group = group.or(self.memory.group.take());
             }
+            Some(Done::Rested) => self.resizing = false,
             // A kill that was replaced ends as an error here; the one that replaced it counts.
             Some(Done::Job) | None => {}
         }
@@ -363,6 +370,7 @@ impl Worker {
             self.memory.resize_failure = None;
         } else if !self.resizing {
             self.resizing = true;
+            self.weigh_class(pod);
             let (ctx, pod, resizes) = (self.ctx.clone(), pod.clone(), std::mem::take(&mut plan.resizes));
             self.tasks.spawn(async move {
                 let (resizes, group, failure) = resizer::run(&ctx, &pod, resizes).await;
@@ -393,9 +401,7 @@ impl Worker {
         let (volumes, cancel) = (self.entry.volumes.lock().clone(), self.cancel.clone());
         if job.create_sandbox.is_some() {
             self.memory.group = Some(Group::of(pod));
-            if podsync::qos::class(pod) == podsync::qos::Qos::Burstable {
-                self.ctx.cgroups.weigh(&self.pods.active_except(""));
-            }
+            self.weigh_class(pod);
         }
         let starter = Starter { ctx, pod: pod.clone(), job, sandbox, volumes, instances, notes, cancel };
         self.memory.busy = true;
@@ -403,6 +409,12 @@ impl Worker {
             starter.ctx.clone().metrics.step("create", Box::pin(starter.run())).await;
             Done::Job
         }));
+    }
+
+    fn weigh_class(&self, pod: &Pod) {
+        if podsync::qos::class(pod) == podsync::qos::Qos::Burstable {
+            self.ctx.cgroups.weigh(&self.pods.active_except(""));
+        }
     }
 
     /// Once per back-off, not once per look at it.
@@ -496,7 +508,7 @@ impl Worker {
         let ips: Vec<String> = ips.into_iter().map(|ip| ip.ip).collect();
         self.tasks.spawn(async move {
             let facts = config::facts(&ctx, &ips);
-            Done::Refreshed(volumes::setup(&ctx, &pod, &facts, earlier.as_ref()).await)
+            Done::Refreshed(volumes::setup(&ctx, &pod, &facts, earlier.as_ref()).await.map_err(|lack| lack.message))
         });
     }
 

@@ -10,7 +10,7 @@ use nix::sched::CloneFlags;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
-use super::{Result, plain};
+use super::{Lack, Result, plain};
 use crate::container::sandbox;
 use crate::containerd;
 use crate::context::Context;
@@ -46,7 +46,7 @@ pub async fn setup(
     volume: &Volume,
     source: &ImageVolumeSource,
     dir: &Path,
-) -> Result<PathBuf> {
+) -> Result<PathBuf, Lack> {
     let path = super::place(dir, PLUGIN, volume);
     if plain::is_mount(&path)? {
         return Ok(path);
@@ -59,7 +59,8 @@ pub async fn setup(
     let image = source.reference.clone().unwrap_or_default();
     let wanted = Wanted { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
     let pulled = ctx.images.ensure_paced(&wanted, &sandbox::config(ctx, pod, 0)).await;
-    let pulled = pulled.map_err(|reason| format!("{}: {}", reason.reason, reason.message))?;
+    let pulled =
+        pulled.map_err(|why| Lack { message: format!("{}: {}", why.reason, why.message), of_image: Some(why) })?;
     let runtime = ctx.cri.version(VersionRequest { version: "v1".into() }).await.map_err(|error| error.to_string())?;
     if containerd::mounts_images(&runtime.runtime_name, &runtime.runtime_version) {
         records::write(dir, &volume.name, &Pulled(pulled.image_ref))?;

@@ -50,7 +50,20 @@ impl Volumes {
 }
 
 /// A `FailedMount` message.
-pub type Result<T> = std::result::Result<T, String>;
+pub type Result<T, E = String> = std::result::Result<T, E>;
+
+/// Why a volume holds its pod up.
+pub struct Lack {
+    pub message: String,
+    /// If it is the pull of an image: containers tell that as they do of their own.
+    pub of_image: Option<podsync::Reason>,
+}
+
+impl From<String> for Lack {
+    fn from(message: String) -> Self {
+        Self { message, of_image: None }
+    }
+}
 
 pub fn list(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default()
@@ -70,7 +83,7 @@ fn used(pod: &Pod) -> Vec<String> {
 
 /// Sets up what is new and brings the rest up to date. A volume that was set up before stays as it is when it cannot be
 /// brought up to date: only one that never was holds the pod up. `earlier` is what the last call answered.
-pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Volumes>) -> Result<Volumes> {
+pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Volumes>) -> Result<Volumes, Lack> {
     let dir = ctx.settings.pod_dir(spec::uid(pod));
     std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
@@ -87,16 +100,18 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
             continue;
         }
         let made = one(ctx, pod, volume, &dir, facts).await;
-        let made = made.map_err(|why| failed(volume, &why));
+        let made = made.map_err(|lack| Lack { message: failed(volume, &lack.message), ..lack });
         let (place, refresh_at) = match (made, standing(volume, &dir, earlier)) {
             (Ok(made), _) => made,
-            (Err(message), Some(place)) => {
-                volumes.failures.push(message);
+            (Err(lack), Some(place)) => {
+                volumes.failures.push(lack.message);
                 (place, None)
             }
-            (Err(message), None) => {
+            (Err(lack), None) => {
                 // The caller tells of the last.
-                lacking.replace(message).inspect(|other| ctx.events.pod(pod, Type::Warning, "FailedMount", other));
+                lacking
+                    .replace(lack)
+                    .inspect(|other| ctx.events.pod(pod, Type::Warning, "FailedMount", &other.message));
                 has_waited |= is_slow;
                 continue;
             }
@@ -140,7 +155,7 @@ async fn one(
     volume: &Volume,
     dir: &Path,
     facts: &Facts,
-) -> Result<(Place, Option<Timestamp>)> {
+) -> Result<(Place, Option<Timestamp>), Lack> {
     let fs_group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
     if let Some(source) = &volume.empty_dir {
         let path = place(dir, "empty-dir", volume);
@@ -165,7 +180,7 @@ async fn one(
         return Ok(((image::setup(ctx, pod, volume, source, dir).await?, true), None));
     }
     let Some(projection) = projection::of(volume) else {
-        return Err("volume type is not supported on this node".into());
+        return Err("volume type is not supported on this node".to_owned().into());
     };
     let path = place(dir, projection.plugin, volume);
     let payload = projection::payload(ctx, pod, &volume.name, &projection, facts).await?;

@@ -99,6 +99,9 @@ pub fn room_that_was_given_up_is_not_taken_back(c: &Cluster) -> anyhow::Result<(
         c.await_json(&format!("pod {pod}"), shown, expected)
     };
     resize("giver", "10m", "16Mi", "10m")?;
+    eventually(PATIENCE, || {
+        contains(&c.k("get pod giver -o jsonpath={.status.conditions}")?, &["below current usage"])
+    })?;
     resize("taker", &most, "64Mi", &most)?;
     c.kill("node-2.kubelet")?;
     c.xtask_up(&[])?;

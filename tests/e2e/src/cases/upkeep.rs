@@ -169,6 +169,7 @@ pub fn what_an_ended_pod_wrote_goes_before_any_that_runs(c: &Cluster) -> anyhow:
 pub fn the_image_of_a_volume_is_not_asked_for_without_pause(c: &Cluster) -> anyhow::Result<()> {
     c.apply(&doing("wanting", "true", "").replace("emptyDir: {}", "image: {reference: 'nowhere:1'}"))?;
     eventually(PATIENCE, || contains(&c.k("describe pod wanting")?, &["ErrImagePull", "Back-off pulling image"]))?;
+    c.await_json("pod wanting", "{..state.waiting.reason}", "ImagePullBackOff")?;
     c.k("delete pod wanting").map(drop)
 }
 
