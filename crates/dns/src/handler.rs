@@ -1,17 +1,19 @@
 //! One question in, one answer out.
 
 use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use hickory_proto::op::{Edns, Header, HeaderCounts, Message, MessageType, Metadata, OpCode, ResponseCode};
+use futures::StreamExt as _;
+use hickory_proto::op::{Edns, Header, Message, MessageType, Metadata, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{DNSClass, LowerName, Name, RData, Record, RecordType};
-use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
-use hickory_server::net::runtime::Time;
+use hickory_proto::serialize::binary::{BinDecodable as _, BinEncodable as _, BinEncoder};
+use hickory_server::net::BufDnsStreamHandle;
 use hickory_server::net::xfer::Protocol;
-use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
+use hickory_server::server::{Request, ResponseHandle, ResponseHandler as _};
 use hickory_server::zone_handler::MessageResponseBuilder;
 use parking_lot::RwLock;
 
@@ -91,13 +93,22 @@ impl Handler {
         Self { autopath, ..self }
     }
 
+    /// From wire to wire. What is no question gets no answer, or two servers could be made to answer each other for ever.
+    pub async fn answer(&self, question: Vec<u8>, from: SocketAddr, protocol: Protocol) -> Option<Vec<u8>> {
+        let started = Instant::now();
+        let header = Header::from_bytes(&question).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
+        let Ok(request) = Request::from_bytes(question, from, protocol) else { return malformed(&header) };
+        let (reply, record_type) = self.reply(&request).await;
+        let (sender, mut sent) = BufDnsStreamHandle::new(from);
+        self.respond(&request, &reply, record_type, ResponseHandle::new(from, sender, protocol)).await;
+        self.metrics.response(reply.code, reply.source, started.elapsed());
+        Some(sent.next().await?.into_parts().0)
+    }
+
     async fn reply(&self, request: &Request) -> (Reply, RecordType) {
         let refused = |code| (Reply::error(code, Source::Server), RecordType::ANY);
         if !self.clients.admit(request.src().ip()) {
             return refused(ResponseCode::Refused);
-        }
-        if request.metadata.message_type != MessageType::Query {
-            return refused(ResponseCode::FormErr);
         }
         if request.metadata.op_code != OpCode::Query {
             return refused(ResponseCode::NotImp);
@@ -201,13 +212,7 @@ impl Handler {
         }
     }
 
-    async fn respond<R: ResponseHandler>(
-        &self,
-        request: &Request,
-        reply: &Reply,
-        record_type: RecordType,
-        mut to: R,
-    ) -> ResponseInfo {
+    async fn respond(&self, request: &Request, reply: &Reply, record_type: RecordType, mut to: ResponseHandle) {
         let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.response_code = reply.code;
         metadata.authoritative = reply.source == Source::Kubernetes && reply.code != ResponseCode::ServFail;
@@ -231,10 +236,9 @@ impl Handler {
         }
         let none: [&Record; 0] = [];
         let response = builder.build(metadata, sections.answers, sections.authorities, none, sections.additionals);
-        to.send_response(response).await.unwrap_or_else(|error| {
+        if let Err(error) = to.send_response(response).await {
             tracing::debug!(%error, client = %request.src(), "cannot answer");
-            failed(request)
-        })
+        }
     }
 
     fn sections<'a>(&self, reply: &'a Reply, record_type: RecordType) -> Sections<'a> {
@@ -313,21 +317,9 @@ fn wanted(record: &Record, record_type: RecordType) -> bool {
     record_type == RecordType::ANY || record.record_type() == record_type
 }
 
-fn failed(request: &Request) -> ResponseInfo {
-    let mut metadata = Metadata::response_from_request(&request.metadata);
-    metadata.response_code = ResponseCode::ServFail;
-    ResponseInfo::from(Header { metadata, counts: HeaderCounts::default() })
-}
-
-#[async_trait::async_trait]
-impl RequestHandler for Handler {
-    async fn handle_request<R: ResponseHandler, T: Time>(&self, request: &Request, to: R) -> ResponseInfo {
-        let started = Instant::now();
-        let (reply, record_type) = self.reply(request).await;
-        let info = self.respond(request, &reply, record_type, to).await;
-        self.metrics.response(reply.code, reply.source, started.elapsed());
-        info
-    }
+/// The answer to what has a header and cannot be read.
+fn malformed(header: &Header) -> Option<Vec<u8>> {
+    Message::error_msg(header.metadata.id, header.metadata.op_code, ResponseCode::FormErr).to_vec().ok()
 }
 
 #[cfg(test)]

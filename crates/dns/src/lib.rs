@@ -18,4 +18,5 @@ pub mod resolv_conf;
 pub mod run;
 pub mod server;
 mod tcp;
+mod udp;
 pub mod zone;

@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 
 use anyhow::Context;
-use hickory_server::Server;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::handler::Handler;
-use crate::tcp;
+use crate::{tcp, udp};
 
 /// Sockets that are bound, so that a failure to bind shows before anything else is started.
 pub struct Sockets {
@@ -24,7 +23,7 @@ impl Sockets {
             let tcp = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} (TCP)"))?;
             // Port 0 means the same port for both, which tests want.
             let bound = tcp.local_addr()?;
-            let udp = UdpSocket::bind(bound).await.with_context(|| format!("cannot listen on {bound} (UDP)"))?;
+            let udp = udp::bind(bound).await.with_context(|| format!("cannot listen on {bound} (UDP)"))?;
             sockets.udp.push(udp);
             sockets.tcp.push(tcp);
         }
@@ -37,12 +36,11 @@ impl Sockets {
 
     /// Answers until the token is cancelled.
     pub async fn serve(self, handler: Handler, token: CancellationToken) -> anyhow::Result<()> {
-        let mut server = Server::new(handler.clone());
-        self.udp.into_iter().for_each(|socket| server.register_socket(socket));
-        let _listening: JoinSet<()> = self.tcp.into_iter().map(|one| tcp::serve(one, handler.clone())).collect();
+        let mut listening: JoinSet<()> = self.tcp.into_iter().map(|one| tcp::serve(one, handler.clone())).collect();
+        self.udp.into_iter().for_each(|one| drop(listening.spawn(udp::serve(one, handler.clone()))));
         tokio::select! {
-            () = token.cancelled() => server.shutdown_gracefully().await.context("cannot stop the server"),
-            ended = server.block_until_done() => ended.context("the server failed"),
+            () = token.cancelled() => Ok(()),
+            Some(ended) = listening.join_next() => ended.context("the server failed"),
         }
     }
 }

@@ -6,11 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures::StreamExt;
-use hickory_server::net::BufDnsStreamHandle;
-use hickory_server::net::runtime::TokioTime;
 use hickory_server::net::xfer::Protocol;
-use hickory_server::server::{Request, RequestHandler, ResponseHandle};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -79,12 +75,8 @@ async fn exchange(stream: &mut TcpStream, from: SocketAddr, handler: &Handler) -
     let length = timeout(IDLE, stream.read_u16()).await??;
     let mut question = vec![0; usize::from(length)];
     timeout(IDLE, stream.read_exact(&mut question)).await??;
-    let request = Request::from_bytes(question, from, Protocol::Tcp)?;
-    let (sender, mut answers) = BufDnsStreamHandle::new(from);
-    handler.handle_request::<_, TokioTime>(&request, ResponseHandle::new(from, sender, Protocol::Tcp)).await;
-    let answer = answers.next().await.context("no answer")?;
-    let length = u16::try_from(answer.bytes().len())?;
-    let framed = [&length.to_be_bytes()[..], answer.bytes()].concat();
+    let answer = handler.answer(question, from, Protocol::Tcp).await.context("no question")?;
+    let framed = [&u16::try_from(answer.len())?.to_be_bytes()[..], &answer].concat();
     timeout(IDLE, stream.write_all(&framed)).await??;
     Ok(())
 }

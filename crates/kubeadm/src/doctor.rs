@@ -42,7 +42,7 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
 const CHECKS: [Check; 19] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
-    check("Programs", When::Always, programs, "apt install iptables nftables conntrack containernetworking-plugins"),
+    check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
     check("CRI", When::Always, runtime, "systemctl start containerd, with its cri plugin on"),
     check("Swap", When::Always, swap, "swapoff -a, or give a KubeletConfiguration with failSwapOn: false"),
     check(
@@ -122,8 +122,7 @@ fn systemd(_: &Host) -> anyhow::Result<String> {
 }
 
 fn programs(_: &Host) -> anyhow::Result<String> {
-    let missing =
-        ["iptables-restore", "nft", "conntrack"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
+    let missing = ["iptables-restore", "nft"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
     let has_plugins = ["/usr/lib/cni/bridge", "/opt/cni/bin/bridge"].iter().any(|path| Path::new(path).exists());
     none_of(
         missing.chain((!has_plugins).then_some("CNI's bridge")).map(|name| format!("{name} is missing")),

@@ -1,62 +1,151 @@
-//! Lists and deletes UDP flows with the `conntrack` command.
+//! Deletes UDP flows from the kernel's table of connections, over netlink. The numbers are those of
+//! `linux/netfilter/nfnetlink_conntrack.h`.
 
-use std::process::Stdio;
-use std::time::Duration;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 
-use tokio::process::Command;
-use tokio::sync::Semaphore;
+use netlink_packet_core::{
+    NLA_F_NESTED, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload, Nla as _,
+};
+use netlink_packet_netfilter::conntrack::{
+    ConntrackAttribute as Attribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Tuple,
+};
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
+use netlink_sys::Socket;
+use netlink_sys::protocols::NETLINK_NETFILTER;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Deletions at once: each is a process.
-const MAX_FLOWS: usize = 10_000;
+const CTA_ID: u16 = 12;
+const CTA_ZONE: u16 = 18;
+const CTA_FILTER: u16 = 25;
+const CTA_FILTER_ORIG_FLAGS: u16 = 1;
+const FILTER_BY_PROTOCOL: u32 = 1 << 3;
+/// The most that the kernel sends at once.
+const DATAGRAM_BYTES: usize = 32 << 10;
 
-/// All UDP flows, as text.
-pub async fn list_udp() -> std::io::Result<String> {
-    let output = run(&["-L".into(), "-p".into(), "udp".into()]).await?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-/// Deletes what it can, each by its arguments; a flow that is gone already is no error. What takes long goes on in the
-/// background, for rules wait meanwhile.
-pub async fn delete(flows: Vec<Vec<String>>) {
-    static BEHIND: Semaphore = Semaphore::const_new(4);
-    let mut all = Box::pin(delete_all(flows));
-    if tokio::time::timeout(PATIENCE, &mut all).await.is_ok() {
-        return;
-    }
-    let Ok(place) = BEHIND.try_acquire() else { return tracing::warn!("too many stale UDP flows: some will time out") };
-    tokio::spawn(async move {
-        all.await;
-        drop(place);
-    });
-}
-
-async fn delete_all(flows: Vec<Vec<String>>) {
-    if flows.len() > MAX_FLOWS {
-        tracing::warn!(flows = flows.len(), limit = MAX_FLOWS, "too many stale UDP flows: the rest will time out");
-    }
-    for args in flows.iter().take(MAX_FLOWS) {
-        match run(args).await {
-            Ok(output) if output.status.success() || nothing_deleted(&output.stderr) => {}
-            Ok(output) => {
-                let stderr = String::from_utf8_lossy(&output.stderr);
-                tracing::warn!(args = args.join(" "), stderr = stderr.trim(), "conntrack failed");
+/// Goes through the UDP flows of one family once, and deletes those that `is_stale` by where the client sends to and by who
+/// replies. Returns how many.
+pub async fn delete_udp(
+    is_ipv6: bool,
+    is_stale: impl Fn(SocketAddr, SocketAddr) -> bool + Send + 'static,
+) -> io::Result<usize> {
+    let family = if is_ipv6 { NetfilterProtoFamily::IPv6 } else { NetfilterProtoFamily::IPv4 };
+    let work = move || {
+        let (mut table, mut stale) = (Table::open(family)?, Vec::new());
+        let udp = Attribute::CtaTupleOrig(vec![Tuple::Proto(vec![ProtoTuple::Protocol(Protocol::Udp)])]);
+        table.send(NLM_F_DUMP, ConntrackMessage::Get(vec![udp]), &by_protocol())?;
+        table.receive(|flow| {
+            if ends(&flow).is_some_and(|(destination, replier)| is_stale(destination, replier)) {
+                stale.push(identity(flow));
             }
-            Err(error) => {
-                tracing::warn!(%error, "cannot run conntrack: stale UDP flows stay until they time out");
-                return;
+        })?;
+        let count = stale.len();
+        for flow in stale {
+            table.send(NLM_F_ACK, ConntrackMessage::Delete(flow), &[])?;
+            match table.receive(drop) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(count)
+    };
+    tokio::task::spawn_blocking(work).await?
+}
+
+struct Table {
+    socket: Socket,
+    family: NetfilterProtoFamily,
+    received: Vec<u8>,
+}
+
+impl Table {
+    fn open(family: NetfilterProtoFamily) -> io::Result<Self> {
+        Ok(Self { socket: Socket::new(NETLINK_NETFILTER)?, family, received: Vec::with_capacity(DATAGRAM_BYTES) })
+    }
+
+    /// `more` are attributes that are encoded already.
+    fn send(&self, flags: u16, request: ConntrackMessage, more: &[u8]) -> io::Result<()> {
+        let request = NetfilterMessage::new(NetfilterHeader::new(self.family, 0, 0), request);
+        let mut request = NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::from(request));
+        request.header.flags = NLM_F_REQUEST | flags;
+        request.finalize();
+        let mut bytes = [&vec![0; request.buffer_len()], more].concat();
+        request.header.length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+        request.serialize(&mut bytes);
+        self.socket.send(&bytes, 0).map(drop)
+    }
+
+    /// Hands each flow of the answer to `take`.
+    fn receive(&mut self, mut take: impl FnMut(Vec<Attribute>)) -> io::Result<()> {
+        loop {
+            self.received.clear();
+            self.socket.recv(&mut self.received, 0)?;
+            let mut rest = &self.received[..];
+            while !rest.is_empty() {
+                let message = NetlinkMessage::<NetfilterMessage>::deserialize(rest).map_err(io::Error::other)?;
+                rest = rest.get((message.header.length as usize).next_multiple_of(4)..).unwrap_or_default();
+                match message.payload {
+                    NetlinkPayload::Done(done) if done.code < 0 => {
+                        return Err(io::Error::from_raw_os_error(-done.code));
+                    }
+                    NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                    NetlinkPayload::Done(_) | NetlinkPayload::Error(_) => return Ok(()),
+                    NetlinkPayload::InnerMessage(NetfilterMessage {
+                        inner: NetfilterMessageInner::Conntrack(ConntrackMessage::New(flow)),
+                        ..
+                    }) => take(flow),
+                    _ => {}
+                }
             }
         }
     }
 }
 
-fn nothing_deleted(stderr: &[u8]) -> bool {
-    String::from_utf8_lossy(stderr).contains("0 flow entries have been deleted")
+/// Has the kernel list only the protocol that the request names; before 5.8 it overlooks this. The library has no such attribute,
+/// and cannot mark an unknown one as nested.
+fn by_protocol() -> Vec<u8> {
+    let heads = [12, CTA_FILTER | NLA_F_NESTED, 8, CTA_FILTER_ORIG_FLAGS].map(u16::to_ne_bytes);
+    [heads.as_flattened(), &FILTER_BY_PROTOCOL.to_ne_bytes()].concat()
 }
 
-async fn run(args: &[String]) -> std::io::Result<std::process::Output> {
-    let mut command = Command::new("conntrack");
-    let output = command.args(args).stdin(Stdio::null()).kill_on_drop(true).output();
-    tokio::time::timeout(TIMEOUT, output).await.map_err(|_| std::io::ErrorKind::TimedOut)?
+/// Where a UDP flow's client sends to, and who replies.
+fn ends(flow: &[Attribute]) -> Option<(SocketAddr, SocketAddr)> {
+    let (mut destination, mut replier) = (None, None);
+    for attribute in flow {
+        match attribute {
+            Attribute::CtaTupleOrig(tuple) => [_, destination] = addresses(tuple),
+            Attribute::CtaTupleReply(tuple) => [replier, _] = addresses(tuple),
+            _ => {}
+        }
+    }
+    destination.zip(replier)
+}
+
+/// Source and destination, if it is of UDP.
+fn addresses(tuple: &[Tuple]) -> [Option<SocketAddr>; 2] {
+    let (mut ips, mut ports): ([Option<IpAddr>; 2], [Option<u16>; 2]) = Default::default();
+    for part in tuple {
+        match part {
+            Tuple::Ip(all) => all.iter().for_each(|one| match one {
+                IPTuple::SourceAddress(ip) => ips[0] = Some(*ip),
+                IPTuple::DestinationAddress(ip) => ips[1] = Some(*ip),
+                _ => {}
+            }),
+            Tuple::Proto(all) if all.contains(&ProtoTuple::Protocol(Protocol::Udp)) => {
+                all.iter().for_each(|one| match one {
+                    ProtoTuple::SourcePort(port) => ports[0] = Some(*port),
+                    ProtoTuple::DestinationPort(port) => ports[1] = Some(*port),
+                    _ => {}
+                });
+            }
+            _ => {}
+        }
+    }
+    [0, 1].map(|end| ips[end].zip(ports[end]).map(SocketAddr::from))
+}
+
+/// By its id, one that has been made anew meanwhile stays. Without the tuple a deletion would empty the table.
+fn identity(mut flow: Vec<Attribute>) -> Vec<Attribute> {
+    flow.retain(|one| matches!(one, Attribute::CtaTupleOrig(_)) || [CTA_ID, CTA_ZONE].contains(&one.kind()));
+    flow.shrink_to_fit();
+    flow
 }

@@ -1,4 +1,4 @@
-//! The commands that change the kernel's packet filter: `iptables` and its kin, `nft` and `conntrack`.
+//! What changes the kernel's packet filter: `iptables` and its kin, `nft`, and netlink for tracked flows.
 //!
 //! They act in the network namespace of the process. Nothing here knows what the rules mean.
 

@@ -35,7 +35,7 @@ impl Conntrack {
     /// The limit is only ever raised, and only the host's own network may do that.
     pub async fn apply(&self) {
         // The settings come with the kernel's module, and that with its first use.
-        let _ = netfilter::conntrack::list_udp().await;
+        let _ = netfilter::conntrack::delete_udp(false, |_, _| false).await;
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as i64);
         for (name, value) in self.settings(cores) {
             let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");

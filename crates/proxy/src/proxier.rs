@@ -4,6 +4,7 @@
 //! minimum sync period, the first at once. After a failure, when a canary is gone, and once an hour, everything is
 //! written anew.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -30,8 +31,6 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MOST: Duration = Duration::from_secs(30);
 /// Trigger times kept for the latency metric between two syncs; more are not measured.
 const MAX_TRIGGERS: usize = 1000;
-/// Stale flows kept while syncs fail; more are left to time out.
-const MAX_POSTPONED_FLOWS: usize = 10_000;
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// How often the loop may and must run.
@@ -48,8 +47,8 @@ pub struct Proxier {
     /// The rules of the other mode have been removed.
     is_alone: AtomicBool,
     triggers: Mutex<Vec<Timestamp>>,
-    /// Of syncs that failed: the model names a flow once.
-    postponed_flows: Mutex<Vec<StaleFlow>>,
+    /// Kept while syncs fail: the model names a flow once.
+    stale_flows: Mutex<BTreeSet<StaleFlow>>,
     started: Timestamp,
     kernel: Kernel,
     periods: Periods,
@@ -66,7 +65,7 @@ impl Proxier {
             full_wanted: AtomicBool::new(true),
             is_alone: AtomicBool::new(false),
             triggers: Mutex::default(),
-            postponed_flows: Mutex::default(),
+            stale_flows: Mutex::default(),
             started: Timestamp::now(),
             periods,
             health,
@@ -224,33 +223,22 @@ impl Proxier {
     }
 
     async fn apply(&self, sync: &Sync, full: bool) -> Result<(), Error> {
-        let mut stale = std::mem::take(&mut *self.postponed_flows.lock());
-        stale.extend_from_slice(&sync.stale_flows);
-        if let Err(error) = self.kernel.write(sync).await {
-            self.metrics.write_failed(self.kernel.mode, full);
-            stale.truncate(MAX_POSTPONED_FLOWS);
-            *self.postponed_flows.lock() = stale;
-            return Err(error);
-        }
+        self.stale_flows.lock().extend(sync.stale_flows.iter().cloned());
+        self.kernel.write(sync).await.inspect_err(|_| self.metrics.write_failed(self.kernel.mode, full))?;
         // Before flows are deleted, or the other mode's rules might make them anew.
         if full && !self.is_alone.load(Ordering::Acquire) && cleanup::other_modes(self.kernel).await {
             self.is_alone.store(true, Ordering::Release);
         }
-        conntrack::delete(arguments(&stale)).await;
-        if full {
-            self.delete_entries_of_the_past().await;
+        let named = std::mem::take(&mut *self.stale_flows.lock());
+        if full || !named.is_empty() {
+            let filter = self.model.lock().flow_filter(named);
+            let is_ipv6 = self.family() == proxyrules::Family::V6;
+            match conntrack::delete_udp(is_ipv6, move |to, replier| filter.is_stale(to, replier)).await {
+                Ok(flows) => tracing::debug!(flows, "deleted the stale UDP flows"),
+                Err(error) => tracing::warn!(%error, "cannot delete stale UDP flows"),
+            }
         }
         Ok(())
-    }
-
-    async fn delete_entries_of_the_past(&self) {
-        match conntrack::list_udp().await {
-            Ok(listing) => {
-                let stale = self.model.lock().stale_entries(&listing);
-                conntrack::delete(arguments(&stale)).await;
-            }
-            Err(error) => tracing::warn!(%error, "cannot list UDP flows: stale ones stay until they time out"),
-        }
     }
 
     fn report(&self, sync: &Sync, took: Duration, full: bool, now: Timestamp, triggers: &[Timestamp]) {
@@ -270,10 +258,6 @@ impl Proxier {
         let (ports, endpoints) = (stats.service_ports, stats.endpoints);
         tracing::debug!(full, bytes = text.len(), ports, endpoints, ?took, "synced the rules");
     }
-}
-
-fn arguments(flows: &[StaleFlow]) -> Vec<Vec<String>> {
-    flows.iter().map(StaleFlow::conntrack_args).collect()
 }
 
 #[cfg(test)]

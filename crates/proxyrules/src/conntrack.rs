@@ -10,37 +10,14 @@ use crate::endpoint::Endpoint;
 use crate::names::Protocol;
 use crate::service::ServicePort;
 
-/// Entries to delete.
+/// Entries that a change may have made stale.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StaleFlow {
     /// Where the client sends to; None for a node port, which any local address has.
     pub destination: Option<IpAddr>,
     pub port: u16,
-    /// Where the entry translates to; None for all entries.
+    /// Where the entry translates to; None for entries that are not translated.
     pub endpoint: Option<SocketAddr>,
-    /// The client's end; None for all clients.
-    pub client: Option<SocketAddr>,
-}
-
-impl StaleFlow {
-    /// Arguments of the `conntrack` command.
-    pub fn conntrack_args(&self) -> Vec<String> {
-        let mut args = vec!["-D".into(), "-p".into(), "udp".into(), "--orig-port-dst".into(), self.port.to_string()];
-        if let Some(ip) = self.destination {
-            args.extend(["--orig-dst".into(), ip.to_string()]);
-        }
-        if let Some(to) = self.endpoint {
-            args.extend(["--dst-nat".into(), to.ip().to_string(), "--reply-port-src".into(), to.port().to_string()]);
-        }
-        if let Some(client) = self.client {
-            let (ip, port) = (client.ip().to_string(), client.port().to_string());
-            args.extend(["--orig-src".into(), ip, "--orig-port-src".into(), port]);
-        }
-        if self.destination.or(self.endpoint.map(|to| to.ip())).is_some_and(|ip| ip.is_ipv6()) {
-            args.extend(["-f".into(), "ipv6".into()]);
-        }
-        args
-    }
 }
 
 /// What a UDP service port was, as far as its flows are concerned.
@@ -87,7 +64,7 @@ pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTr
     let (before, after, none) = (by_destination(before.iter()), by_destination(after.iter()), BTreeSet::new());
     for key @ (destination, port) in before.keys().chain(after.keys()) {
         let [old, new] = [&before, &after].map(|all| all.get(key).unwrap_or(&none));
-        let flow = |endpoint| StaleFlow { destination: *destination, port: *port, endpoint, client: None };
+        let flow = |endpoint| StaleFlow { destination: *destination, port: *port, endpoint };
         stale.extend(old.difference(new).map(|endpoint| flow(Some(*endpoint))));
         if old.is_empty() && !new.is_empty() {
             stale.insert(flow(None));
@@ -95,49 +72,32 @@ pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTr
     }
 }
 
-/// Finds stale entries in the output of `conntrack -L -p udp`: those to a service port that translate to none of its
-/// endpoints. For a proxy that just started and cannot know what changed while it was away.
-pub(crate) fn stale_entries<'a>(
-    listing: &str,
-    ports: impl Iterator<Item = &'a UdpPort>,
-    node_ips: &BTreeSet<IpAddr>,
-) -> Vec<StaleFlow> {
-    let endpoints = by_destination(ports);
-    let stale = |entry: &Entry| {
-        let node_port = node_ips.contains(&entry.destination.ip()).then_some((None, entry.destination.port()));
-        let service = Some((Some(entry.destination.ip()), entry.destination.port()));
-        let known = [service, node_port].into_iter().flatten().find_map(|key| endpoints.get(&key));
-        known.is_some_and(|endpoints| !endpoints.is_empty() && !endpoints.contains(&entry.replier))
-    };
-    listing.lines().filter_map(Entry::parse).filter(stale).map(Entry::into_flow).collect()
+/// Tells the kernel's entries apart, by the rules of one sync.
+pub struct FlowFilter {
+    endpoints: HashMap<(Option<IpAddr>, u16), BTreeSet<SocketAddr>>,
+    node_ips: BTreeSet<IpAddr>,
+    named: BTreeSet<StaleFlow>,
 }
 
-/// One line: `udp 17 29 src=A dst=VIP sport=1 dport=53 [UNREPLIED] src=ENDPOINT dst=A sport=53 dport=1 use=1`.
-struct Entry {
-    client: SocketAddr,
-    destination: SocketAddr,
-    replier: SocketAddr,
-}
-
-impl Entry {
-    fn parse(line: &str) -> Option<Self> {
-        let fields = |name: &'static str| {
-            line.split_whitespace().filter_map(move |word| word.strip_prefix(name)?.strip_prefix('='))
-        };
-        let mut sources = fields("src");
-        Some(Self {
-            client: SocketAddr::new(sources.next()?.parse().ok()?, fields("sport").next()?.parse().ok()?),
-            destination: SocketAddr::new(fields("dst").next()?.parse().ok()?, fields("dport").next()?.parse().ok()?),
-            replier: SocketAddr::new(sources.next()?.parse().ok()?, fields("sport").nth(1)?.parse().ok()?),
-        })
+impl FlowFilter {
+    pub(crate) fn new<'a>(
+        ports: impl Iterator<Item = &'a UdpPort>,
+        node_ips: BTreeSet<IpAddr>,
+        named: BTreeSet<StaleFlow>,
+    ) -> Self {
+        Self { endpoints: by_destination(ports), node_ips, named }
     }
 
-    fn into_flow(self) -> StaleFlow {
-        StaleFlow {
-            destination: Some(self.destination.ip()),
-            port: self.destination.port(),
-            endpoint: None,
-            client: Some(self.client),
+    /// An entry is stale if it leads to none of its port's endpoints, and the port has some or a change has named the entry.
+    /// The first holds also for a proxy that has just started and cannot know what changed while it was away.
+    pub fn is_stale(&self, to: SocketAddr, replier: SocketAddr) -> bool {
+        let [of_service, of_node] = [Some(to.ip()), None].map(|ip| self.endpoints.get(&(ip, to.port())));
+        if of_service.iter().chain(&of_node).any(|endpoints| endpoints.contains(&replier)) {
+            return false;
         }
+        let known = of_service.or(of_node.filter(|_| self.node_ips.contains(&to.ip())));
+        let endpoint = Some(replier).filter(|replier| *replier != to);
+        let is_named = |destination| self.named.contains(&StaleFlow { destination, port: to.port(), endpoint });
+        known.is_some_and(|endpoints| !endpoints.is_empty()) || is_named(Some(to.ip())) || is_named(None)
     }
 }

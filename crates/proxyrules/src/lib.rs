@@ -23,7 +23,7 @@ mod topology;
 
 pub use base::Canaries;
 pub use config::{Config, Family, LocalDetector, Mode, NodePortAddresses};
-pub use conntrack::StaleFlow;
+pub use conntrack::{FlowFilter, StaleFlow};
 pub use endpoint::{Endpoint, SliceKey};
 pub use model::{HealthCheckPort, Model, Probe, Stats, Sync};
 pub use names::{Protocol, ServiceKey, ServicePortName};

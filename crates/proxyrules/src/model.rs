@@ -10,7 +10,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use crate::base::{Canaries, canaries};
 use crate::config::{Config, Mode};
-use crate::conntrack::{StaleFlow, UdpPort, stale_entries, stale_flows};
+use crate::conntrack::{FlowFilter, StaleFlow, UdpPort, stale_flows};
 use crate::endpoint::{Endpoint, SliceEndpoints, SliceKey, endpoints_of, merge, service_of};
 use crate::iptables::Iptables;
 use crate::names::ServiceKey;
@@ -171,7 +171,7 @@ impl Model {
     }
 
     /// Writes everything, and removes what is `observed` and no longer wanted. Names only the flows to endpoints that are
-    /// known to have gone: a port that is new to the model may have good ones. For the rest, see [`Model::stale_entries`].
+    /// known to have gone: a port that is new to the model may have good ones. For the rest, see [`Model::flow_filter`].
     pub fn full_sync(&mut self, observed: &Observed) -> Sync {
         let mut stale_flows = self.update();
         stale_flows.retain(|flow| flow.endpoint.is_some());
@@ -183,10 +183,10 @@ impl Model {
         }
     }
 
-    /// Stale flows in the output of `conntrack -L -p udp`, for after a full sync.
-    pub fn stale_entries(&self, listing: &str) -> Vec<StaleFlow> {
+    /// For the rules of the last sync, and the flows that syncs have `named` since the kernel's were last gone through.
+    pub fn flow_filter(&self, named: BTreeSet<StaleFlow>) -> FlowFilter {
         let ports = self.rendered.values().flat_map(|rendered| &rendered.udp);
-        stale_entries(listing, ports, &self.config.node_ips)
+        FlowFilter::new(ports, self.config.node_ips.clone(), named)
     }
 
     /// For the rules of the last sync.

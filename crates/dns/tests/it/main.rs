@@ -4,4 +4,5 @@ mod autopath;
 mod forwarding;
 mod names;
 mod server;
+mod sockets;
 mod updates;

@@ -23,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-const DEADLINE: Duration = Duration::from_secs(10);
+pub const DEADLINE: Duration = Duration::from_secs(10);
 
 pub struct Server {
     pub address: SocketAddr,
@@ -38,6 +38,10 @@ pub async fn start(upstreams: Vec<SocketAddr>) -> Server {
 }
 
 pub async fn start_synced(upstreams: Vec<SocketAddr>, synced: bool) -> Server {
+    start_at((Ipv4Addr::LOCALHOST, 0).into(), upstreams, synced).await
+}
+
+pub async fn start_at(address: SocketAddr, upstreams: Vec<SocketAddr>, synced: bool) -> Server {
     let zone = Name::from_ascii("cluster.local.").expect("a name");
     let index = Arc::new(RwLock::new(Index::new(zone.clone())));
     let forwarder = Arc::new(Forwarder::new(upstreams));
@@ -48,7 +52,7 @@ pub async fn start_synced(upstreams: Vec<SocketAddr>, synced: bool) -> Server {
     let autopath = Arc::new(Autopath::new(&zone, Vec::new()).expect("a short zone"));
     let handler = Handler::new(index.clone(), forwarder, clients, Arc::new(AtomicBool::new(synced)), metrics)
         .with_autopath(Some(autopath.clone()));
-    let sockets = Sockets::bind(&[(Ipv4Addr::LOCALHOST, 0).into()]).await.expect("loopback has free ports");
+    let sockets = Sockets::bind(&[address]).await.expect("loopback has free ports");
     let address = sockets.addresses().expect("bound")[0];
     let token = CancellationToken::new();
     tokio::spawn(sockets.serve(handler, token.clone()));
@@ -99,7 +103,8 @@ pub async fn ask(server: SocketAddr, name: &str, record_type: RecordType) -> Mes
 
 pub async fn exchange(server: SocketAddr, question: &Message) -> Message {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    socket.send_to(&question.to_vec().expect("encodes"), server).await.expect("sent");
+    socket.connect(server).await.expect("it hears nobody else");
+    socket.send(&question.to_vec().expect("encodes")).await.expect("sent");
     let mut buffer = [0; 4096];
     let length = tokio::time::timeout(DEADLINE, socket.recv(&mut buffer)).await.expect("in time").expect("received");
     let mut rest = hickory_proto::serialize::binary::BinDecoder::new(&buffer[..length]);

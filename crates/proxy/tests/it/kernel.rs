@@ -143,6 +143,37 @@ fn a_udp_flow_follows_its_endpoints() {
 }
 
 #[test]
+fn of_many_udp_flows_the_stale_ones_go_and_no_other() {
+    for family in [Family::V4, Family::V6] {
+        in_namespace(async || {
+            let case = Case { family, ..Case::v4(Mode::Nftables) };
+            let _pod = case.pod();
+            with_proxier(case, json!({}), async |proxier| {
+                let flows = |hosts: &[u8]| {
+                    let table = command("conntrack -L");
+                    let of = |host: &u8| table.matches(&format!("src={} ", case.host(*host))).count();
+                    hosts.iter().map(of).sum::<usize>()
+                };
+                proxier.slice_changed(&case.slice(&HOSTS[1..3]), false);
+                eventually("the others serve", true, || {
+                    connect(case.vip()).is_ok_and(|seen| seen.endpoint != case.host(POD))
+                })
+                .await;
+                command("conntrack -F");
+                // More than one datagram of the kernel lists.
+                let sockets = Vec::from_iter((0..600).map(|_| udp_socket(case)));
+                sockets.iter().for_each(|socket| drop(ask(socket, case.vip())));
+                let kept = flows(&HOSTS[1..2]);
+                assert!(kept > 0 && flows(&HOSTS[1..3]) == sockets.len());
+                proxier.slice_changed(&case.slice(&HOSTS[1..2]), false);
+                eventually("the flows that are left", [kept, 0], || [flows(&HOSTS[1..2]), flows(&HOSTS[2..3])]).await;
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
 fn a_client_keeps_its_endpoint_with_affinity_and_only_then() {
     in_both_modes(Family::V4, async |case, _| {
         let (kernel, mut model) = (Kernel { mode: case.mode, family: case.family }, Model::new(case.config()));

@@ -1,4 +1,4 @@
-//! Which UDP flows are forgotten, as arguments of `conntrack`.
+//! Which UDP flows are forgotten.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -24,53 +24,45 @@ fn synced(ips: &[&str]) -> Model {
     model
 }
 
+/// Whether each of the entries, `destination>replier`, goes after that change.
+fn stale<const N: usize>(before: &[&str], after: &[&str], entries: [&str; N]) -> [bool; N] {
+    let mut model = synced(before);
+    model.apply_slice(&endpoints(after));
+    let named = model.sync().stale_flows.into_iter().collect();
+    let (filter, address) = (model.flow_filter(named), |text: &str| text.parse().expect("an address"));
+    entries.map(|entry| entry.split_once('>').is_some_and(|(to, from)| filter.is_stale(address(to), address(from))))
+}
+
 #[test]
 fn flows_to_removed_endpoints_go() {
-    let check = |before: &[&str], after: &[&str], expected: &[&str]| {
-        let mut model = synced(before);
-        model.apply_slice(&endpoints(after));
-        let flows: Vec<_> = model.sync().stale_flows.iter().map(|flow| flow.conntrack_args().join(" ")).collect();
-        assert_eq!(flows, expected, "{before:?} -> {after:?}");
-    };
-    check(&["10.1.0.1"], &["10.1.0.1", "10.1.0.2"], &[]);
-    check(
-        &["10.1.0.1", "10.1.0.2"],
-        &["10.1.0.2"],
-        &[
-            "-D -p udp --orig-port-dst 30053 --dst-nat 10.1.0.1 --reply-port-src 80",
-            "-D -p udp --orig-port-dst 53 --orig-dst 172.30.0.10 --dst-nat 10.1.0.1 --reply-port-src 80",
-        ],
-    );
-    check(
-        &[],
-        &["10.1.0.2"],
-        &["-D -p udp --orig-port-dst 30053", "-D -p udp --orig-port-dst 53 --orig-dst 172.30.0.10"],
-    );
+    // The third is to an address that the Node does not list, the last to another Service.
+    let entries = [
+        "172.30.0.10:53>10.1.0.1:80",
+        "192.168.0.2:30053>10.1.0.1:80",
+        "192.168.7.7:30053>10.1.0.1:80",
+        "172.30.0.99:53>10.1.0.1:80",
+    ];
+    assert_eq!(stale(&["10.1.0.1"], &["10.1.0.1", "10.1.0.2"], entries), [false; 4]);
+    assert_eq!(stale(&["10.1.0.1", "10.1.0.2"], &["10.1.0.2"], entries), [true, true, true, false]);
+    assert_eq!(stale(&["10.1.0.1"], &[], entries), [true, true, true, false]);
+}
+
+#[test]
+fn a_first_endpoint_ends_only_the_flows_that_lead_nowhere() {
+    let entries =
+        ["172.30.0.10:53>172.30.0.10:53", "192.168.7.7:30053>192.168.7.7:30053", "172.30.0.10:53>10.1.0.2:80"];
+    assert_eq!(stale(&[], &["10.1.0.2"], entries), [true, true, false]);
 }
 
 #[test]
 fn a_restarted_proxy_finds_flows_that_went_stale_meanwhile() {
-    let check = |line: &str, expected: &[&str]| {
-        let flows = synced(&["10.1.0.1"]).stale_entries(line);
-        let args: Vec<_> = flows.iter().map(|flow| flow.conntrack_args().join(" ")).collect();
-        assert_eq!(args, expected, "{line}");
-    };
-    let entry = |dst: &str, dport: u16, replier: &str| {
-        format!(
-            "udp      17 29 src=10.9.0.9 dst={dst} sport=4000 dport={dport} [UNREPLIED] \
-             src={replier} dst=10.9.0.9 sport=80 dport=4000 mark=0 use=1"
-        )
-    };
-    check(&entry("172.30.0.10", 53, "10.1.0.1"), &[]);
-    check(&entry("172.30.0.99", 53, "10.1.0.7"), &[]);
-    check(
-        &entry("172.30.0.10", 53, "10.1.0.7"),
-        &["-D -p udp --orig-port-dst 53 --orig-dst 172.30.0.10 --orig-src 10.9.0.9 --orig-port-src 4000"],
-    );
-    check(
-        &entry("192.168.0.2", 30053, "10.1.0.7"),
-        &["-D -p udp --orig-port-dst 30053 --orig-dst 192.168.0.2 --orig-src 10.9.0.9 --orig-port-src 4000"],
-    );
+    let entries = [
+        "172.30.0.10:53>10.1.0.7:80",
+        "192.168.0.2:30053>10.1.0.7:80",
+        "172.30.0.10:53>10.1.0.1:80",
+        "192.168.0.3:30053>192.168.0.3:30053",
+    ];
+    assert_eq!(stale(&["10.1.0.1"], &["10.1.0.1"], entries), [true, true, false, false]);
 }
 
 #[test]
