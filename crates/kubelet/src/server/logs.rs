@@ -301,7 +301,14 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
     };
     let found = instances.find(|c| c.is_running() || c.exit().is_some());
     let has_ended = said.and_then(|said| said.state.as_ref()).is_some_and(|state| state.terminated.is_some());
-    let state = if has_ended { "terminated".to_owned() } else { format!("waiting to start: {why}") };
+    let has_failed = view.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"));
+    let state = if has_ended {
+        "terminated".to_owned()
+    } else if has_failed {
+        "not available".to_owned()
+    } else {
+        format!("waiting to start: {why}")
+    };
     found.ok_or_else(|| format!("container {name:?} in pod {pod:?} is {state}"))
 }
 

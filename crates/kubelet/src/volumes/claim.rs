@@ -13,7 +13,7 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use super::owner::{Group, hand_over};
-use super::plain::{describe, give, host_path};
+use super::plain::{apart, checked, describe, give};
 use super::{Place, Result, csi, mounts_below, nfs, place};
 use crate::context::Context;
 use crate::records::{self, Record};
@@ -64,12 +64,18 @@ pub fn is_one(volume: &Volume) -> bool {
 
 /// Where it is known to be.
 pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<Place> {
-    let path = std::fs::read_link(place(pod_dir, "claim", volume)).ok().filter(|path| path.exists())?;
+    let path = std::fs::read_link(place(pod_dir, "claim", volume)).ok()?;
     let read_only = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true);
     Some((path, read_only))
 }
 
 pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<Place> {
+    if let Some(place) = standing(volume, pod_dir) {
+        let path = place.0.clone();
+        if apart(&ctx.turns, &place.0, move || Ok(path.exists())).await? {
+            return Ok(place);
+        }
+    }
     let (claim, found) = bound(ctx, pod, volume).await?;
     if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
@@ -106,13 +112,16 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
     if let Some(source) = &said.nfs {
         return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
     }
-    let group = Group::of(pod);
-    let path = directory(ctx, &found, group.map(|group| group.id.into()))?;
+    on_host(ctx, pod, volume, pod_dir, found).await
+}
+
+async fn on_host(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path, found: PersistentVolume) -> Result<Place> {
+    let (said, group, root) = (found.spec.clone().unwrap_or_default(), Group::of(pod), ctx.settings.root_dir.clone());
+    let named = said.local.as_ref().map(|local| &local.path).or(said.host_path.as_ref().map(|source| &source.path));
+    let path = PathBuf::from(named.ok_or("volume type is not supported on this node")?);
+    apart(&ctx.turns, &path, move || prepare(&root, &found, group.map(|group| group.id.into()))).await?;
     let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
     if said.local.is_some() && said.volume_mode.as_deref() != Some("Block") {
-        if !path.is_dir() {
-            return Err(format!("{} is no directory: format and mount a local disk first", path.display()));
-        }
         hand_over(&path, group.filter(|_| is_written && !is_in_use(ctx, &path))).await?;
     }
     let link = place(pod_dir, "claim", volume);
@@ -168,25 +177,27 @@ fn check_owner(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Resu
     if is_promised(volume, claim) { Ok(()) } else { Err(format!("PV {} is not bound to this PVC", volume_name(claim))) }
 }
 
-fn directory(ctx: &Context, volume: &PersistentVolume, fs_group: Option<i64>) -> Result<PathBuf> {
-    let source = volume.spec.clone().unwrap_or_default();
-    if let Some(local) = &source.local {
-        let path = PathBuf::from(&local.path);
-        return if path.exists() { Ok(path) } else { Err(format!("path {:?} does not exist", local.path)) };
+/// Checks the path of a `local` or `hostPath` volume, or makes it.
+fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Result<()> {
+    let said = volume.spec.clone().unwrap_or_default();
+    if let Some(local) = &said.local {
+        let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
+        let is_fit = found.is_dir() || said.volume_mode.as_deref() == Some("Block");
+        return is_fit
+            .then_some(())
+            .ok_or_else(|| format!("{} is no directory: format and mount a local disk first", local.path));
     }
-    let Some(source) = &source.host_path else {
-        return Err("volume type is not supported on this node".to_owned());
-    };
+    let Some(source) = &said.host_path else { return Ok(()) };
     let annotations = volume.metadata.annotations.as_ref();
     let provisioned = annotations.and_then(|all| all.get(PROVISIONED_BY)).is_some_and(|by| by == PROVISIONER);
     let fresh = provisioned && !Path::new(&source.path).exists();
     if fresh {
-        note(&ctx.settings.root_dir, volume.metadata.name.as_deref().unwrap_or_default(), &source.path)?;
+        note(root, volume.metadata.name.as_deref().unwrap_or_default(), &source.path)?;
     }
     if provisioned {
-        note_policy(&ctx.settings.root_dir, volume)?;
+        note_policy(root, volume)?;
     }
-    let path = host_path(source)?;
+    let path = checked(source)?;
     // One without a type need not be there: the runtime would make it.
     if !path.exists() {
         std::fs::create_dir_all(&path).map_err(describe(&path))?;
@@ -194,7 +205,7 @@ fn directory(ctx: &Context, volume: &PersistentVolume, fs_group: Option<i64>) ->
     if fresh {
         give(&path, fs_group)?;
     }
-    Ok(path)
+    Ok(())
 }
 
 fn note(root: &Path, name: &str, path: &str) -> Result<()> {

@@ -89,8 +89,11 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     let mut volumes = Volumes::default();
     let (used, mut lacking, mut has_waited) = (used(pod), None, false);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
+        // Checked once, as upstream: its file system may hang by now.
+        let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
+        let of_host = of_host.filter(|_| volume.host_path.is_some() || claim::standing(volume, &dir).is_some());
         let published = || csi::standing(volume, &dir).map(|(place, _)| place);
-        if let Some(place) = claim::standing(volume, &dir).or_else(|| nfs::standing(volume, &dir)).or_else(published) {
+        if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;
         }
@@ -168,7 +171,7 @@ async fn one(
         return Ok(((path, false), None));
     }
     if let Some(source) = &volume.host_path {
-        return Ok(((plain::host_path(source)?, false), None));
+        return Ok(((plain::host_path(&ctx.turns, source).await?, false), None));
     }
     if claim::is_one(volume) || volume.csi.is_some() {
         return Ok((Box::pin(of_storage(ctx, pod, volume, dir)).await?, None));

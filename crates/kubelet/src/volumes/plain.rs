@@ -7,6 +7,10 @@ use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource};
 use nix::mount::MsFlags;
 
 use super::Result;
+use crate::records::Turns;
+
+/// The pod tries again after that.
+const HOST_PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
 
 pub(super) fn describe(path: &Path) -> impl Fn(std::io::Error) -> String {
     let path = path.display().to_string();
@@ -72,7 +76,26 @@ pub(super) fn give(path: &Path, fs_group: Option<i64>) -> Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(describe(path))
 }
 
-pub fn host_path(source: &HostPathVolumeSource) -> Result<PathBuf> {
+/// For work on a path of the host, which may be of a server that is away. That holds one thread, however often it is tried.
+pub(super) async fn apart<T: Send + 'static>(
+    turns: &Turns,
+    path: &Path,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = async {
+        let turn = turns.take(&path.to_string_lossy()).await;
+        tokio::task::spawn_blocking(move || (work(), turn).0).await.map_err(|error| error.to_string())?
+    };
+    let done = tokio::time::timeout(HOST_PATIENCE, done).await;
+    done.map_err(|_| format!("the file system of {} does not answer", path.display()))?
+}
+
+pub async fn host_path(turns: &Turns, source: &HostPathVolumeSource) -> Result<PathBuf> {
+    let own = source.clone();
+    apart(turns, source.path.as_ref(), move || checked(&own)).await
+}
+
+pub(super) fn checked(source: &HostPathVolumeSource) -> Result<PathBuf> {
     let path = PathBuf::from(&source.path);
     let failed = |what: &str| Err(format!("hostPath type check failed: {} is not a {what}", source.path));
     let found = std::fs::metadata(&path).map(|m| m.file_type()).ok();
@@ -116,13 +139,23 @@ mod tests {
         assert_eq!(setup(), 0o777, "one that is gone is made again");
     }
 
+    #[tokio::test]
+    async fn what_hangs_holds_one_thread() {
+        let (turns, (_leash, hang)) = (Turns::default(), std::sync::mpsc::channel::<()>());
+        let first = apart(&turns, "/share".as_ref(), move || Ok(hang.recv().is_ok()));
+        let second = apart(&turns, "/share".as_ref(), || Ok(true));
+        let (first, second) = tokio::join!(biased; first, second);
+        assert!(first == Err("the file system of /share does not answer".into()) && second == first);
+        assert_eq!(apart(&turns, "/other".as_ref(), || Ok(1)).await, Ok(1));
+    }
+
     #[test]
     fn host_path_types() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(dir.path().join("file"), "").expect("writable");
         let check = |name: &str, type_: &str, expected: std::result::Result<(), &str>| {
             let path = dir.path().join(name).to_string_lossy().into_owned();
-            let result = host_path(&HostPathVolumeSource { path, type_: Some(type_.into()) });
+            let result = checked(&HostPathVolumeSource { path, type_: Some(type_.into()) });
             match expected {
                 Ok(()) => assert!(result.expect("valid").exists(), "{name} {type_}"),
                 Err(word) => assert!(result.expect_err("invalid").contains(word), "{name} {type_}"),

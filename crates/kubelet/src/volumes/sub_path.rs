@@ -38,7 +38,10 @@ pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathB
 }
 
 fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
-    let opened = open(volume, sub)?;
+    let opened = open(volume, sub).map_err(|error| match error.kind() {
+        io::ErrorKind::CrossesDevices => io::Error::new(error.kind(), "a link leads out of the volume"),
+        _ => error,
+    })?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
     prepare(&target, std::fs::metadata(&source)?.is_dir())?;
     // Without the mounts within, as upstream: where our own directory is a bind mount, their copies would never go.

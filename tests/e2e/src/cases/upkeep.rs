@@ -210,3 +210,44 @@ pub fn a_driver_that_hangs_over_an_orphan_holds_up_nothing_else(c: &Cluster) -> 
     c.k("delete csidriver/disk.example.com secret/disk")?;
     driver.stop()
 }
+
+/// Mounts a file system whose server never says a word.
+const SILENT: &str = "import ctypes, os, signal, sys
+options = b'fd=%d,rootmode=40000,user_id=0,group_id=0' % os.open('/dev/fuse', os.O_RDWR)
+print(ctypes.CDLL(None).mount(b'silent', sys.argv[1].encode(), b'fuse', 0, options), 'mounted', flush=True)
+signal.pause()";
+
+pub fn a_host_path_that_hangs_holds_up_nothing_else(c: &Cluster) -> anyhow::Result<()> {
+    let share = c.dir().join("share");
+    let volumes = format!(
+        "hostPath: {{path: {}, type: DirectoryOrCreate}}}}, {{name: own, downwardAPI: {{items: [{{path: labels, fieldRef: {{fieldPath: metadata.labels}}}}]}}",
+        share.display()
+    );
+    let pod = |name: &str| {
+        doing(name, "true", "").replace("emptyDir: {}", &volumes).replace("/v}]", "/v}, {name: own, mountPath: /own}]")
+    };
+    let names = ["sharing-1", "sharing-2", "sharing-3"];
+    names.iter().try_for_each(|name| c.apply(&pod(name)).map(drop))?;
+    c.k(&format!("wait pod {} --for=condition=Ready --timeout=60s", names.join(" ")))?;
+    let mut mount = std::process::Command::new(super::clients::PYTHON);
+    mount.args(["-c", SILENT]).arg(&share);
+    let server = crate::cluster::Background::start(mount)?;
+    let follow = |word: &str| {
+        c.k(&format!("label pod {} {word}=yes", names.join(" ")))?;
+        let shows = |name: &&str| contains(&c.k(&format!("exec {name} -- cat /own/labels"))?, &[word]);
+        eventually(PATIENCE, || names.iter().try_for_each(shows))
+    };
+    let seen = (|| {
+        server.await_text("0 mounted")?;
+        follow("first")?;
+        c.kill("node-2.kubelet")?;
+        c.xtask_up(&[])?;
+        follow("second")?;
+        c.apply(&pod("late"))?;
+        eventually(PATIENCE, || contains(&c.k("describe pod late")?, &["FailedMount", "does not answer"]))?;
+        c.k(&format!("delete pod late {}", names.join(" "))).map(drop)
+    })();
+    drop(server);
+    nix::mount::umount2(&share, nix::mount::MntFlags::MNT_DETACH)?;
+    seen
+}
