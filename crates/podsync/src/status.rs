@@ -328,17 +328,18 @@ impl View<'_> {
 
     fn wait_reason(&self, spec: &Spec, or_default: bool) -> Option<Reason> {
         let known = self.plan.waiting.get(&spec.name).or_else(|| self.input.memory.failures.get(&spec.name));
-        known.cloned().or_else(|| or_default.then(|| self.default_reason()))
+        known.cloned().or_else(|| or_default.then(|| self.default_reason(spec)))
     }
 
-    fn default_reason(&self) -> Reason {
+    fn default_reason(&self, spec: &Spec) -> Reason {
         let initializes = !pod::init_containers(self.input.pod).is_empty();
         let usual = || Reason::new(if initializes { "PodInitializing" } else { "ContainerCreating" }, "");
-        self.input.memory.blocked.clone().unwrap_or_else(usual)
+        let is_next = pod::init_containers(self.input.pod).first().is_none_or(|first| first.name == spec.name);
+        self.input.memory.blocked.clone().filter(|_| is_next).unwrap_or_else(usual)
     }
 
     fn waiting(&self, spec: &Spec) -> ContainerState {
-        waiting(self.wait_reason(spec, true).unwrap_or_else(|| self.default_reason()))
+        waiting(self.wait_reason(spec, true).unwrap_or_else(|| self.default_reason(spec)))
     }
 }
 

@@ -55,12 +55,13 @@ fn driver(ctx: &Context, name: &str) -> Result<DraDriver, String> {
     Ok(DraDriver::clone(&found))
 }
 
-pub async fn prepare(ctx: &Context, pod: &Pod) -> Result<(), String> {
+/// `anew`: also what was prepared before. Whatever has ended the pod's sandbox may have undone that, under the same kernel.
+pub async fn prepare(ctx: &Context, pod: &Pod, anew: bool) -> Result<(), String> {
     let dir = ctx.settings.pod_dir(spec::uid(pod));
     let for_extended = extended::status(pod).map(|status| (EXTENDED, Named::Own(&status.resource_claim_name)));
     let all = Vec::from_iter(entries(pod).map(|(entry, named)| (&*entry.name, named)).chain(for_extended));
     for (entry, named) in all {
-        if records::read::<Held>(&dir, entry).is_some_and(|held| held.devices().is_some()) {
+        if !anew && records::read::<Held>(&dir, entry).is_some_and(|held| held.devices().is_some()) {
             continue;
         }
         let Some(mut held) = look_up(ctx, pod, named).await? else { continue };

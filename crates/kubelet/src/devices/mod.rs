@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use crate::context::Context;
 
 /// Has all of them made ready, unless they are. The error is the reason and the message of an event.
-pub async fn prepare(ctx: &Context, pod: &Pod) -> Result<(), (&'static str, String)> {
+pub async fn prepare(ctx: &Context, pod: &Pod, for_new_sandbox: bool) -> Result<(), (&'static str, String)> {
     counted::allocate(ctx, pod)
         .await
         .map_err(|why| ("FailedAllocateDevices", format!("Allocate failed due to {why}")))?;
     cpus::allocate(ctx, pod).await.map_err(|why| ("FailedAllocateDevices", format!("Allocate failed due to {why}")))?;
-    let prepared = claims::prepare(ctx, pod).await;
+    let prepared = claims::prepare(ctx, pod, for_new_sandbox).await;
     prepared.map_err(|why| ("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {why}")))
 }
 

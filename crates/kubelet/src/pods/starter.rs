@@ -79,7 +79,7 @@ impl Starter {
     }
 
     async fn try_run(&self, mut volumes: Volumes) -> Result<(), (&'static str, String)> {
-        Box::pin(crate::devices::prepare(&self.ctx, &self.pod)).await?;
+        Box::pin(crate::devices::prepare(&self.ctx, &self.pod, self.job.create_sandbox.is_some())).await?;
         self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
         let isolation = self.isolation().await.map_err(failed)?;

@@ -1,6 +1,7 @@
 //! PersistentVolumeClaims: the directory or device on this node that the claim's volume is, unless a driver has it.
 //!
-//! A link in the pod's directory remembers where that is, for as long as there is the pod. Directories that were made for a
+//! A link in the pod's directory remembers where that is, for as long as there is the pod. The directory of a `local` volume is also
+//! bound there, so that the pod keeps it whatever becomes of the path. Directories that were made for a
 //! volume are removed when the volume has gone: a note of each is kept in `provisioned/`, and another in `retained/` for as long as
 //! its policy was last seen not to be `Delete`.
 
@@ -9,15 +10,17 @@ use std::path::{Path, PathBuf};
 use api::volumes::{claim_of, is_bound, is_promised, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
+use nix::mount::MsFlags;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use super::owner::{Group, hand_over};
-use super::plain::{apart, checked, describe, give};
+use super::plain::{apart, checked, describe, give, is_mount};
 use super::{Place, Result, csi, mounts_below, nfs, place};
 use crate::context::Context;
 use crate::records::{self, Record};
 
+const LOCAL: &str = "local-volume";
 const RETAINED: &str = "retained";
 const NOTES: &str = "provisioned";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -62,18 +65,34 @@ pub fn is_one(volume: &Volume) -> bool {
     volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
 }
 
-/// Where it is known to be.
-pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<Place> {
-    let path = std::fs::read_link(place(pod_dir, "claim", volume)).ok()?;
+/// Where on the host it is known to be.
+pub fn linked(volume: &Volume, pod_dir: &Path) -> Option<PathBuf> {
+    std::fs::read_link(place(pod_dir, "claim", volume)).ok()
+}
+
+/// Where the pod has it, once it has been checked. What is to be bound, and is not, is bound first.
+async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<Place> {
     let read_only = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true);
-    Some((path, read_only))
+    let target = place(pod_dir, LOCAL, volume);
+    // Not abandoned after a while: a late mount could come into a directory that is being removed.
+    let bind = move || {
+        if !is_mount(&target)? {
+            if !target.exists() {
+                return Ok(path);
+            }
+            let bound = nix::mount::mount(Some(&path), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>);
+            bound.map_err(|error| format!("cannot mount {}: {error}", path.display()))?;
+        }
+        Ok::<_, String>(target)
+    };
+    Ok((tokio::task::spawn_blocking(bind).await.map_err(|error| error.to_string())??, read_only))
 }
 
 pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<Place> {
-    if let Some(place) = standing(volume, pod_dir) {
-        let path = place.0.clone();
-        if apart(&ctx.turns, &place.0, move || Ok(path.exists())).await? {
-            return Ok(place);
+    if let Some(path) = linked(volume, pod_dir) {
+        let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
+        if is_bound || apart(&ctx.turns, &path, move || Ok(named.exists())).await? {
+            return held(volume, pod_dir, path).await;
         }
     }
     let (claim, found) = bound(ctx, pod, volume).await?;
@@ -123,6 +142,8 @@ async fn on_host(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path, foun
     let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
     if said.local.is_some() && said.volume_mode.as_deref() != Some("Block") {
         hand_over(&path, group.filter(|_| is_written && !is_in_use(ctx, &path))).await?;
+        let target = place(pod_dir, LOCAL, volume);
+        std::fs::create_dir_all(&target).map_err(describe(&target))?;
     }
     let link = place(pod_dir, "claim", volume);
     let remembered = link.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
@@ -130,7 +151,7 @@ async fn on_host(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path, foun
         std::os::unix::fs::symlink(&path, &link)
     });
     remembered.map_err(describe(&link))?;
-    standing(volume, pod_dir).ok_or_else(|| format!("{} is not there", path.display()))
+    held(volume, pod_dir, path).await
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {

@@ -91,7 +91,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
         // Checked once, as upstream: its file system may hang by now.
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
-        let of_host = of_host.filter(|_| volume.host_path.is_some() || claim::standing(volume, &dir).is_some());
+        let of_host = of_host.filter(|_| volume.host_path.is_some() || claim::linked(volume, &dir).is_some());
         let published = || csi::standing(volume, &dir).map(|(place, _)| place);
         if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);

@@ -253,3 +253,44 @@ fn other_kinds(c: &Cluster) -> anyhow::Result<()> {
     c.k("delete pod both")?;
     is_detached(c)
 }
+
+/// The kernel stays the same, as at a soft reboot.
+pub fn volumes_and_devices_come_back_after_a_reboot(c: &Cluster) -> anyhow::Result<()> {
+    let drivers = (plugin(c, "volumes")?, plugin(c, "claims")?);
+    let local = c.dir().join("local");
+    std::fs::create_dir(&local)?;
+    let affinity =
+        "{required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}";
+    let near = disk("near", "Filesystem");
+    let (before, after) =
+        (near.split("csi: ").next().unwrap_or_default(), near.split("---").last().unwrap_or_default());
+    c.apply(&format!("{before}local: {{path: {}}}, nodeAffinity: {affinity}}}\n---{after}", local.display()))?;
+    c.apply(&[DISKS, ONE_DEVICE, &disk("far", "Filesystem")].join("---\n"))?;
+    let uses = "volumeMounts: [{name: far, mountPath: /far}, {name: near, mountPath: /near}], resources: {claims: [{name: g}]}";
+    let more = "resourceClaims: [{name: g, resourceClaimTemplateName: gpu}], volumes: [\
+                {name: far, persistentVolumeClaim: {claimName: far}}, {name: near, persistentVolumeClaim: {claimName: near}}]";
+    c.apply(&pod("keeper", uses, more))?;
+    attach(c)?;
+    runs(c, "keeper")?;
+    c.k("exec keeper -- touch /far/kept /near/kept")?;
+    let has_all = |restarts: u32| {
+        c.await_json("pod keeper", "{..restartCount} {..ready}", &format!("{restarts} true"))?;
+        c.k("exec keeper -- ls /far/kept /near/kept")
+    };
+    drop(drivers);
+    c.down()?;
+    c.xtask_up(&[])?;
+    let drivers = (plugin(c, "volumes")?, plugin(c, "claims")?);
+    has_all(1)?;
+    drivers.1.await_text("NodePrepareResources")?;
+    // Nor does a new container find an empty directory where the volume's was.
+    std::fs::rename(&local, local.with_extension("moved"))?;
+    let id = c.k("get pod keeper -o=jsonpath={.status.containerStatuses[0].containerID}")?;
+    kill(Pid::from_raw(task_pid(c, "node-2", id.trim_start_matches("containerd://"))?), Signal::SIGKILL)?;
+    has_all(2)?;
+    c.k("delete pod keeper")?;
+    is_detached(c)?;
+    ensure!(local.with_extension("moved").join("kept").exists(), "the data have gone with the pod");
+    c.k("delete pvc/near pv/near pvc/far pv/far csidriver/disk.example.com secret/disk deviceclass/gpu resourceslice/gpus resourceclaimtemplate/gpu")?;
+    drivers.0.stop().and(drivers.1.stop())
+}

@@ -53,6 +53,7 @@ cases![FAULTS:
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,
     sizes::room_that_was_given_up_is_not_taken_back,
     faults::pods_come_back_after_a_reboot,
+    devices::volumes_and_devices_come_back_after_a_reboot,
     faults::fifty_pods_outlive_their_kubelet_and_their_runtime,
     faults::a_runtime_that_hangs_makes_its_node_not_ready,
     faults::a_node_goes_on_without_its_api_server,

@@ -45,6 +45,9 @@ struct Held {
     is_asked: bool,
     /// The boot in which it was published.
     published: Option<String>,
+    /// The driver has mounted something at the target, which it need not.
+    #[serde(default)]
+    is_mount: bool,
     needs_upkeep: bool,
 }
 
@@ -58,8 +61,9 @@ impl Held {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
     }
 
+    /// Mounts also go under one kernel: with a soft reboot, or a node that is a container.
     fn is_published(&self) -> bool {
-        self.published.as_ref() == Some(&BOOT)
+        self.published.as_ref() == Some(&BOOT) && (!self.is_mount || is_mount(&self.target) == Ok(true))
     }
 }
 
@@ -126,7 +130,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -
     }
     if is_new {
         owner::hand_over(&held.target, source.group(pod, &driver)).await?;
-        held.published = Some(BOOT.clone());
+        (held.published, held.is_mount) = (Some(BOOT.clone()), is_mount(&held.target)?);
         records::write(&dir, &volume.name, &held)?;
     }
     expand::if_due(ctx, pod, source, &driver, &held).await;
@@ -153,6 +157,7 @@ fn new(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiD
             || volume.persistent_volume_claim.as_ref().is_some_and(|of| of.read_only == Some(true)),
         is_asked: false,
         published: None,
+        is_mount: false,
         needs_upkeep: can(Ability::ExpandVolume) || source.rules.requires_republish == Some(true),
     }
 }
