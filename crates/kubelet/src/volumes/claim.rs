@@ -131,7 +131,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path) ->
     if let Some(source) = &said.nfs {
         return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
     }
-    on_host(ctx, pod, volume, pod_dir, found).await
+    Box::pin(on_host(ctx, pod, volume, pod_dir, found)).await
 }
 
 async fn on_host(ctx: &Context, pod: &Pod, volume: &Volume, pod_dir: &Path, found: PersistentVolume) -> Result<Place> {
