@@ -43,6 +43,9 @@ pub struct App {
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     std::fs::create_dir_all(settings.pods_dir())
         .with_context(|| format!("cannot make {}", settings.pods_dir().display()))?;
+    if let Err(error) = crate::volumes::propagation::share(&settings.root_dir) {
+        tracing::warn!(%error, "cannot make --root-dir a shared mount: mountPropagation will not work");
+    }
     if settings.config.protect_kernel_defaults {
         kernel::check()?;
     }

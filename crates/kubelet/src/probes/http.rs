@@ -18,6 +18,7 @@ use crate::probes::tls;
 /// Upstream reads no more of a probe's answer.
 pub const MAX_BODY: usize = 10 * 1024;
 
+const MAX_HEADERS: usize = 1000;
 /// The first one and those that follow a redirection.
 const MAX_REQUESTS: usize = 10;
 const ESCAPED: &percent_encoding::AsciiSet =
@@ -196,6 +197,8 @@ where
     let mut lenient = hyper::client::conn::http1::Builder::new();
     lenient
         .title_case_headers(true)
+        .max_headers(MAX_HEADERS)
+        .ignore_invalid_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true);
     let (mut sender, connection) = lenient.handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;

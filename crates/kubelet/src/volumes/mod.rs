@@ -21,6 +21,7 @@ mod nfs;
 mod owner;
 pub mod plain;
 pub mod projection;
+pub mod propagation;
 pub mod sub_path;
 pub mod token;
 pub mod upkeep;
@@ -81,8 +82,8 @@ fn used(pod: &Pod) -> Vec<String> {
     names
 }
 
-/// Sets up what is new and brings the rest up to date. A volume that was set up before stays as it is when it cannot be
-/// brought up to date: only one that never was holds the pod up. `earlier` is what the last call answered.
+/// Sets up what is new and brings the rest up to date. A projection that was written before stays as it is when it cannot be
+/// brought up to date, and does not hold the pod up. `earlier` is what the last call answered.
 pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Volumes>) -> Result<Volumes, Lack> {
     let dir = ctx.settings.pod_dir(spec::uid(pod));
     std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
@@ -91,7 +92,8 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
         // Checked once, as upstream: its file system may hang by now.
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
-        let of_host = of_host.filter(|_| volume.host_path.is_some() || claim::linked(volume, &dir).is_some());
+        let of_host = of_host
+            .filter(|(path, _)| volume.host_path.is_some() || claim::linked(volume, &dir).as_ref() == Some(path));
         let published = || csi::standing(volume, &dir).map(|(place, _)| place);
         if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
@@ -104,7 +106,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
         }
         let made = one(ctx, pod, volume, &dir, facts).await;
         let made = made.map_err(|lack| Lack { message: failed(volume, &lack.message), ..lack });
-        let (place, refresh_at) = match (made, standing(volume, &dir, earlier)) {
+        let (place, refresh_at) = match (made, standing(volume, &dir)) {
             (Ok(made), _) => made,
             (Err(lack), Some(place)) => {
                 volumes.failures.push(lack.message);
@@ -141,15 +143,11 @@ fn place(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
     pod_dir.join("volumes").join(format!("kubernetes.io~{plugin}")).join(&volume.name)
 }
 
-/// Where a volume is that was set up before. Files tell by themselves, even after a restart of the kubelet.
-fn standing(volume: &Volume, pod_dir: &Path, earlier: Option<&Volumes>) -> Option<Place> {
-    match projection::of(volume) {
-        Some(projection) => {
-            let path = place(pod_dir, projection.plugin, volume);
-            writer::is_published(&path).then_some((path, true))
-        }
-        None => earlier?.paths.get(&volume.name).cloned(),
-    }
+/// Where the files of a projection are that were written before. Any other volume that fails may have lost its mount, and a
+/// container would take the empty directory for it.
+fn standing(volume: &Volume, pod_dir: &Path) -> Option<Place> {
+    let path = place(pod_dir, projection::of(volume)?.plugin, volume);
+    writer::is_published(&path).then_some((path, true))
 }
 
 async fn one(
@@ -343,17 +341,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let volume = |source: serde_json::Value| -> Volume { serde_json::from_value(source).expect("a volume") };
         let files = volume(json!({"name": "files", "configMap": {"name": "c"}}));
-        assert_eq!(standing(&files, dir.path(), None), None, "never set up");
+        assert_eq!(standing(&files, dir.path()), None, "never set up");
         let path = place(dir.path(), "configmap", &files);
         std::fs::create_dir_all(&path).expect("writable");
-        assert_eq!(standing(&files, dir.path(), None), None, "a directory, but nothing in it");
+        assert_eq!(standing(&files, dir.path()), None, "a directory, but nothing in it");
         writer::write(&path, &writer::Files::new(), None).expect("written");
-        assert_eq!(standing(&files, dir.path(), None), Some((path, true)), "without a memory of it");
-
-        let host = volume(json!({"name": "host", "hostPath": {"path": "/srv", "type": "Directory"}}));
-        assert_eq!(standing(&host, dir.path(), Some(&Volumes::default())), None);
-        let known = Volumes { paths: [("host".to_owned(), ("/srv".into(), false))].into(), ..Volumes::default() };
-        assert_eq!(standing(&host, dir.path(), Some(&known)), Some(("/srv".into(), false)));
+        assert_eq!(standing(&files, dir.path()), Some((path, true)), "without a memory of it");
     }
 
     #[test]

@@ -266,7 +266,7 @@ pub fn volumes_and_devices_come_back_after_a_reboot(c: &Cluster) -> anyhow::Resu
         (near.split("csi: ").next().unwrap_or_default(), near.split("---").last().unwrap_or_default());
     c.apply(&format!("{before}local: {{path: {}}}, nodeAffinity: {affinity}}}\n---{after}", local.display()))?;
     c.apply(&[DISKS, ONE_DEVICE, &disk("far", "Filesystem")].join("---\n"))?;
-    let uses = "volumeMounts: [{name: far, mountPath: /far}, {name: near, mountPath: /near}], resources: {claims: [{name: g}]}";
+    let uses = "volumeMounts: [{name: far, mountPath: /far, mountPropagation: HostToContainer}, {name: near, mountPath: /near}], resources: {claims: [{name: g}]}";
     let more = "resourceClaims: [{name: g, resourceClaimTemplateName: gpu}], volumes: [\
                 {name: far, persistentVolumeClaim: {claimName: far}}, {name: near, persistentVolumeClaim: {claimName: near}}]";
     c.apply(&pod("keeper", uses, more))?;
@@ -288,9 +288,21 @@ pub fn volumes_and_devices_come_back_after_a_reboot(c: &Cluster) -> anyhow::Resu
     let id = c.k("get pod keeper -o=jsonpath={.status.containerStatuses[0].containerID}")?;
     kill(Pid::from_raw(task_pid(c, "node-2", id.trim_start_matches("containerd://"))?), Signal::SIGKILL)?;
     has_all(2)?;
+    // Nor where a mount was: it waits for the driver.
+    std::fs::rename(local.with_extension("moved"), &local)?;
+    drivers.0.stop()?;
+    let own = c.dir().join("nodes/node-2/kubelet/pods").join(c.k("get pod keeper -o=jsonpath={.metadata.uid}")?);
+    for volume in ["csi/far/mount", "local-volume/near"] {
+        nix::mount::umount(&own.join(format!("volumes/kubernetes.io~{volume}")))?;
+    }
+    c.k("set image pod/keeper shell=docker.io/library/busybox:1.36")?;
+    c.await_json("pod keeper", "{..restartCount} {..ready}", "2 false")?;
+    eventually(PATIENCE, || contains(&c.k("describe pod keeper")?, &["FailedMount"]))?;
+    let drivers = (plugin(c, "volumes")?, drivers.1);
+    has_all(3)?;
     c.k("delete pod keeper")?;
     is_detached(c)?;
-    ensure!(local.with_extension("moved").join("kept").exists(), "the data have gone with the pod");
+    ensure!(local.join("kept").exists(), "the data have gone with the pod");
     c.k("delete pvc/near pv/near pvc/far pv/far csidriver/disk.example.com secret/disk deviceclass/gpu resourceslice/gpus resourceclaimtemplate/gpu")?;
     drivers.0.stop().and(drivers.1.stop())
 }
