@@ -41,8 +41,9 @@ pub struct App {
 
 /// Everything that can fail does so here, before anything runs.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
-    std::fs::create_dir_all(settings.pods_dir())
-        .with_context(|| format!("cannot make {}", settings.pods_dir().display()))?;
+    for dir in [settings.pods_dir(), settings.root_dir.join("plugins"), settings.root_dir.join("plugins_registry")] {
+        crate::volumes::plain::seclude(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    }
     if let Err(error) = crate::volumes::propagation::share(&settings.root_dir) {
         tracing::warn!(%error, "cannot make --root-dir a shared mount: mountPropagation will not work");
     }

@@ -74,7 +74,7 @@ pub async fn build(
     env.values.iter().for_each(|(name, value)| known.set(name, value.clone()));
     for var in container.env.iter().flatten() {
         let value = match var.value_from.as_ref().and_then(|source| source.file_key_ref.as_ref()) {
-            Some(file) => super::env_file::value(file, volumes)?,
+            Some(file) => super::env_file::value(file, volumes).await?,
             None => value_of(pod, container, var, objects, facts, &known).await?,
         };
         if let Some(value) = value {

@@ -9,10 +9,12 @@ use crate::volumes::{Volumes, sub_path};
 const MAX_BYTES: u64 = 1 << 20;
 
 /// `None`: it is optional, and not there or empty.
-pub fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u8>>, String> {
+pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u8>>, String> {
     let FileKeySelector { key, path, volume_name, optional } = wanted;
     let volume = volumes.path(volume_name).ok_or_else(|| format!("cannot find the volume {volume_name:?}"))?;
-    let text = match sub_path::read(volume, path, MAX_BYTES) {
+    let (volume, sub) = (volume.to_owned(), path.clone());
+    let read = tokio::task::spawn_blocking(move || sub_path::read(&volume, &sub, MAX_BYTES)).await;
+    let text = match read.map_err(std::io::Error::other).flatten() {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|error| format!("cannot read the env file {path:?}: {error}"))?,
     };

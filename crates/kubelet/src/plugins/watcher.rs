@@ -45,9 +45,6 @@ pub struct Watcher {
 impl Watcher {
     pub fn new(ctx: Arc<Context>) -> anyhow::Result<Self> {
         let dir = ctx.settings.root_dir.join("plugins_registry");
-        for dir in [&dir, &ctx.settings.root_dir.join("plugins")] {
-            std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        }
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC);
         let inotify = inotify.context("cannot watch for plugins; is fs.inotify.max_user_instances used up?")?;
         let events = pipe::Receiver::from_owned_fd_unchecked(inotify.as_fd().try_clone_to_owned()?)?;

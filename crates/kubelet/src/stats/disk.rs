@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::plugins::wire::csi::VolumeUsage;
 use crate::plugins::wire::csi::volume_usage::Unit;
+use crate::volumes::is_covered;
 
 const LONG_PATH: usize = 1_024;
 
@@ -50,7 +51,7 @@ impl Disk {
 
     /// A directory that shares its file system with others.
     pub fn of_directory(dir: &Path) -> Option<Disk> {
-        Some(Disk::at(dir)?.with(below(dir)))
+        if is_covered(dir) { None } else { Some(Disk::at(dir)?.with(walk(dir))) }
     }
 
     /// As a CSI driver says; `None` if it says nothing.
@@ -81,6 +82,10 @@ impl Disk {
 
 /// What the files below a directory take of its own disk: what is mounted there is somebody else's.
 pub fn below(dir: &Path) -> Used {
+    if is_covered(dir) { Used::default() } else { walk(dir) }
+}
+
+fn walk(dir: &Path) -> Used {
     let mut used = Used::default();
     let Ok(dir) = dir.canonicalize() else { return used };
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };

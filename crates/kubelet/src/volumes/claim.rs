@@ -15,7 +15,7 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use super::owner::{Group, hand_over};
-use super::plain::{apart, checked, describe, give, is_mount};
+use super::plain::{apart, checked, describe, give, is_mount, seclude};
 use super::{Place, Result, csi, mounts_below, nfs, place};
 use crate::context::Context;
 use crate::records::{self, Record};
@@ -213,6 +213,10 @@ fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Res
     let provisioned = annotations.and_then(|all| all.get(PROVISIONED_BY)).is_some_and(|by| by == PROVISIONER);
     let fresh = provisioned && !Path::new(&source.path).exists();
     if fresh {
+        // One that the administrator has made keeps its mode.
+        if let Some(all) = Path::new(&source.path).parent().filter(|all| !all.exists()) {
+            seclude(all).map_err(describe(all))?;
+        }
         note(root, volume.metadata.name.as_deref().unwrap_or_default(), &source.path)?;
     }
     if provisioned {

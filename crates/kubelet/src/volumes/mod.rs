@@ -313,6 +313,15 @@ pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(listed_below(&std::fs::read("/proc/self/mountinfo")?, &resolved(dir)))
 }
 
+/// Whether something else than memory is mounted on a directory. That is not the kubelet's, and may hang.
+pub fn is_covered(dir: &Path) -> bool {
+    let (table, dir) = (std::fs::read("/proc/self/mountinfo").unwrap_or_default(), resolved(dir));
+    let mut lines = table.rsplit(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' '));
+    let topmost = lines.find(|fields| fields.clone().nth(4).is_some_and(|point| unescape(point) == dir));
+    let kind = topmost.and_then(|fields| fields.skip_while(|field| *field != b"-").nth(1));
+    kind.is_some_and(|kind| !matches!(kind, b"tmpfs" | b"hugetlbfs"))
+}
+
 /// The table is no text: a pod chooses the names of its subPaths' directories.
 fn listed_below(table: &[u8], dir: &Path) -> Vec<PathBuf> {
     let points = table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));

@@ -21,6 +21,19 @@ pub fn is_mount(path: &Path) -> Result<bool> {
     Ok(super::mounts_below(path).map_err(describe(path))?.contains(&super::resolved(path)))
 }
 
+/// Whether it is there, without a look at it: a container may have mounted something on it that hangs, or has died.
+pub(super) fn is_listed(path: &Path) -> bool {
+    let beside = path.parent().and_then(|parent| parent.read_dir().ok());
+    beside.into_iter().flatten().flatten().any(|entry| entry.path() == path)
+}
+
+/// A directory that strangers cannot get through. What is below has the modes that containers need, whoever they run as: tokens
+/// that all may read, places that all may write, and whatever a pod has made setuid.
+pub fn seclude(path: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(path.metadata()?.permissions().mode() & !0o007))
+}
+
 /// A directory in memory; already mounted is done.
 pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
     let size = size_bytes.map(|size| format!("size={size}"));
@@ -50,7 +63,7 @@ pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh:
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // What was in memory is gone with a restart of the node.
-    let standing = || if medium.is_empty() { Ok(path.is_dir()) } else { is_mount(path) };
+    let standing = || if medium.is_empty() { Ok(is_listed(path)) } else { is_mount(path) };
     if ready.exists() && standing()? {
         return Ok(());
     }

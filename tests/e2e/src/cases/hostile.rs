@@ -50,6 +50,25 @@ pub fn a_pod_stays_within_what_it_was_given(c: &Cluster) -> anyhow::Result<()> {
     c.k("delete namespace/guarded pod/escape --wait=false").map(drop)
 }
 
+/// Where a path of the host is allowed, as for an exporter of metrics, it shows a stranger nothing of other pods.
+pub fn a_stranger_with_a_host_path_reads_no_token(c: &Cluster) -> anyhow::Result<()> {
+    let root = c.dir().join("nodes/node-2/kubelet");
+    let more = format!(
+        "spec:\n  nodeName: node-2\n  securityContext: {{runAsUser: 65534, runAsGroup: 65534}}\n  volumes: [{{name: v, hostPath: {{path: {}}}}}]\n",
+        root.display()
+    );
+    c.apply(
+        &(super::client("exporter").replace("spec:\n", &more) + "    volumeMounts: [{name: v, mountPath: /host}]\n"),
+    )?;
+    c.k("wait pod/exporter --for=condition=Ready --timeout=60s")?;
+    let uid = c.k("get pod exporter -o=jsonpath={.metadata.uid}")?;
+    contains(
+        &c.refused(&["exec", "exporter", "--", "ls", &format!("/host/pods/{uid}/volumes")])?,
+        &["ermission denied"],
+    )?;
+    c.k("delete pod exporter").map(drop)
+}
+
 /// One container swaps a directory and a link for ever, while others are started with that as their subPath.
 pub fn a_link_that_comes_and_goes_leads_nowhere(c: &Cluster) -> anyhow::Result<()> {
     const VICTIMS: usize = 6;

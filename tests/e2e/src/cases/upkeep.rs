@@ -251,3 +251,25 @@ pub fn a_host_path_that_hangs_holds_up_nothing_else(c: &Cluster) -> anyhow::Resu
     nix::mount::umount2(&share, nix::mount::MntFlags::MNT_DETACH)?;
     seen
 }
+
+/// A sidecar's file system, which its pod shares through an emptyDir, never answers.
+pub fn a_mount_that_hangs_on_an_empty_dir_holds_up_nothing_else(c: &Cluster) -> anyhow::Result<()> {
+    let mounts = "exec 3<>/dev/fuse; mount -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 silent /v";
+    let more = "    securityContext: {privileged: true}
+  - {name: other, image: 'busybox:1.36', command: [sh, -c, 'until [ -e /end ]; do sleep 0.2; done']}\n";
+    let names = ["mounter-1", "mounter-2"];
+    for name in names {
+        let pod = doing(name, mounts, "sizeLimit: 1Mi").replace("/v}]", "/v, mountPropagation: Bidirectional}]");
+        c.apply(&(pod + more))?;
+        eventually(PATIENCE, || c.k(&format!("exec {name} -c other -- true")))?;
+        eventually(PATIENCE, || c.k(&format!("exec {name} -- grep silent /proc/mounts")))?;
+    }
+    for name in names {
+        // It may end before it has answered.
+        let _ = c.k(&format!("exec {name} -c other -- touch /end"));
+        c.await_json(&format!("pod {name}"), r#"{.status.containerStatuses[?(@.name=="other")].restartCount}"#, "1")?;
+    }
+    c.apply(&doing("filler", "head -c 3000000 /dev/zero >/v/all", "sizeLimit: 1Mi"))?;
+    c.await_json("pod filler", "{.status.reason}", "Evicted")?;
+    c.k("delete pod filler mounter-1 mounter-2").map(drop)
+}

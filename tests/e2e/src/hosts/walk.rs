@@ -20,6 +20,7 @@ const LEFT_OUT: &[&str] = &[
     "storage::a_stateful_set",
     "storage::an_image",
     "devices::",
+    "hostile::a_stranger_with",
     "nodes::an_ordinary_pod",
     "nodes::a_decision",
     // They end its daemons.
