@@ -1,6 +1,6 @@
 //! A pod's volumes on this node. Setting them up again is how they are brought up to date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use client::Key;
@@ -71,8 +71,8 @@ pub fn list(pod: &Pod) -> &[Volume] {
 }
 
 /// One that no container names is not set up, and cannot hold the pod up.
-fn used(pod: &Pod) -> Vec<String> {
-    let (ephemeral, mut names) = (spec::ephemeral_containers(pod), Vec::new());
+fn used(pod: &Pod) -> BTreeSet<String> {
+    let (ephemeral, mut names) = (spec::ephemeral_containers(pod), BTreeSet::new());
     for container in spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&ephemeral) {
         let files = container.env.iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
         names.extend(files.map(|file| file.volume_name.clone()));
@@ -90,6 +90,8 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
     let mut volumes = Volumes::default();
     let (used, mut lacking, mut has_waited) = (used(pod), None, false);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
+        // A pod may have thousands, and most are set up without a wait.
+        tokio::task::yield_now().await;
         // Checked once, as upstream: its file system may hang by now.
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
         let of_host = of_host

@@ -21,10 +21,13 @@ pub fn is_mount(path: &Path) -> Result<bool> {
     Ok(super::mounts_below(path).map_err(describe(path))?.contains(&super::resolved(path)))
 }
 
-/// Whether it is there, without a look at it: a container may have mounted something on it that hangs, or has died.
-pub(super) fn is_listed(path: &Path) -> bool {
-    let beside = path.parent().and_then(|parent| parent.read_dir().ok());
-    beside.into_iter().flatten().flatten().any(|entry| entry.path() == path)
+/// Makes a directory, and tells whether it was there. One that was is not looked at: somebody may have mounted something on it
+/// that hangs, or has died.
+pub(super) fn was_there(path: &Path) -> Result<bool> {
+    match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
+        made => made.map(|()| false).map_err(describe(path)),
+    }
 }
 
 /// A directory that strangers cannot get through. What is below has the modes that containers need, whoever they run as: tokens
@@ -63,7 +66,7 @@ pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh:
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // What was in memory is gone with a restart of the node.
-    let standing = || if medium.is_empty() { Ok(is_listed(path)) } else { is_mount(path) };
+    let standing = || if medium.is_empty() { was_there(path) } else { is_mount(path) };
     if ready.exists() && standing()? {
         return Ok(());
     }

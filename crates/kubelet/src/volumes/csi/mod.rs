@@ -17,7 +17,7 @@ use kube::Api;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
-use super::plain::{describe, is_listed, is_mount};
+use super::plain::{describe, is_mount, was_there};
 use super::{Place, Result, owner};
 use crate::context::Context;
 use crate::plugins::wire::csi::{
@@ -193,9 +193,7 @@ async fn stage(
     of: &NodePublishVolumeRequest,
 ) -> Result<()> {
     let Some(staging) = &held.staging else { return Ok(()) };
-    if !is_listed(staging) {
-        std::fs::create_dir_all(staging).map_err(describe(staging))?;
-    }
+    was_there(staging)?;
     let asked = NodeStageVolumeRequest {
         volume_id: held.handle.clone(),
         publish_context: of.publish_context.clone(),
