@@ -20,10 +20,19 @@ use crate::container::{config, dns, log_links, sandbox};
 use crate::context::Context;
 use crate::images;
 use crate::pods::{hooks, killer};
+use crate::records::{self, Record};
 use crate::volumes::{self, Volumes};
 
 /// For volumes under way when the pod is to end: time for a driver's call to be answered, but not for a pull that trickles.
 const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
+
+/// That of the pod's RuntimeClass, kept so that restarts need no API server.
+#[derive(serde::Deserialize, serde::Serialize)]
+struct Handler(String);
+
+impl Record for Handler {
+    const FOLDER: &str = "runtime";
+}
 
 /// News for the worker while the job runs.
 #[derive(Debug)]
@@ -156,13 +165,18 @@ impl Starter {
         if name.is_empty() {
             return Ok(String::new());
         }
+        let dir = self.ctx.settings.pod_dir(spec::uid(&self.pod));
+        if let Some(Handler(known)) = records::read(&dir, "class") {
+            return Ok(known);
+        }
         let unknown = |why: &str| format!("failed to get runtime handler for pod: RuntimeClass {name:?}: {why}");
         let client = self.ctx.api.clone().ok_or_else(|| unknown("there is no API server to ask"))?;
         let class = kube::Api::<RuntimeClass>::all(client).get(name).await;
-        class.map(|class| class.handler).map_err(|error| match error {
+        let handler = class.map(|class| Handler(class.handler)).map_err(|error| match error {
             kube::Error::Api(status) => unknown(&status.message),
             error => unknown(&error.to_string()),
-        })
+        })?;
+        records::jot(&dir, "class", &handler).map(|()| handler.0)
     }
 
     fn warn_of_resolver(&self) {

@@ -96,7 +96,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Vol
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
         let of_host = of_host
             .filter(|(path, _)| volume.host_path.is_some() || claim::linked(volume, &dir).as_ref() == Some(path));
-        let published = || csi::standing(volume, &dir).map(|(place, _)| place);
+        let published = || csi::standing(volume, &dir);
         if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;

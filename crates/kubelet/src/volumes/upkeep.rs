@@ -51,8 +51,8 @@ async fn run(ctx: Arc<Context>, entry: Arc<Entry>, asked: Arc<Notify>, cancel: C
     while cancel.run_until_cancelled(tokio::time::timeout(INTERVAL, asked.notified())).await.is_some() {
         let desired = entry.desired();
         for volume in super::list(&desired.pod) {
-            let is_due = csi::standing(volume, &dir).is_some_and(|(_, needs_upkeep)| needs_upkeep);
-            if is_due
+            // All of them: a driver may have learnt to grow volumes, or be asked to publish them again, since.
+            if csi::standing(volume, &dir).is_some()
                 && !desired.removed
                 && !cancel.is_cancelled()
                 && let Err(why) = Box::pin(super::of_storage(&ctx, &desired.pod, volume, &dir)).await

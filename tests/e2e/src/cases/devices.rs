@@ -306,3 +306,34 @@ pub fn volumes_and_devices_come_back_after_a_reboot(c: &Cluster) -> anyhow::Resu
     c.k("delete pvc/near pv/near pvc/far pv/far csidriver/disk.example.com secret/disk deviceclass/gpu resourceslice/gpus resourceclaimtemplate/gpu")?;
     drivers.0.stop().and(drivers.1.stop())
 }
+
+pub fn a_pod_follows_its_driver_and_outlives_its_runtime_class(c: &Cluster) -> anyhow::Result<()> {
+    let driver = plugin(c, "volumes")?;
+    c.apply("{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: brief}, handler: runc}")?;
+    c.apply(&disk("early", "Filesystem"))?;
+    let uses = "volumeMounts: [{name: v, mountPath: /v, readOnly: true, recursiveReadOnly: IfPossible}]";
+    let more =
+        "nodeName: node-2, runtimeClassName: brief, volumes: [{name: v, persistentVolumeClaim: {claimName: early}}]";
+    eventually(PATIENCE, || c.apply(&pod("early", uses, more)))?;
+    c.await_json("node node-2", "{.status.volumesInUse[*]}", "kubernetes.io/csi/disk.example.com^early")?;
+    c.apply(&DISKS.replace("podInfoOnMount: true", "attachRequired: false"))?;
+    runs(c, "early")?;
+    c.k(r#"patch csidriver disk.example.com -p {"spec":{"requiresRepublish":true}}"#)?;
+    c.k("annotate pod early look=now")?;
+    eventually(PATIENCE, || {
+        ensure!(driver.text().matches("NodePublishVolume").count() > 1, "it was not published again");
+        Ok(())
+    })?;
+    c.k("delete runtimeclass brief")?;
+    let id = c.k("get pod early -o=jsonpath={..containerID}")?;
+    kill(Pid::from_raw(task_pid(c, "node-2", id.trim_start_matches("containerd://"))?), Signal::SIGKILL)?;
+    c.await_json("pod early", "{..restartCount} {..ready}", "1 true")?;
+    c.k("delete pod early")?;
+    eventually(PATIENCE, || {
+        let left = c.k("get volumeattachments -o=jsonpath={.items[*].metadata.name}")?;
+        ensure!(left.is_empty(), "{left} is still there");
+        Ok(())
+    })?;
+    c.k("delete pvc/early pv/early csidriver/disk.example.com secret/disk")?;
+    driver.stop()
+}

@@ -54,6 +54,7 @@ cases![FAULTS:
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,
     sizes::room_that_was_given_up_is_not_taken_back,
     faults::pods_come_back_after_a_reboot,
+    devices::a_pod_follows_its_driver_and_outlives_its_runtime_class,
     devices::volumes_and_devices_come_back_after_a_reboot,
     faults::fifty_pods_outlive_their_kubelet_and_their_runtime,
     faults::a_runtime_that_hangs_makes_its_node_not_ready,

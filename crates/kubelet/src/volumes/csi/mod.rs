@@ -48,7 +48,6 @@ struct Held {
     /// The driver has mounted something at the target, which it need not.
     #[serde(default)]
     is_mount: bool,
-    needs_upkeep: bool,
 }
 
 impl Record for Held {
@@ -77,10 +76,10 @@ pub fn in_use(ctx: &Context) -> BTreeSet<String> {
     all.iter().filter(|held| held.is_attached).map(Held::unique_name).collect()
 }
 
-/// Where a volume is that has been published, and whether there is anything to do for it from time to time.
-pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<(Place, bool)> {
+/// Where a volume is that has been published.
+pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<Place> {
     let held = records::read::<Held>(pod_dir, &volume.name).filter(Held::is_published)?;
-    Some(((held.target, held.read_only), held.needs_upkeep))
+    Some((held.target, held.read_only))
 }
 
 /// How full a published volume is, if its driver tells.
@@ -111,7 +110,9 @@ fn driver(ctx: &Context, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
 /// Sets a volume up, or keeps it up.
 pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -> Result<Place> {
     let (dir, driver) = (ctx.settings.pod_dir(spec::uid(pod)), driver(ctx, &source.driver)?);
-    let mut held = records::read(&dir, &volume.name).unwrap_or_else(|| new(ctx, pod, volume, source, &driver));
+    // Until the driver has been asked its rules may change: its CSIDriver may come after the pod.
+    let known = records::read::<Held>(&dir, &volume.name).filter(|held| held.is_asked);
+    let mut held = known.unwrap_or_else(|| new(ctx, pod, volume, source, &driver));
     let is_new = !held.is_published();
     if is_new && held.is_attached {
         records::write(&dir, &volume.name, &held)?;
@@ -124,6 +125,7 @@ pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -
         if is_new {
             held.is_asked = true;
             records::write(&dir, &volume.name, &held)?;
+            ctx.node.report();
             stage(ctx, source, &driver, &held, &request).await?;
         }
         publish(&driver, &held, request).await?;
@@ -158,7 +160,6 @@ fn new(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiD
         is_asked: false,
         published: None,
         is_mount: false,
-        needs_upkeep: can(Ability::ExpandVolume) || source.rules.requires_republish == Some(true),
     }
 }
 
