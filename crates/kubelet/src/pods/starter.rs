@@ -26,6 +26,8 @@ use crate::volumes::{self, Volumes};
 /// For volumes under way when the pod is to end: time for a driver's call to be answered, but not for a pull that trickles.
 const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
 
+const CLASS: &str = "class";
+
 /// That of the pod's RuntimeClass, kept so that restarts need no API server.
 #[derive(serde::Deserialize, serde::Serialize)]
 struct Handler(String);
@@ -99,8 +101,13 @@ impl Starter {
                 self.check_network().await.map_err(|why| ("NetworkNotReady", why))?;
                 sandbox::check_hostname(&self.ctx, &self.pod).map_err(failed)?;
                 let handler = self.runtime_handler().await.map_err(failed)?;
-                let made = self.create_sandbox(attempt.unwrap_or(0), handler, &isolation).await;
+                let made = self.create_sandbox(attempt.unwrap_or(0), handler.clone(), &isolation).await;
                 let made = made.map_err(|e| failed(e.to_string()))?;
+                if !handler.is_empty() {
+                    // Only one that has worked: a class with a wrong one may be made anew.
+                    let dir = self.ctx.settings.pod_dir(spec::uid(&self.pod));
+                    records::jot(&dir, CLASS, &Handler(handler)).map_err(failed)?;
+                }
                 // Files made from the pod's address could not be right before.
                 let facts = config::facts(&self.ctx, &made.1);
                 let again = volumes::setup(&self.ctx, &self.pod, &facts, Some(&volumes)).await;
@@ -166,17 +173,16 @@ impl Starter {
             return Ok(String::new());
         }
         let dir = self.ctx.settings.pod_dir(spec::uid(&self.pod));
-        if let Some(Handler(known)) = records::read(&dir, "class") {
+        if let Some(Handler(known)) = records::read(&dir, CLASS) {
             return Ok(known);
         }
         let unknown = |why: &str| format!("failed to get runtime handler for pod: RuntimeClass {name:?}: {why}");
         let client = self.ctx.api.clone().ok_or_else(|| unknown("there is no API server to ask"))?;
         let class = kube::Api::<RuntimeClass>::all(client).get(name).await;
-        let handler = class.map(|class| Handler(class.handler)).map_err(|error| match error {
+        class.map(|class| class.handler).map_err(|error| match error {
             kube::Error::Api(status) => unknown(&status.message),
             error => unknown(&error.to_string()),
-        })?;
-        records::jot(&dir, "class", &handler).map(|()| handler.0)
+        })
     }
 
     fn warn_of_resolver(&self) {

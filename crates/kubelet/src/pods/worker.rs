@@ -525,6 +525,9 @@ impl Worker {
         if desired.removed {
             self.pods.make_way(&self.ctx, &self.entry);
         }
+        // What its containers wrote may be the very thing that it was evicted for, and must not wait for a driver.
+        let is_evicted = status.reason.as_deref() == Some(podsync::victim::EVICTED);
+        let is_cleared = !is_evicted || remove_remains(&self.ctx, pod, runtime).await;
         // The object stays for as long as a driver has anything of it: that keeps its volumes attached and its devices its own.
         let is_released = self.released || self.release(pod).await;
         self.publish(&self.shown(status));
@@ -536,9 +539,7 @@ impl Worker {
         let deleted = pod.metadata.deletion_timestamp.is_some() || desired.removed;
         let again = Next::At(Some(Timestamp::now() + FINISH_RETRY));
         if !deleted {
-            // What its containers wrote may be the very thing that it was evicted for.
-            let stays = status.reason.as_deref() != Some(podsync::victim::EVICTED);
-            return if stays || remove_remains(&self.ctx, pod, runtime).await { Next::At(None) } else { again };
+            return if is_cleared { Next::At(None) } else { again };
         }
         // It may be the API server itself that waits to start again; the mirror is then its successor's affair.
         if !self.handed_back && !self.pods.is_awaited(&self.entry) {

@@ -309,7 +309,8 @@ pub fn volumes_and_devices_come_back_after_a_reboot(c: &Cluster) -> anyhow::Resu
 
 pub fn a_pod_follows_its_driver_and_outlives_its_runtime_class(c: &Cluster) -> anyhow::Result<()> {
     let driver = plugin(c, "volumes")?;
-    c.apply("{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: brief}, handler: runc}")?;
+    let class = "{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: brief}, handler: runc}";
+    c.apply(&class.replace("runc", "typo"))?;
     c.apply(&disk("early", "Filesystem"))?;
     let uses = "volumeMounts: [{name: v, mountPath: /v, readOnly: true, recursiveReadOnly: IfPossible}]";
     let more =
@@ -317,6 +318,9 @@ pub fn a_pod_follows_its_driver_and_outlives_its_runtime_class(c: &Cluster) -> a
     eventually(PATIENCE, || c.apply(&pod("early", uses, more)))?;
     c.await_json("node node-2", "{.status.volumesInUse[*]}", "kubernetes.io/csi/disk.example.com^early")?;
     c.apply(&DISKS.replace("podInfoOnMount: true", "attachRequired: false"))?;
+    eventually(PATIENCE, || contains(&c.k("describe pod early")?, &["FailedCreatePodSandBox", "typo"]))?;
+    c.k("delete runtimeclass brief")?;
+    c.apply(class)?;
     runs(c, "early")?;
     c.k(r#"patch csidriver disk.example.com -p {"spec":{"requiresRepublish":true}}"#)?;
     c.k("annotate pod early look=now")?;

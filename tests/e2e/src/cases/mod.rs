@@ -49,6 +49,7 @@ cases![FAULTS:
     upkeep::a_deleted_node_comes_back_with_its_kubelet_and_another_range,
     upkeep::a_host_path_that_hangs_holds_up_nothing_else,
     upkeep::a_mount_that_hangs_on_an_empty_dir_holds_up_nothing_else,
+    upkeep::an_evicted_pod_frees_the_disk_without_its_driver,
     upkeep::a_driver_that_hangs_over_an_orphan_holds_up_nothing_else,
     faults::pods_end_by_their_priority_before_a_shutdown,
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,

@@ -273,3 +273,23 @@ pub fn a_mount_that_hangs_on_an_empty_dir_holds_up_nothing_else(c: &Cluster) -> 
     c.await_json("pod filler", "{.status.reason}", "Evicted")?;
     c.k("delete pod filler mounter-1 mounter-2").map(drop)
 }
+
+pub fn an_evicted_pod_frees_the_disk_without_its_driver(c: &Cluster) -> anyhow::Result<()> {
+    let driver = super::devices::plugin(c, "volumes")?;
+    c.apply(super::devices::DISKS)?;
+    let volumes = "sizeLimit: 1Mi}}, {name: own, csi: {driver: disk.example.com";
+    c.apply(&doing("hog", "true", volumes).replace("/v}]", "/v}, {name: own, mountPath: /own}]"))?;
+    c.k("wait pod/hog --for=condition=Ready --timeout=60s")?;
+    let own = c.dir().join("nodes/node-2/kubelet/pods").join(c.k("get pod hog -o=jsonpath={.metadata.uid}")?);
+    driver.stop()?;
+    c.k("exec hog -- dd if=/dev/zero of=/v/all bs=1M count=3")?;
+    c.await_json("pod hog", "{.status.reason}", "Evicted")?;
+    eventually(PATIENCE, || {
+        ensure!(!own.join("volumes/kubernetes.io~empty-dir").exists(), "what it wrote is still there");
+        Ok(())
+    })?;
+    let driver = super::devices::plugin(c, "volumes")?;
+    c.k("delete pod/hog")?;
+    c.k("delete csidriver/disk.example.com secret/disk")?;
+    driver.stop()
+}
