@@ -47,7 +47,7 @@ pub struct Proxier {
     /// The rules of the other mode have been removed.
     is_alone: AtomicBool,
     triggers: Mutex<Vec<Timestamp>>,
-    /// Kept while syncs fail: the model names a flow once.
+    /// Kept until they are deleted: the model names a flow once.
     stale_flows: Mutex<BTreeSet<StaleFlow>>,
     started: Timestamp,
     kernel: Kernel,
@@ -229,13 +229,16 @@ impl Proxier {
         if full && !self.is_alone.load(Ordering::Acquire) && cleanup::other_modes(self.kernel).await {
             self.is_alone.store(true, Ordering::Release);
         }
-        let named = std::mem::take(&mut *self.stale_flows.lock());
+        let named = self.stale_flows.lock().clone();
         if full || !named.is_empty() {
             let filter = self.model.lock().flow_filter(named);
             let is_ipv6 = self.family() == proxyrules::Family::V6;
             match conntrack::delete_udp(is_ipv6, move |to, replier| filter.is_stale(to, replier)).await {
-                Ok(flows) => tracing::debug!(flows, "deleted the stale UDP flows"),
-                Err(error) => tracing::warn!(%error, "cannot delete stale UDP flows"),
+                Ok(flows) => {
+                    self.stale_flows.lock().clear();
+                    tracing::debug!(flows, "deleted the stale UDP flows");
+                }
+                Err(error) => tracing::warn!(%error, "cannot delete stale UDP flows: the next sync tries again"),
             }
         }
         Ok(())

@@ -252,9 +252,12 @@ pub async fn remove(ctx: &Context, uid: &str) -> std::io::Result<()> {
     // A part of a volume that is still mounted keeps the whole busy.
     let parts = dir.join(sub_path::FOLDER);
     tokio::task::spawn_blocking(move || unmount_below(&parts)).await??;
-    // Nor does the disk wait for them, which the pod may have been evicted for. A failure shows again below.
+    // Nor does the disk wait for them, which the pod may have been evicted for.
     let scratch = dir.join("volumes/kubernetes.io~empty-dir");
-    let _ = tokio::task::spawn_blocking(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
+    let freed = tokio::task::spawn_blocking(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
+    if let Some(Err(error)) = freed {
+        tracing::warn!(%error, pod = uid, "cannot remove the pod's emptyDirs yet");
+    }
     let given_back =
         (Box::pin(csi::release(ctx, uid)).await, Box::pin(crate::devices::claims::release(ctx, uid)).await);
     given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
