@@ -127,7 +127,7 @@ impl App {
             let following = static_pods::start(self.ctx.clone(), self.pods.clone(), dir);
             tasks.spawn(token.clone().run_until_cancelled_owned(following));
         }
-        tasks.spawn(lifecycle::run(self.ctx.clone(), self.pods.clone(), token.clone()));
+        tasks.spawn(lifecycle::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
         tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone(), token.clone()));
         tasks.spawn(evictor::run(self.ctx.clone(), self.pods.clone(), token.clone()));
         if !self.ctx.settings.shutdown.is_empty() {

@@ -124,15 +124,11 @@ impl Registrar {
             current = Arc::new(self.write(&name, &new).await?);
             self.ctx.node.learn(current.clone());
             self.reported = Some(Instant::now());
-            status::pressure_events(&old, &new).into_iter().for_each(|reason| self.tell(&name, reason));
+            status::condition_events(&old, &new).into_iter().for_each(|reason| self.tell(&name, reason));
             self.tell_reboot(&name, &old);
         }
         self.tell_schedulable(&name, &current);
-        if ready != self.was_ready {
-            self.was_ready = ready;
-            let reason = if ready { "NodeReady" } else { "NodeNotReady" };
-            self.tell(&name, reason);
-        }
+        self.was_ready = ready;
         self.publish_drivers(&current).await
     }
 

@@ -179,9 +179,9 @@ fn condition(
     }
 }
 
-/// The events about pressures that have come or gone; of a new node, what it has enough of.
-pub fn pressure_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> {
-    let pressed = |status: &NodeStatus, kind: &str| {
+/// The events about pressures and readiness that have come or gone; of a new node, what it has enough of.
+pub fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> {
+    let holds = |status: &NodeStatus, kind: &str| {
         let found = status.conditions.iter().flatten().find(|c| c.type_ == kind);
         found.map(|c| c.status == "True")
     };
@@ -190,8 +190,10 @@ pub fn pressure_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> 
         ("DiskPressure", "NodeHasDiskPressure", "NodeHasNoDiskPressure"),
         ("PIDPressure", "NodeHasInsufficientPID", "NodeHasSufficientPID"),
     ];
-    let changed = kinds.into_iter().filter(|(kind, ..)| pressed(old, kind) != pressed(new, kind));
-    changed.map(|(kind, yes, no)| if pressed(new, kind) == Some(true) { yes } else { no }).collect()
+    let changed = kinds.into_iter().filter(|(kind, ..)| holds(old, kind) != holds(new, kind));
+    let pressures = changed.map(|(kind, yes, no)| if holds(new, kind) == Some(true) { yes } else { no });
+    let [was_ready, is_ready] = [old, new].map(|status| holds(status, "Ready") == Some(true));
+    pressures.chain((was_ready != is_ready).then_some(if is_ready { "NodeReady" } else { "NodeNotReady" })).collect()
 }
 
 /// Whether two statuses differ in more than their heartbeats.
@@ -242,12 +244,23 @@ mod tests {
             ..NodeStatus::default()
         };
         let check = |old: NodeStatus, new: &str, expected: &[&str]| {
-            assert_eq!(pressure_events(&old, &with(new)), expected);
+            assert_eq!(condition_events(&old, &with(new)), expected);
         };
         check(NodeStatus::default(), "False", &["NodeHasSufficientMemory"]);
         check(with("False"), "False", &[]);
         check(with("False"), "True", &["NodeHasInsufficientMemory"]);
         check(with("True"), "False", &["NodeHasSufficientMemory"]);
+    }
+
+    #[test]
+    fn a_node_that_stays_ready_has_no_event() {
+        let with = |status: &str| {
+            let status = serde_json::json!({"conditions": [{"type": "Ready", "status": status}]});
+            serde_json::from_value::<NodeStatus>(status).expect("a status")
+        };
+        let told = [("True", "True"), ("Unknown", "True"), ("True", "False"), ("Unknown", "False")]
+            .map(|(old, new)| condition_events(&with(old), &with(new)).concat());
+        assert_eq!(told, ["", "NodeReady", "NodeNotReady", ""]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cri::events::{self, Event, Source};
 use cri::v1::{
@@ -10,6 +10,7 @@ use cri::v1::{
     PodSandboxStatusRequest,
 };
 use daemon::CancellationToken;
+use daemon::health::Health;
 use futures::StreamExt;
 use tokio::sync::watch;
 
@@ -20,20 +21,28 @@ use crate::volumes;
 
 const RELIST: Duration = Duration::from_secs(30);
 const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
+/// Longer than a runtime that hangs can hold up one relist.
+const STALLED: Duration = Duration::from_secs(300);
 const REFUSAL: Duration = Duration::from_millis(500);
 const RECONNECT: Duration = Duration::from_secs(1);
 /// The event comes from the shim; the runtime's CRI side takes note a moment later.
 const SETTLE_FIRST: Duration = Duration::from_millis(2);
 const SETTLE_TRIES: u32 = 10;
 
-pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
+pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, health: Health, token: CancellationToken) {
+    let (turned, last_turn) = watch::channel(Instant::now());
+    health.live("syncloop", move || {
+        let since = last_turn.borrow().elapsed();
+        if since < STALLED { Ok(()) } else { Err(format!("pods were last looked at {} s ago", since.as_secs())) }
+    });
     let streams = watch::Sender::new(0);
     tokio::select! {
         () = token.cancelled() => {}
         () = follow_events(&ctx, &pods, Source::Cri, &streams) => {}
         () = follow_events(&ctx, &pods, Source::Containerd, &streams) => {}
         () = relist_without_events(&ctx, &pods, streams.subscribe()) => {}
-        () = relist(&ctx, &pods) => {}
+        () = relist(&ctx, &pods, &turned) => {}
+        () = reclaim(&ctx) => {}
         () = sweep(&ctx, &pods) => {}
         () = rotate::run(&ctx, &pods) => {}
     }
@@ -128,7 +137,7 @@ async fn ended(ctx: &Context, id: &str) -> Option<(String, bool)> {
 }
 
 async fn wake_changed(ctx: &Context, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     let now = snapshot(ctx).await;
     ctx.metrics.relists.observe(began.elapsed().as_secs_f64());
     let now = now?;
@@ -137,19 +146,27 @@ async fn wake_changed(ctx: &Context, pods: &Pods, last: &mut Snapshot) -> cri::R
     Ok(())
 }
 
-async fn relist(ctx: &Arc<Context>, pods: &Arc<Pods>) {
+async fn relist(ctx: &Arc<Context>, pods: &Arc<Pods>, turned: &watch::Sender<Instant>) {
     let mut last = Snapshot::new();
     loop {
         tokio::time::sleep(RELIST).await;
+        turned.send_replace(Instant::now());
         if wake_changed(ctx, pods, &mut last).await.is_err() {
             continue;
         }
-        volumes::claim::sweep(ctx).await;
         crate::devices::cpus::confine(ctx).await;
         ctx.cgroups.weigh(&pods.active_except(""));
         if let Err(error) = ctx.cgroups.settle().await {
             tracing::warn!(error = format!("{error:#}"), "cannot set up the pods' cgroups");
         }
+    }
+}
+
+/// Apart from the relist, for it waits for the API server.
+async fn reclaim(ctx: &Context) {
+    loop {
+        tokio::time::sleep(RELIST).await;
+        volumes::claim::sweep(ctx).await;
     }
 }
 

@@ -32,7 +32,7 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
         let codec = tonic_prost::ProstCodec::<CheckRequest, CheckResponse>::default();
         let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
         let request = tonic::Request::new(CheckRequest { service: service.to_owned() });
-        client.unary(request, path, codec).await.map_err(|e| format!("error: health rpc probe failed: {e}"))
+        client.unary(request, path, codec).await.map_err(refused)
     };
     match tokio::time::timeout(timeout, call).await {
         Ok(Ok(answer)) if answer.get_ref().status == SERVING => Ok(()),
@@ -42,6 +42,14 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
             Err(format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout)))
         }
     }
+}
+
+fn refused(status: tonic::Status) -> String {
+    if status.code() == tonic::Code::Unimplemented {
+        let protocol = "the grpc health protocol (grpc.health.v1.Health)";
+        return format!("error: this server does not implement {protocol}: {}", status.message());
+    }
+    format!("error: health rpc probe failed: {}", cri::rpc_error("probe", status))
 }
 
 fn unhealthy(status: i32) -> String {
@@ -61,5 +69,7 @@ mod tests {
     #[test]
     fn an_answer_is_told_by_its_name() {
         assert_eq!(unhealthy(2), r#"service unhealthy (responded with "NOT_SERVING")"#);
+        let words = "error: health rpc probe failed: rpc error: code = NotFound desc = unknown service";
+        assert_eq!(refused(tonic::Status::not_found("unknown service")), words);
     }
 }

@@ -17,6 +17,7 @@ pub fn nodes_report_what_they_are(c: &Cluster) -> anyhow::Result<()> {
     contains(&c.k("get leases -n kube-node-lease -o name")?, &["node-1", "node-2"])?;
     contains(&c.k("get node node-1 -o jsonpath={.spec.podCIDR}")?, &["10.2"])?;
     contains(&c.k("get --raw /api/v1/nodes/node-1/proxy/healthz")?, &["ok"])?;
+    contains(&c.k("get --raw /api/v1/nodes/node-1/proxy/healthz/syncloop")?, &["ok"])?;
     c.apply(&web("proxied", 1))?;
     c.k("expose deployment proxied --port=8080")?;
     c.k("rollout status deployment/proxied --timeout=60s")?;

@@ -30,6 +30,10 @@ fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Optio
     (is_ours && quantity::value(size) > quantity::value(status.capacity.as_ref()?.get("storage")?)).then_some(size)
 }
 
+pub(super) fn is_due(source: &Source) -> bool {
+    source.claim.as_deref().is_some_and(|(claim, volume)| due(claim, volume).is_some())
+}
+
 /// A pod can use a volume that has not grown yet: a failure is told, and holds nothing up.
 pub(super) async fn if_due(ctx: &Context, pod: &Pod, source: &Source, driver: &CsiDriver, held: &Held) {
     let can = !source.read_only && driver.abilities.contains(&Ability::ExpandVolume);

@@ -109,9 +109,15 @@ fn driver(ctx: &Context, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
 
 /// Sets a volume up, or keeps it up.
 pub async fn setup(ctx: &Context, pod: &Pod, volume: &Volume, source: &Source) -> Result<Place> {
-    let (dir, driver) = (ctx.settings.pod_dir(spec::uid(pod)), driver(ctx, &source.driver)?);
+    let dir = ctx.settings.pod_dir(spec::uid(pod));
     // Until the driver has been asked its rules may change: its CSIDriver may come after the pod.
     let known = records::read::<Held>(&dir, &volume.name).filter(|held| held.is_asked);
+    // A driver that is being replaced is not missed by a volume that wants nothing of it.
+    let is_content = source.rules.requires_republish != Some(true) && !expand::is_due(source);
+    if let Some(held) = known.as_ref().filter(|held| is_content && held.is_published()) {
+        return Ok((held.target.clone(), held.read_only));
+    }
+    let driver = driver(ctx, &source.driver)?;
     let mut held = known.unwrap_or_else(|| new(ctx, pod, volume, source, &driver));
     let is_new = !held.is_published();
     if is_new && held.is_attached {
