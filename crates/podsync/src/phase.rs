@@ -44,7 +44,9 @@ fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
             pending |= status.is_none_or(|s| s.started != Some(true) && exit_code(s.state.as_ref()).is_none());
             continue;
         }
-        let code = status.and_then(|s| exit_code(s.state.as_ref()).or_else(|| exit_code(s.last_state.as_ref())));
+        // How the last one ended counts only if there is no other instance, nor one to come.
+        let lost = |s: &ContainerStatus| exit_code(s.last_state.as_ref()).filter(|_| s.container_id.is_none());
+        let code = status.and_then(|s| exit_code(s.state.as_ref()).or_else(|| lost(s)));
         match code {
             Some(0) => {}
             Some(code) if !restart::follows(pod, spec, code) => failed = true,

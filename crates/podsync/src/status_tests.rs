@@ -102,6 +102,18 @@ fn init_containers() {
 }
 
 #[test]
+fn an_init_container_that_begins_again_has_not_failed() {
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [88]}}]);
+    let sidecar = json!({"name": "s", "image": "i", "restartPolicy": "Always", "restartPolicyRules": rules});
+    let mut spec = one("Never");
+    spec["initContainers"] = json!([sidecar, {"name": "i", "image": "i"}]);
+    let anew = |name| Container { created_at: at(20), ..running(name, 1) };
+    let status = case(spec, vec![anew("i"), anew("s"), exited("i", 0, 137, 11), exited("s", 0, 88, 10)]).status();
+    let expected = "Pending; s=Running<88 i=Running<137 a=PodInitializing; Initialized Ready ContainersReady";
+    assert_eq!(words(&status), format!("{expected} AllContainersRestarting"));
+}
+
+#[test]
 fn readiness_waits_for_its_probe() {
     let mut spec = one("Always");
     spec["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});

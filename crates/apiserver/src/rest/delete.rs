@@ -124,7 +124,7 @@ async fn attempt(
     if is_done(kind, &marked) && !begins {
         // What goes at once was never marked.
         let last = if grace.is_some() { &marked } else { &old.value };
-        let done = if grace.is_some() && !meta::is_deleting(&old.value) && !writer.dry_run {
+        let done = if grace.is_some() && marked != old.value && !writer.dry_run {
             Box::pin(mark_and_remove(api, kind, last, old.revision)).await?
         } else {
             write::swap_away(api, kind, last, old.revision, writer.dry_run).await?

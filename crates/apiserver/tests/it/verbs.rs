@@ -171,7 +171,12 @@ async fn deletion_waits_for_grace_and_finalizers() {
     );
     let (_, shorter) = c.delete(&format!("{PODS}/b"), &json!({"gracePeriodSeconds": 5})).await;
     assert_eq!(shorter["metadata"]["deletionGracePeriodSeconds"], 5);
+    let mut events = crate::watches::Events::open(&c, &format!("{PODS}?watch=1")).await;
     c.delete(&format!("{PODS}/b"), &json!({"gracePeriodSeconds": 0})).await;
+    // Its kubelet is told that no time is left.
+    for expected in ["ADDED b", "MODIFIED b", "DELETED b"] {
+        assert_eq!(events.text().await, expected);
+    }
     assert_eq!(c.get(&format!("{PODS}/b")).await.0, 404);
 
     // Held by a finalizer until that is taken off.

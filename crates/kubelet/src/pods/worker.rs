@@ -327,7 +327,10 @@ impl Worker {
         }
         let Some(failed) = self.ending.clone() else { return Stage::Run };
         let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
-        let grace_seconds = given.min(pod.metadata.deletion_grace_period_seconds.unwrap_or(given)).max(1);
+        // An object goes only when it has no time left, whether or not the watch has told that.
+        let is_gone = desired.removed && !spec::is_static(pod);
+        let left = if is_gone { 0 } else { pod.metadata.deletion_grace_period_seconds.unwrap_or(given) };
+        let grace_seconds = given.min(left).max(1);
         self.hurry(grace_seconds);
         Stage::Terminate { grace_seconds, failed }
     }

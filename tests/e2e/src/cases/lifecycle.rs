@@ -71,6 +71,29 @@ spec:
     c.k("delete pod drained --timeout=60s").map(drop)
 }
 
+pub fn force_ends_a_grace_period_that_has_begun(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: Pod
+metadata: {name: lingering}
+spec:
+  nodeName: node-1
+  terminationGracePeriodSeconds: 600
+  containers: [{name: deaf, image: 'busybox:1.36', command: [sleep, infinity]}]
+",
+    )?;
+    let runs = || anyhow::Ok(c.k("get --raw /api/v1/nodes/node-1/proxy/runningpods/")?.contains("lingering"));
+    c.k("wait pod/lingering --for=condition=Ready --timeout=60s")?;
+    c.k("delete pod lingering --wait=false")?;
+    eventually(PATIENCE, || contains(&c.k("events --for pod/lingering")?, &["Killing"]))?;
+    ensure!(runs()?, "it has had no grace");
+    c.k("delete pod lingering --force --grace-period=0")?;
+    eventually(PATIENCE, || {
+        ensure!(!runs()?, "it still runs");
+        Ok(())
+    })
+}
+
 pub fn a_changed_static_pod_waits_for_its_predecessor(c: &Cluster) -> anyhow::Result<()> {
     let (manifest, dir) = (c.dir().join("nodes/node-1/manifests/heir.yaml"), c.dir().join("heir"));
     let pod = |name: &str| {

@@ -93,6 +93,7 @@ cases![ALL:
     lifecycle::variables_come_from_a_file_and_reach_probes,
     lifecycle::who_leaves_politely_when_its_probe_fails_is_restarted,
     lifecycle::a_sidecar_hears_of_the_end_with_the_others,
+    lifecycle::force_ends_a_grace_period_that_has_begun,
     lifecycle::a_critical_pod_gets_the_room_when_it_is_free,
     lifecycle::a_changed_static_pod_waits_for_its_predecessor,
     pods::a_pod_that_was_called_failed_ends,
