@@ -60,6 +60,8 @@ pub struct Start {
     pub restart_count: u32,
     /// When the instance before ended: what its back-off is counted from.
     pub crashed_at: Option<Timestamp>,
+    /// For [`Container::round`].
+    pub round: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,12 +177,13 @@ fn first_starts(input: &Input) -> Vec<Start> {
     }
     let is_new = input.runtime.sandboxes.is_empty() || input.runtime.containers.is_empty() || is_beginning_again(input);
     let wanted = |spec: &&Spec| {
-        let latest = input.runtime.latest(&spec.name).filter(|c| !is_displaced(input, c) && !is_void(input, c));
-        let latest = latest.filter(|c| !is_restarting(input, c));
-        match latest.and_then(Container::exit) {
-            Some(exit) => restart::follows(input.pod, spec, exit.code),
+        let latest = input.runtime.latest(&spec.name);
+        match latest.map(|c| (c, &c.state)) {
+            Some((c, _)) if is_void(input, c) || is_recalled(input, spec, c) => true,
+            Some((_, State::Exited(exit))) => restart::follows(input.pod, spec, exit.code),
+            Some((c, State::Created)) if c.restart_count > 0 => true,
             None if is_spent(input, spec) => false,
-            None => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
+            _ => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
         }
     };
     let main: Vec<Start> = pod::containers(input.pod).iter().filter(wanted).map(|c| start(input, c)).collect();
@@ -221,9 +224,10 @@ pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
     })
 }
 
-/// However it ends, that is no success: it was told to.
-pub(crate) fn is_restarting(input: &Input, container: &Container) -> bool {
+/// It is to start again however it ends, which is no success: it was told to.
+pub(crate) fn is_recalled(input: &Input, spec: &Spec, container: &Container) -> bool {
     input.memory.restarting.contains(&container.id)
+        || (is_displaced(input, container) && restart::policy(input.pod, spec) != RestartPolicy::Never)
 }
 
 fn is_displaced(input: &Input, container: &Container) -> bool {
@@ -243,6 +247,7 @@ fn start(input: &Input, spec: &Spec) -> Start {
         name: spec.name.clone(),
         restart_count: latest.map_or_else(|| reported_runs(input.pod, &spec.name), |c| c.restart_count + 1),
         crashed_at: displaced.unwrap_or_else(|| last_exit(input, &spec.name)),
+        round: restart::round(input.pod, input.runtime),
     }
 }
 
@@ -252,13 +257,14 @@ fn reported_runs(pod: &Pod, name: &str) -> u32 {
         [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
     });
     let said = lists.flatten().flatten().find(|said| said.name == name);
-    let ran =
-        said.filter(|said| said.container_id.is_some() || said.last_state.iter().any(|last| last.terminated.is_some()));
-    ran.map_or(0, |said| said.restart_count.unsigned_abs() + 1)
+    said.map_or(0, |said| {
+        let ran = said.container_id.is_some() || said.last_state.iter().any(|last| last.terminated.is_some());
+        said.restart_count.unsigned_abs() + u32::from(ran)
+    })
 }
 
 /// The runtime knows it no more, but by the last report it has had its run. One that vanished counts as killed.
-fn is_spent(input: &Input, spec: &Spec) -> bool {
+pub(crate) fn is_spent(input: &Input, spec: &Spec) -> bool {
     let mut all = input.pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let Some(said) = all.find(|said| said.name == spec.name) else { return false };
     let ran = said.state.iter().chain(&said.last_state).any(|was| was.running.is_some() || was.terminated.is_some());
@@ -347,9 +353,7 @@ fn finish(input: &Input, plan: &mut Plan) {
 fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut Job) -> usize {
     let mut kept = 0;
     for spec in pod::containers(input.pod) {
-        let counts =
-            |c: &Container| !is_displaced(input, c) || restart::policy(input.pod, spec) == RestartPolicy::Never;
-        let ended = || input.runtime.latest(&spec.name).filter(|c| c.exit().is_some() && counts(c));
+        let ended = || input.runtime.latest(&spec.name).filter(|c| c.exit().is_some());
         let instance = input.runtime.latest_in(&sandbox.id, &spec.name).or_else(ended).filter(|c| !is_void(input, c));
         match instance.map(|c| (c, &c.state)) {
             Some((c, State::Running { .. })) => {
@@ -357,7 +361,7 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
                 kill_if_bad(input, plan, spec, c);
             }
             Some((c, State::Exited(exit)))
-                if !restart::follows(input.pod, spec, exit.code) && !is_restarting(input, c) => {}
+                if !restart::follows(input.pod, spec, exit.code) && !is_recalled(input, spec, c) => {}
             None if is_spent(input, spec) => {}
             Some((c, State::Unknown)) => {
                 kept += 1;

@@ -379,6 +379,8 @@ fn one_container_makes_all_begin_again() {
     let after = |instance: Container| Container { created_at: at(60), ..instance };
     let (init, cause) = (exited("i", 0, 0, 2), exited("a", 0, 42, 50));
     check(pod().with(vec![running("b", 0), cause.clone(), init.clone()]), "kill b-0");
+    let late = Container { round: Some(Timestamp::UNIX_EPOCH), ..after(running("b", 0)) };
+    check(pod().with(vec![late, cause.clone(), init.clone()]), "kill b-0");
     let ended = vec![exited("b", 0, 137, 52), cause, init];
     check(pod().with(ended.clone()), "start i#1");
     let through = [vec![after(exited("i", 1, 0, 61))], ended].concat();
@@ -472,7 +474,9 @@ fn a_count_outlives_its_container_and_a_failed_pull_is_no_crash() {
     pruned.pod.status = serde_json::from_value(said).ok();
     check(pruned, "start a#3");
     let mut changed = case(with_policy("Always")).with(vec![exited("a", 0, 0, 99)]);
-    changed.memory.record_start(&Start { name: "a".into(), restart_count: 1, crashed_at: Some(at(99)) }, at(99));
+    changed
+        .memory
+        .record_start(&Start { name: "a".into(), restart_count: 1, crashed_at: Some(at(99)), round: None }, at(99));
     changed.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(99));
     check(changed, "a: ImagePullBackOff");
 }

@@ -50,6 +50,11 @@ pub fn may_restart_all(pod: &Pod) -> bool {
     with_rules(pod).next().is_some()
 }
 
+/// What an instance that is planned now belongs to, in a pod that has rounds: the last [`Cut`], or the epoch before the first.
+pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
+    may_restart_all(pod).then(|| Cut::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |cut| cut.at))
+}
+
 /// The end of a container after which all begin again, in the same sandbox. Instances from before it no longer count.
 ///
 /// It is read from the runtime like all else: the instance that ended so is kept until every container has a newer one.
@@ -84,8 +89,9 @@ impl<'a> Cut<'a> {
         all.into_iter().flatten().chain(failed_inits).any(|(at, _)| at >= self.by.created_at)
     }
 
+    /// A job that was under way goes on making instances of the round before.
     pub fn voids(&self, instance: &Container) -> bool {
-        instance.created_at <= self.at
+        instance.created_at <= self.at || instance.round.is_some_and(|round| round < self.at)
     }
 
     /// Whether a container is still to begin again.

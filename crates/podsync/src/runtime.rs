@@ -34,6 +34,8 @@ pub struct Container {
     /// A change of them was begun and is not known to be through: the kernel may have either.
     pub is_being_resized: bool,
     pub created_at: Timestamp,
+    /// When all containers had last had to begin again, as was known when this one was planned: see [`crate::restart::round`].
+    pub round: Option<Timestamp>,
     /// The reference the user wrote and what it resolved to.
     pub image: String,
     pub image_id: String,

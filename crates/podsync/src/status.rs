@@ -9,7 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::conditions;
 use crate::phase::{Phase, phase};
 use crate::plan::{
-    Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_restarting, is_started, is_void,
+    Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_recalled, is_spent, is_started,
+    is_void,
 };
 use crate::pod;
 use crate::probe::Outcome;
@@ -51,14 +52,18 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         false => phase(pod, &init, &main),
     };
     // An instance that is made and yet to start is not judged by the end of the one before.
-    let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && !plan.tears_down);
+    let is_to_start = |c: &Container| !plan.tears_down || input.memory.launching.contains(&c.name);
+    let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && is_to_start(c));
+    let has_begun = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
     // A pod that has ended has given back its ports and its room: not before its sidecars have.
     let by_containers = match by_containers.is_terminal() && input.runtime.containers.iter().any(is_alive) {
-        true if old.phase.as_deref() == Some("Pending") && has_failed_to_initialize(input) => Phase::Pending,
+        true if old.phase.as_deref() == Some("Pending") && (has_failed_to_initialize(input) || !has_begun()) => {
+            Phase::Pending
+        }
         true => Phase::Running,
         false => by_containers,
     };
-    let stranded = (plan.finished && by_containers == Phase::Pending).then(|| Reason::new("SandboxLost", STRANDED));
+    let stranded = (plan.finished && !by_containers.is_terminal()).then(|| Reason::new("SandboxLost", STRANDED));
     let failed = match input.stage {
         Stage::Terminate { failed, .. } => failed.as_ref(),
         Stage::Run => stranded.as_ref(),
@@ -101,8 +106,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
 /// A container whose image is changed starts again whatever its policy.
 fn one_returns(input: &Input) -> bool {
     let never = |spec: &&_| restart::policy(input.pod, spec) == pod::RestartPolicy::Never;
-    let specs = pod::containers(input.pod).iter().filter(never);
-    specs.filter_map(|spec| input.runtime.latest(&spec.name)).any(|latest| is_restarting(input, latest))
+    let mut specs = pod::containers(input.pod).iter().filter(never);
+    specs.any(|spec| input.runtime.latest(&spec.name).is_some_and(|latest| is_recalled(input, spec, latest)))
 }
 
 /// Init containers run again in a new sandbox. Unless the pod restarts everything, the API server does not let one that
@@ -207,7 +212,8 @@ impl View<'_> {
         let ending = matches!(self.input.stage, Stage::Terminate { .. });
         let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
         let is_too_late = ending && self.plan.finished && is_main && conditions::was_initialized(self.input.pod);
-        let lost = (was_running.is_some() || is_too_late).then(|| ContainerState {
+        let is_spent = is_spent(self.input, spec);
+        let lost = (was_running.is_some() || is_too_late || is_spent).then(|| ContainerState {
             terminated: Some(ContainerStateTerminated {
                 exit_code: 137,
                 reason: Some("ContainerStatusUnknown".into()),
@@ -218,7 +224,7 @@ impl View<'_> {
             ..ContainerState::default()
         });
         let (state, last_state) = match lost {
-            Some(lost) if ending => (lost, None),
+            Some(lost) if ending || is_spent => (lost, None),
             lost => (self.waiting(spec), lost.or_else(|| old.and_then(|s| s.last_state.clone()))),
         };
         ContainerStatus {
@@ -257,7 +263,7 @@ impl View<'_> {
             State::Exited(exit)
                 if matches!(self.input.stage, Stage::Run)
                     && (exit.code == 0 || !restart::follows(self.input.pod, spec, exit.code))
-                    && is_restarting(self.input, container) =>
+                    && is_recalled(self.input, spec, container) =>
             {
                 (self.waiting(spec), Some(terminated(container, exit)))
             }

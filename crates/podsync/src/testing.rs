@@ -35,6 +35,7 @@ pub fn container(name: &str, restart_count: u32, state: State) -> Container {
         resources: None,
         is_being_resized: false,
         created_at: at(i64::from(restart_count)),
+        round: None,
         image: "i".into(),
         image_id: "sha256:0".into(),
         user: None,

@@ -151,6 +151,7 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
             .map(|to| to.resources)
             .or_else(|| serde_json::from_str(&note(labels::CONTAINER_RESOURCES)).ok()),
         created_at: timestamp(status.created_at).unwrap_or_default(),
+        round: note(labels::CONTAINER_ROUND).parse().ok(),
         image: status.image.map(|i| i.image).unwrap_or_default(),
         image_id: status.image_ref,
         user: status.user.and_then(user),

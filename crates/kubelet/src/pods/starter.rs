@@ -258,7 +258,8 @@ impl Launch<'_> {
         };
         let config = config::build(ctx, &wanted).await;
         let config = config.and_then(|mut config| self.isolation.confine(self.container, &mut config).map(|()| config));
-        let config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
+        let mut config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
+        config.annotations.extend(self.start.round.map(|at| (podsync::labels::CONTAINER_ROUND.into(), at.to_string())));
         let logs = sandbox::log_dir(ctx, pod).join(&self.container.name);
         std::fs::create_dir_all(&logs).map_err(|e| self.fail("CreateContainerError", e.to_string()))?;
         let request = CreateContainerRequest {

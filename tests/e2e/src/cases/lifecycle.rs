@@ -94,6 +94,31 @@ spec:
     })
 }
 
+/// The hook of the first container holds the second back until the first has ended.
+pub fn all_begin_again_though_one_was_yet_to_start(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: Pod
+metadata: {name: hasty}
+spec:
+  terminationGracePeriodSeconds: 1
+  volumes: [{name: v, emptyDir: {}}]
+  initContainers: [{name: init, image: 'busybox:1.36', command: ['true']}]
+  containers:
+  - name: first
+    image: busybox:1.36
+    command: [sh, -c, 'mkdir /v/once && exit 42; sleep infinity']
+    volumeMounts: [{name: v, mountPath: /v}]
+    lifecycle: {postStart: {sleep: {seconds: 1}}}
+    restartPolicy: Never
+    restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
+  - {name: second, image: 'busybox:1.36', command: [sleep, infinity]}
+",
+    )?;
+    c.await_json("pod hasty", "{..restartCount} {..ready}", "1 1 1 true true true")?;
+    c.k("delete pod hasty").map(drop)
+}
+
 pub fn a_changed_static_pod_waits_for_its_predecessor(c: &Cluster) -> anyhow::Result<()> {
     let (manifest, dir) = (c.dir().join("nodes/node-1/manifests/heir.yaml"), c.dir().join("heir"));
     let pod = |name: &str| {

@@ -94,6 +94,7 @@ cases![ALL:
     lifecycle::who_leaves_politely_when_its_probe_fails_is_restarted,
     lifecycle::a_sidecar_hears_of_the_end_with_the_others,
     lifecycle::force_ends_a_grace_period_that_has_begun,
+    lifecycle::all_begin_again_though_one_was_yet_to_start,
     lifecycle::a_critical_pod_gets_the_room_when_it_is_free,
     lifecycle::a_changed_static_pod_waits_for_its_predecessor,
     pods::a_pod_that_was_called_failed_ends,

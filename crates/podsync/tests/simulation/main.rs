@@ -1,0 +1,74 @@
+//! The life of one pod under faults, by seed: plans are carried out step by step on a model of a runtime, as the kubelet's worker
+//! does, while containers end, probes fail, sandboxes are lost, and the kubelet or its machine starts anew.
+//!
+//! `COXSWAIN_SEED=7 cargo test -p podsync --test simulation` tells the story of one; `COXSWAIN_SEEDS` says how many to run.
+
+mod faults;
+mod node;
+mod rules;
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use node::Node;
+
+const SEEDS: u64 = 1_000;
+const STORMY_SECONDS: u32 = 120;
+/// More than the back-offs of all containers in a row.
+const CALM_SECONDS: u32 = 2_400;
+
+fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
+    let rate = rng.random_range(0.02..0.3);
+    for _ in 0..STORMY_SECONDS {
+        node.pass(1);
+        match () {
+            () if rng.random_bool(rate) => faults::strike(node, rng),
+            () if rng.random_bool(0.2) => faults::let_init_succeed(node),
+            () => node.progress(rng)?,
+        }
+        // Several things may happen between two looks.
+        if rng.random_bool(0.8) {
+            node.sync()?;
+        }
+    }
+    (node.is_cut_off, node.obstacle) = (false, None);
+    settle(node, rng)?;
+    rules::at_rest(node)?;
+    node.delete();
+    settle(node, rng)?;
+    rules::at_the_end(node)
+}
+
+/// Until nothing is under way, and nothing is waited for.
+fn settle(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
+    let end = node.now + jiff::SignedDuration::from_secs(CALM_SECONDS.into());
+    while node.now < end {
+        node.pass(1);
+        faults::let_init_succeed(node);
+        node.progress(rng)?;
+        let wake_at = node.sync()?;
+        match wake_at {
+            _ if node.is_busy() || node.running_init().is_some() => {}
+            Some(at) => node.now = node.now.max(at),
+            None => return Ok(()),
+        }
+    }
+    Err("it never comes to rest".to_owned())
+}
+
+#[test]
+fn a_pod_lives_by_the_rules() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let seeds = number("COXSWAIN_SEED").map_or(0..number("COXSWAIN_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let mut failures = Vec::new();
+    for seed in seeds {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut node = Node::new(faults::pod(&mut rng));
+        if let Err(broken) = life(&mut node, &mut rng) {
+            failures.push((node.story.len(), format!("seed {seed}: {broken}"), node.story));
+        }
+    }
+    failures.sort();
+    let all = Vec::from_iter(failures.iter().map(|(_, line, _)| line.as_str())).join("\n");
+    assert!(failures.is_empty(), "{all}\nthe shortest:\n{}", failures[0].2.join("\n"));
+}

@@ -1,0 +1,262 @@
+//! A pod's worker and its runtime, without their waiting: whatever takes time is done when the seed says so.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use podsync::plan::Part;
+use podsync::{
+    Container, Exit, Group, Input, Job, Kill, Memory, Plan, PodRuntime, Probed, Reason, Sandbox, Stage, Start, State,
+    pod as spec,
+};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use crate::rules;
+
+/// Of a job.
+enum Step {
+    Sandbox(u32),
+    Create(Start),
+    Start(String),
+    Started(String),
+    Done,
+}
+
+pub struct Node {
+    /// With the status that the kubelet has made last.
+    pub pod: Pod,
+    /// The status that the API server has, which is older while that is away.
+    pub published: Option<PodStatus>,
+    pub is_cut_off: bool,
+    /// The next container cannot be made, for that reason.
+    pub obstacle: Option<&'static str>,
+    pub runtime: PodRuntime,
+    pub probes: BTreeMap<String, Probed>,
+    pub now: Timestamp,
+    /// Every instance that has ever been started, as it was seen last.
+    pub started: Vec<Container>,
+    /// The runtime has lost instances, which nobody may have heard of.
+    pub has_forgotten: bool,
+    pub is_finished: bool,
+    pub story: Vec<String>,
+    memory: Memory,
+    ending: Option<Option<Reason>>,
+    job: VecDeque<Step>,
+    /// The pod as its job has it.
+    wanted: Pod,
+    kills: Vec<Kill>,
+    stops: Vec<String>,
+}
+
+impl Node {
+    pub fn new(pod: Pod) -> Node {
+        Node {
+            story: vec![serde_json::json!(pod.spec).to_string()],
+            wanted: pod.clone(),
+            pod,
+            published: None,
+            is_cut_off: false,
+            obstacle: None,
+            runtime: PodRuntime::default(),
+            probes: BTreeMap::new(),
+            now: Timestamp::UNIX_EPOCH,
+            started: Vec::new(),
+            has_forgotten: false,
+            is_finished: false,
+            memory: Memory::default(),
+            ending: None,
+            job: VecDeque::new(),
+            kills: Vec::new(),
+            stops: Vec::new(),
+        }
+    }
+
+    pub fn tell(&mut self, line: String) {
+        self.story.push(format!("{:4} {line}", self.now.as_second()));
+    }
+
+    pub fn pass(&mut self, seconds: i64) {
+        self.now += SignedDuration::from_secs(seconds);
+    }
+
+    pub fn is_busy(&self) -> bool {
+        !(self.job.is_empty() && self.kills.is_empty() && self.stops.is_empty())
+    }
+
+    pub fn is_plain_init(&self, name: &str) -> bool {
+        spec::init_containers(&self.pod).iter().any(|init| init.name == name && !spec::is_sidecar(init))
+    }
+
+    pub fn running_init(&self) -> Option<String> {
+        let mut all = self.runtime.containers.iter();
+        all.find(|one| one.is_running() && self.is_plain_init(&one.name)).map(|one| one.id.clone())
+    }
+
+    /// If it runs.
+    pub fn exit(&mut self, id: &str, code: i32) {
+        let Some(one) = self.runtime.containers.iter_mut().find(|one| one.id == id && one.is_running()) else { return };
+        let (started_at, finished_at) = (one.started_at(), Some(self.now));
+        one.state =
+            State::Exited(Exit { code, reason: String::new(), message: String::new(), started_at, finished_at });
+        self.started.iter_mut().filter(|seen| seen.id == id).for_each(|seen| seen.state = one.state.clone());
+        self.tell(format!("{id} ends with {code}"));
+    }
+
+    pub fn end(&mut self, why: Option<Reason>) {
+        self.tell(format!("the pod is to end: {why:?}"));
+        self.ending.get_or_insert(why);
+    }
+
+    pub fn delete(&mut self) {
+        self.pod.metadata.deletion_timestamp.get_or_insert(Time(self.now));
+        self.end(None);
+    }
+
+    pub fn restart_kubelet(&mut self) {
+        self.tell("the kubelet starts anew".to_owned());
+        // It knows of no pod before the API server is back.
+        (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
+        self.memory = Memory::recalled(&self.pod);
+        self.ending = self.pod.metadata.deletion_timestamp.as_ref().map(|_| None);
+        (self.job, self.kills, self.stops, self.probes) = Default::default();
+    }
+
+    /// One turn of the worker; when it wants its next.
+    pub fn sync(&mut self) -> Result<Option<Timestamp>, String> {
+        if rules::has_ended(&self.pod.status.clone().unwrap_or_default()) {
+            self.ending.get_or_insert(None);
+        }
+        let stage = self.ending.clone().map_or(Stage::Run, |failed| Stage::Terminate { grace_seconds: 30, failed });
+        self.memory.record_specs(&self.pod);
+        let Node { pod, runtime, memory, probes, now, .. } = &*self;
+        let input = Input { pod, stage: &stage, runtime, memory, probes, now: *now };
+        let plan = podsync::plan(&input);
+        let status = podsync::status(&input, &plan, &["192.168.0.1".to_owned()]);
+        self.is_finished = plan.finished;
+        self.report(status)?;
+        let wake_at = plan.wake_at;
+        self.act(plan);
+        Ok(wake_at)
+    }
+
+    fn report(&mut self, status: PodStatus) -> Result<(), String> {
+        let words = rules::words(&status);
+        if self.pod.status.as_ref().map(rules::words).as_ref() != Some(&words) {
+            self.tell(format!("    {words}"));
+        }
+        rules::of_a_report(self, &status)?;
+        // The echo of the report is the worker's next turn.
+        if rules::has_ended(&status) {
+            self.ending.get_or_insert(None);
+        }
+        if !self.is_cut_off {
+            match rules::of_a_write(self, &status) {
+                Ok(()) => self.published = Some(status.clone()),
+                // After reports that it has missed, it may have to wait for the end of an init container that runs again.
+                Err(_) if self.published != self.pod.status => {}
+                refused => return refused,
+            }
+        }
+        self.pod.status = Some(status);
+        Ok(())
+    }
+
+    fn act(&mut self, plan: Plan) {
+        self.memory.record_kills(&plan, &self.runtime, self.now);
+        self.memory.record_displaced(plan.displaced, &self.runtime);
+        self.kills.extend(plan.kills.into_iter().filter(|kill| self.memory.killing.insert(kill.id.clone())));
+        self.memory.group = Some(Group::of(&self.pod));
+        if self.stops.is_empty() {
+            self.stops = plan.stop_sandboxes;
+        }
+        self.runtime.containers.retain(|one| !plan.remove_containers.contains(&one.id));
+        self.runtime.sandboxes.retain(|one| !plan.remove_sandboxes.contains(&one.id));
+        if let Some(Job { create_sandbox, start }) = plan.job {
+            let steps = create_sandbox.map(Step::Sandbox).into_iter().chain(start.into_iter().map(Step::Create));
+            self.job = steps.chain([Step::Done]).collect();
+            (self.memory.busy, self.wanted) = (true, self.pod.clone());
+        }
+    }
+
+    /// One of the things that are under way gets on.
+    pub fn progress(&mut self, rng: &mut StdRng) -> Result<(), String> {
+        if !self.kills.is_empty() && rng.random_bool(0.7) {
+            let Kill { id, part, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));
+            self.memory.killing.remove(&id);
+            if part == Part::Hook {
+                self.memory.hooked.insert(id);
+            } else {
+                self.tell(format!("{id} is killed"));
+                self.exit(&id, if rng.random() { 0 } else { 137 });
+            }
+        } else if let Some(id) = self.stops.pop() {
+            self.runtime.sandboxes.iter_mut().filter(|one| one.id == id).for_each(|one| one.ready = false);
+            self.memory.stopped.insert(id);
+        } else if let Some(step) = self.job.pop_front() {
+            return self.take(step);
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), String> {
+        match step {
+            Step::Sandbox(_) | Step::Create(_) if self.ending.is_some() => {}
+            Step::Sandbox(attempt) => {
+                let (id, ips) = (format!("sandbox@{}", self.now.as_second()), vec!["10.0.0.2".to_owned()]);
+                self.tell(format!("{id} is made"));
+                self.runtime.sandboxes.insert(0, Sandbox { id, attempt, ready: true, created_at: self.now, ips });
+            }
+            Step::Create(start) => self.create(&start),
+            Step::Start(name) => return self.start(name),
+            Step::Started(name) => self.memory.record_started(&name),
+            Step::Done => (self.memory.busy, self.memory.launching) = Default::default(),
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, start: &Start) {
+        self.memory.record_start(start, self.now);
+        let obstacle = self.obstacle.take();
+        let Some(sandbox) = self.runtime.current_sandbox(false).filter(|_| obstacle.is_none()) else {
+            let why = Reason::new(obstacle.unwrap_or("CreateContainerError"), "");
+            return self.memory.record_failure(&start.name, why, self.now);
+        };
+        let wanted = spec::container(&self.wanted, &start.name).expect("one of the pod's");
+        let made = Container {
+            id: format!("{}@{}", start.name, self.now.as_second()),
+            sandbox_id: sandbox.id.clone(),
+            name: start.name.clone(),
+            restart_count: start.restart_count,
+            hash: spec::container_hash(&wanted),
+            resources: None,
+            is_being_resized: false,
+            created_at: self.now,
+            round: start.round,
+            image: wanted.image.unwrap_or_default(),
+            image_id: String::new(),
+            user: None,
+            state: State::Created,
+        };
+        self.tell(format!("{} is made", made.id));
+        self.runtime.containers.insert(0, made);
+        self.job.push_front(Step::Start(start.name.clone()));
+    }
+
+    fn start(&mut self, name: String) -> Result<(), String> {
+        let has_sandbox = self.runtime.current_sandbox(false).is_some();
+        let is_meant = |one: &&mut Container| has_sandbox && one.name == name && one.state == State::Created;
+        let Some(made) = self.runtime.containers.iter_mut().find(is_meant) else {
+            self.memory.record_failure(&name, Reason::new("RunContainerError", ""), self.now);
+            return Ok(());
+        };
+        made.state = State::Running { started_at: self.now };
+        let made = made.clone();
+        self.tell(format!("{} starts", made.id));
+        rules::of_a_start(self, &made)?;
+        self.started.push(made);
+        self.job.push_front(Step::Started(name));
+        Ok(())
+    }
+}
