@@ -29,6 +29,7 @@ pub mod runtime;
 pub mod shutdown;
 pub mod status;
 pub mod sysctl;
+mod vanished;
 pub mod victim;
 
 pub use backoff::Backoff;

@@ -57,15 +57,6 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// From an earlier kubelet's report: a container that has ended well and waits is to start again.
-    pub fn recalled(of: &Pod) -> Memory {
-        let all = of.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-        let waiting = all.filter(|status| status.state.as_ref().is_some_and(|state| state.waiting.is_some()));
-        let ends = waiting.filter_map(|status| status.last_state.as_ref()?.terminated.as_ref());
-        let ids = ends.filter(|end| end.exit_code == 0).filter_map(|end| end.container_id.as_ref()?.split_once("://"));
-        Memory { restarting: ids.map(|(_, id)| id.to_owned()).collect(), ..Memory::default() }
-    }
-
     /// Notes that `start` is being carried out: its next crash waits longer.
     pub fn record_start(&mut self, start: &Start, now: Timestamp) {
         self.blocked = None;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container as Spec, Pod};
+use k8s_openapi::api::core::v1::{Container as Spec, ContainerStatus, Pod};
 
 use crate::duration;
 use crate::memory::Memory;
@@ -16,6 +16,7 @@ use crate::probe::{Outcome, Probed};
 use crate::resize::{self, Group, Resize};
 use crate::restart::{self, Cut};
 use crate::runtime::{Container, PodRuntime, Sandbox, State};
+use crate::vanished;
 
 /// When to look again whether the node has room for a larger pod.
 const DEFERRED: SignedDuration = SignedDuration::from_secs(10);
@@ -123,6 +124,7 @@ impl Plan {
 }
 
 pub fn plan(input: &Input) -> Plan {
+    let input = &Input { runtime: &vanished::restored(input.pod, input.runtime, input.now), ..*input };
     let mut plan = Plan::default();
     match input.stage {
         Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds, ""),
@@ -175,14 +177,16 @@ fn first_starts(input: &Input) -> Vec<Start> {
     if has_failed_to_initialize(input) {
         return Vec::new();
     }
-    let is_new = input.runtime.sandboxes.is_empty() || input.runtime.containers.is_empty() || is_beginning_again(input);
+    let is_new = input.runtime.sandboxes.is_empty()
+        || input.runtime.containers.is_empty()
+        || is_beginning_again(input)
+        || goes_on_initializing(input);
     let wanted = |spec: &&Spec| {
         let latest = input.runtime.latest(&spec.name);
         match latest.map(|c| (c, &c.state)) {
             Some((c, _)) if is_void(input, c) || is_recalled(input, spec, c) => true,
             Some((_, State::Exited(exit))) => restart::follows(input.pod, spec, exit.code),
             Some((c, State::Created)) if c.restart_count > 0 => true,
-            None if is_spent(input, spec) => false,
             _ => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
         }
     };
@@ -191,6 +195,17 @@ fn first_starts(input: &Input) -> Vec<Start> {
         Some(init) if !main.is_empty() => vec![start(input, init)],
         _ => main,
     }
+}
+
+/// The last init container that has had its turn is to have another, by its own policy or rules.
+fn goes_on_initializing(input: &Input) -> bool {
+    let all = pod::init_containers(input.pod).iter().chain(pod::containers(input.pod));
+    let Some((spec, last)) = all.rev().find_map(|spec| Some((spec, input.runtime.latest(&spec.name)?))) else {
+        return false;
+    };
+    let by_itself = || restart::policy(input.pod, spec) != RestartPolicy::Never;
+    let returns = last.exit().map_or_else(by_itself, |exit| restart::follows(input.pod, spec, exit.code));
+    restart::is_plain_init(input.pod, spec) && (returns || is_recalled(input, spec, last))
 }
 
 /// Sandboxes that still may hold an address, rules or a process.
@@ -224,9 +239,15 @@ pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
     })
 }
 
-/// It is to start again however it ends, which is no success: it was told to.
+/// It is to start again however it ends, which is no success: it was told to, or it has been said to wait for that.
 pub(crate) fn is_recalled(input: &Input, spec: &Spec, container: &Container) -> bool {
+    let waits = |said: &ContainerStatus| {
+        let last = said.last_state.as_ref().and_then(|last| last.terminated.as_ref()?.container_id.as_ref());
+        let is_after_it = vanished::id(said) == container.id && last.is_some() && last == said.container_id.as_ref();
+        is_after_it && said.state.as_ref().is_some_and(|state| state.waiting.is_some())
+    };
     input.memory.restarting.contains(&container.id)
+        || vanished::reports(input.pod).any(waits)
         || (is_displaced(input, container) && restart::policy(input.pod, spec) != RestartPolicy::Never)
 }
 
@@ -245,32 +266,10 @@ fn start(input: &Input, spec: &Spec) -> Start {
     let displaced = latest.and_then(|c| input.memory.displaced.get(&c.id).copied());
     Start {
         name: spec.name.clone(),
-        restart_count: latest.map_or_else(|| reported_runs(input.pod, &spec.name), |c| c.restart_count + 1),
+        restart_count: latest.map_or(0, |c| c.restart_count + 1),
         crashed_at: displaced.unwrap_or_else(|| last_exit(input, &spec.name)),
         round: restart::round(input.pod, input.runtime),
     }
-}
-
-/// Of a container that the runtime knows no more, or not yet.
-fn reported_runs(pod: &Pod, name: &str) -> u32 {
-    let lists = pod.status.iter().flat_map(|status| {
-        [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
-    });
-    let said = lists.flatten().flatten().find(|said| said.name == name);
-    said.map_or(0, |said| {
-        let ran = said.container_id.is_some() || said.last_state.iter().any(|last| last.terminated.is_some());
-        said.restart_count.unsigned_abs() + u32::from(ran)
-    })
-}
-
-/// The runtime knows it no more, but by the last report it has had its run. One that vanished counts as killed.
-pub(crate) fn is_spent(input: &Input, spec: &Spec) -> bool {
-    let mut all = input.pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let Some(said) = all.find(|said| said.name == spec.name) else { return false };
-    let ran = said.state.iter().chain(&said.last_state).any(|was| was.running.is_some() || was.terminated.is_some());
-    let code = said.state.as_ref().and_then(|state| state.terminated.as_ref()).map_or(137, |end| end.exit_code);
-    let is_final = !restart::follows(input.pod, spec, code) && !restart::may_restart_all(input.pod);
-    ran && is_final && input.runtime.latest(&spec.name).is_none()
 }
 
 fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
@@ -324,7 +323,7 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     }
     let mut job = Job { create_sandbox: None, start: starts };
     for spec in pod::ephemeral_containers(input.pod) {
-        if input.runtime.latest(&spec.name).is_none() && reported_runs(input.pod, &spec.name) == 0 {
+        if input.runtime.latest(&spec.name).is_none() {
             job.start.push(start(input, &spec));
         }
     }
@@ -362,7 +361,6 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
             }
             Some((c, State::Exited(exit)))
                 if !restart::follows(input.pod, spec, exit.code) && !is_recalled(input, spec, c) => {}
-            None if is_spent(input, spec) => {}
             Some((c, State::Unknown)) => {
                 kept += 1;
                 kill_unknown(input, plan, c);
@@ -533,11 +531,9 @@ fn collect_garbage(input: &Input, plan: &mut Plan) {
     }
     let mut kept = BTreeSet::new();
     let mut used = BTreeSet::new();
-    let cut = Cut::of(input.pod, input.runtime).filter(|cut| cut.is_open(input.pod, input.runtime));
     for container in &input.runtime.containers {
         let dead = !container.may_run();
-        let is_cut = cut.is_some_and(|cut| cut.by.id == container.id);
-        if dead && !kept.insert(&container.name) && !is_cut && !input.memory.killing.contains(&container.id) {
+        if dead && !kept.insert(&container.name) && !input.memory.killing.contains(&container.id) {
             plan.remove_containers.push(container.id.clone());
         } else {
             used.insert(&container.sandbox_id);

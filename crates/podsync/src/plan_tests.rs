@@ -384,9 +384,11 @@ fn one_container_makes_all_begin_again() {
     let ended = vec![exited("b", 0, 137, 52), cause, init];
     check(pod().with(ended.clone()), "start i#1");
     let through = [vec![after(exited("i", 1, 0, 61))], ended].concat();
-    check(pod().with(through.clone()), "start a#1, start b#1, remove i-0");
-    // The cause is kept while `b` has not begun again, or its old end would count.
-    check(pod().with([vec![after(exited("a", 1, 0, 70))], through].concat()), "start b#1, remove i-0");
+    check(pod().with(through), "start a#1, start b#1, remove i-0");
+    // Without the cause, too, the old end of `b` does not count.
+    let anew = |instance| Container { round: Some(at(50)), ..after(instance) };
+    let rest = vec![anew(exited("a", 1, 0, 70)), anew(exited("i", 1, 0, 61)), exited("b", 0, 137, 52)];
+    check(pod().with(rest), "start b#1");
 }
 
 #[test]

@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{Container as Spec, ContainerRestartRule, Pod};
 use crate::pod::{self, RestartPolicy};
 use crate::runtime::{Container, Exit, PodRuntime};
 
+/// Why a container waits whose instance is from before a [`Cut`].
+pub(crate) const WAITING: &str = "RestartingAllContainers";
 const RESTART_ALL: &str = "RestartAllContainers";
 
 pub fn policy(pod: &Pod, spec: &Spec) -> RestartPolicy {
@@ -37,7 +39,7 @@ pub fn code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
     if is_doubted && policy(pod, spec).restarts(KILLED) { KILLED } else { exit.code }
 }
 
-fn is_plain_init(pod: &Pod, spec: &Spec) -> bool {
+pub(crate) fn is_plain_init(pod: &Pod, spec: &Spec) -> bool {
     !pod::is_sidecar(spec) && pod::init_containers(pod).iter().any(|init| init.name == spec.name)
 }
 
@@ -57,45 +59,49 @@ pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
 
 /// The end of a container after which all begin again, in the same sandbox. Instances from before it no longer count.
 ///
-/// It is read from the runtime like all else: the instance that ended so is kept until every container has a newer one.
+/// It is read from the runtime like all else: from the instance that ended so, and then from the rounds of those that have begun again.
 #[derive(Clone, Copy, Debug)]
-pub struct Cut<'a> {
-    pub by: &'a Container,
+pub struct Cut {
     pub at: Timestamp,
 }
 
-impl<'a> Cut<'a> {
+impl Cut {
     /// The last one.
-    pub fn of(pod: &Pod, runtime: &'a PodRuntime) -> Option<Self> {
-        let cuts = with_rules(pod).flat_map(|spec| {
+    pub fn of(pod: &Pod, runtime: &PodRuntime) -> Option<Self> {
+        let ends = with_rules(pod).flat_map(|spec| {
             runtime.containers.iter().filter(|instance| instance.name == spec.name).filter_map(|by| {
                 let exit =
                     by.exit().filter(|exit| rule(spec, exit.code).is_some_and(|rule| rule.action == RESTART_ALL))?;
-                let cut = Self { by, at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) };
-                (!pod::is_sidecar(spec) || !cut.comes_after_the_end(pod, runtime)).then_some(cut)
+                let cut = Self { at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) };
+                (!pod::is_sidecar(spec) || !cut.comes_after_the_end(pod, runtime, by)).then_some(cut.at)
             })
         });
-        cuts.max_by_key(|cut| cut.at)
+        let rounds = runtime.containers.iter().filter_map(|instance| instance.round);
+        ends.chain(rounds.filter(|round| *round != Timestamp::UNIX_EPOCH)).max().map(|at| Self { at })
     }
 
-    /// Whether the pod ran its course while this sidecar lived, which was then stopped for that.
-    fn comes_after_the_end(&self, pod: &Pod, runtime: &PodRuntime) -> bool {
+    /// Whether the pod ran its course while this sidecar lived, which was then stopped for that. What was found dead along with it, as
+    /// after a reboot, has times that tell nothing.
+    fn comes_after_the_end(self, pod: &Pod, runtime: &PodRuntime, sidecar: &Container) -> bool {
+        let was_found = |exit: &Exit| matches!(exit.reason.as_str(), "Unknown" | crate::vanished::REASON);
+        let is_along = |exit: &Exit| was_found(exit) && sidecar.exit().is_some_and(was_found);
         let ended = |spec: &Spec| {
-            let exit = runtime.latest(&spec.name)?.exit().filter(|exit| !follows(pod, spec, exit.code))?;
+            let exit =
+                runtime.latest(&spec.name)?.exit().filter(|exit| !follows(pod, spec, exit.code) && !is_along(exit))?;
             Some((exit.finished_at.filter(|at| *at <= self.at)?, exit.code))
         };
         let all: Option<Vec<_>> = pod::containers(pod).iter().map(ended).collect();
         let failed_inits = pod::init_containers(pod).iter().filter_map(ended).filter(|(_, code)| *code != 0);
-        all.into_iter().flatten().chain(failed_inits).any(|(at, _)| at >= self.by.created_at)
+        all.into_iter().flatten().chain(failed_inits).any(|(at, _)| at >= sidecar.created_at)
     }
 
     /// A job that was under way goes on making instances of the round before.
-    pub fn voids(&self, instance: &Container) -> bool {
+    pub fn voids(self, instance: &Container) -> bool {
         instance.created_at <= self.at || instance.round.is_some_and(|round| round < self.at)
     }
 
     /// Whether a container is still to begin again.
-    pub fn is_open(&self, pod: &Pod, runtime: &PodRuntime) -> bool {
+    pub fn is_open(self, pod: &Pod, runtime: &PodRuntime) -> bool {
         let all = pod::init_containers(pod).iter().chain(pod::containers(pod));
         all.filter_map(|spec| runtime.latest(&spec.name)).any(|instance| self.voids(instance))
     }

@@ -9,14 +9,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::conditions;
 use crate::phase::{Phase, phase};
 use crate::plan::{
-    Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_recalled, is_spent, is_started,
-    is_void,
+    Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_recalled, is_started, is_void,
 };
 use crate::pod;
 use crate::probe::Outcome;
 use crate::restart::{self, Cut};
 use crate::runtime::{Container, Exit, State};
-use crate::{qos, resources};
+use crate::{qos, resources, vanished};
 
 /// containerd's ids, as every client parses them.
 const ID_PREFIX: &str = "containerd://";
@@ -37,6 +36,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     if matches!(old.phase.as_deref(), Some("Failed" | "Succeeded")) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
+    let input = &Input { runtime: &vanished::restored(pod, input.runtime, input.now), ..*input };
     let view = View { input, plan };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
@@ -76,8 +76,9 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     let resizes = !plan.resizes.is_empty() || (plan.regroup && group.is_some());
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
     conditions.extend(conditions::resizes(pod, input.memory, resizes, input.now));
-    if let Some(cut) = Cut::of(pod, input.runtime).filter(|_| matches!(input.stage, Stage::Run)) {
-        let is_anew = input.runtime.containers.iter().all(|instance| cut.voids(instance));
+    if let Some(cut) = Cut::of(pod, input.runtime) {
+        let is_anew =
+            matches!(input.stage, Stage::Run) && input.runtime.containers.iter().all(|instance| cut.voids(instance));
         conditions.push(conditions::restarting(pod, is_anew, input.now));
     }
     let init = init.into_iter().map(|now| once_through(pod, now, &old)).collect::<Vec<_>>();
@@ -194,46 +195,28 @@ impl View<'_> {
     fn status(&self, spec: &Spec, old: Option<&ContainerStatus>) -> ContainerStatus {
         let mut status = match self.input.runtime.latest(&spec.name) {
             Some(container) => self.of_instance(spec, container, old),
-            None => self.of_none(spec, old),
+            None => self.of_none(spec),
         };
         keep_last_words(&mut status, old);
         let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(mounted).collect());
         ContainerStatus { volume_mounts, ..status }
     }
 
-    /// The runtime knows no instance: never made, or lost.
-    fn of_none(&self, spec: &Spec, old: Option<&ContainerStatus>) -> ContainerStatus {
-        let ended = |s: &&ContainerStatus| s.state.as_ref().is_some_and(|state| state.terminated.is_some());
-        if let Some(kept) = old.filter(ended) {
-            return kept.clone();
-        }
-        let was_running =
-            old.filter(|s| s.state.as_ref().is_some_and(|state| state.running.is_some()) && s.container_id.is_some());
+    /// It has never been made.
+    fn of_none(&self, spec: &Spec) -> ContainerStatus {
         let ending = matches!(self.input.stage, Stage::Terminate { .. });
         let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
-        let is_too_late = ending && self.plan.finished && is_main && conditions::was_initialized(self.input.pod);
-        let is_spent = is_spent(self.input, spec);
-        let lost = (was_running.is_some() || is_too_late || is_spent).then(|| ContainerState {
-            terminated: Some(ContainerStateTerminated {
-                exit_code: 137,
-                reason: Some("ContainerStatusUnknown".into()),
-                message: Some("The container could not be located when the pod was terminated".into()),
-                container_id: was_running.and_then(|s| s.container_id.clone()),
-                ..ContainerStateTerminated::default()
-            }),
-            ..ContainerState::default()
-        });
-        let (state, last_state) = match lost {
-            Some(lost) if ending || is_spent => (lost, None),
-            lost => (self.waiting(spec), lost.or_else(|| old.and_then(|s| s.last_state.clone()))),
+        let state = if ending && self.plan.finished && is_main && conditions::was_initialized(self.input.pod) {
+            ContainerState { terminated: Some(vanished::unseen_end()), ..ContainerState::default() }
+        } else {
+            self.waiting(spec)
         };
         ContainerStatus {
             name: spec.name.clone(),
             image: spec.image.clone().unwrap_or_default(),
-            restart_count: old.map_or(0, |s| s.restart_count),
             started: Some(false),
             state: Some(state),
-            last_state: Some(last_state.unwrap_or_default()),
+            last_state: Some(ContainerState::default()),
             // What it was admitted with: a resize is weighed against that.
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
             resources: Some(spec.resources.clone().unwrap_or_default()),
@@ -242,26 +225,27 @@ impl View<'_> {
     }
 
     fn of_instance(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
-        let id = format!("{ID_PREFIX}{}", container.id);
+        let id = id_of(container);
         let before = |skip: &str| {
             let previous = self.input.runtime.containers.iter().filter(|c| c.name == spec.name && c.id != skip);
             previous.filter_map(|c| Some(terminated(c, c.exit()?))).next()
         };
         // What was collected meanwhile lives on in the last report.
         let launching = self.input.memory.launching.contains(&spec.name);
-        let remembered = || old.and_then(|s| s.last_state.clone()).filter(|s| s.terminated.is_some());
+        let is_earlier =
+            |state: &&ContainerState| state.terminated.as_ref().is_some_and(|end| end.container_id != id_of(container));
+        let remembered = || old.and_then(|s| s.state.iter().chain(&s.last_state).find(is_earlier)).cloned();
         let (state, last_state) = match &container.state {
             State::Running { started_at } if !launching => {
                 (running(*started_at), before(&container.id).or_else(remembered))
             }
             State::Exited(exit) if self.begins_again(spec, container) => {
-                let reason =
-                    self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
+                let reason = self.wait_reason(spec, false).unwrap_or_else(|| Reason::new(restart::WAITING, ""));
                 (waiting(reason), Some(terminated(container, exit)))
             }
             // The API server lets nothing run again that has ended for good.
             State::Exited(exit)
-                if matches!(self.input.stage, Stage::Run)
+                if self.may_return(spec)
                     && (exit.code == 0 || !restart::follows(self.input.pod, spec, exit.code))
                     && is_recalled(self.input, spec, container) =>
             {
@@ -271,16 +255,18 @@ impl View<'_> {
                 Some(reason) if self.will_restart(spec, exit) => (waiting(reason), Some(terminated(container, exit))),
                 _ => (terminated(container, exit), before(&container.id).or_else(remembered)),
             },
+            // In its hook: what has failed before is over.
+            State::Running { .. } => (waiting(self.default_reason(spec)), before(&container.id).or_else(remembered)),
             _ => (self.waiting(spec), before(&container.id).or_else(remembered)),
         };
         ContainerStatus {
             name: spec.name.clone(),
             image: container.image.clone(),
             image_id: container.image_id.clone(),
-            container_id: Some(id.clone()),
+            container_id: id.clone(),
             restart_count: i32::try_from(container.restart_count).unwrap_or(i32::MAX),
-            ready: self.ready(spec, container, old.filter(|s| s.container_id.as_deref() == Some(&id))),
-            started: Some(self.started(spec, container, old.filter(|s| s.container_id.as_deref() == Some(&id)))),
+            ready: self.ready(spec, container, old.filter(|s| s.container_id == id)),
+            started: Some(self.started(spec, container, old.filter(|s| s.container_id == id))),
             state: Some(state),
             last_state: Some(last_state.unwrap_or_default()),
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
@@ -291,19 +277,19 @@ impl View<'_> {
         }
     }
 
+    /// An ephemeral container never does, nor any of a pod that is to end.
+    fn may_return(&self, spec: &Spec) -> bool {
+        let mut regular = pod::init_containers(self.input.pod).iter().chain(pod::containers(self.input.pod));
+        matches!(self.input.stage, Stage::Run) && regular.any(|of| of.name == spec.name)
+    }
+
     fn begins_again(&self, spec: &Spec, container: &Container) -> bool {
-        let is_regular = || {
-            pod::init_containers(self.input.pod)
-                .iter()
-                .chain(pod::containers(self.input.pod))
-                .any(|of| of.name == spec.name)
-        };
-        matches!(self.input.stage, Stage::Run) && is_void(self.input, container) && is_regular()
+        self.may_return(spec) && is_void(self.input, container)
     }
 
     fn will_restart(&self, spec: &Spec, exit: &Exit) -> bool {
         let pod = self.input.pod;
-        matches!(self.input.stage, Stage::Run) && restart::follows(pod, spec, restart::code(pod, spec, exit))
+        self.may_return(spec) && restart::follows(pod, spec, restart::code(pod, spec, exit))
     }
 
     fn started(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> bool {
@@ -349,6 +335,11 @@ impl View<'_> {
     }
 }
 
+/// One that has vanished may be known without.
+fn id_of(container: &Container) -> Option<String> {
+    (!container.id.is_empty()).then(|| format!("{ID_PREFIX}{}", container.id))
+}
+
 /// Their file goes with the volumes of a pod that has ended, so the next kubelet cannot read them again.
 fn keep_last_words(status: &mut ContainerStatus, old: Option<&ContainerStatus>) {
     let before = || old.into_iter().flat_map(|old| old.state.iter().chain(&old.last_state));
@@ -392,7 +383,7 @@ fn waiting(reason: Reason) -> ContainerState {
 fn terminated(container: &Container, exit: &Exit) -> ContainerState {
     ContainerState {
         terminated: Some(ContainerStateTerminated {
-            container_id: Some(format!("{ID_PREFIX}{}", container.id)),
+            container_id: id_of(container),
             exit_code: exit.code,
             reason: Some(exit.reason.clone()).filter(|r| !r.is_empty()),
             message: Some(exit.message.clone()).filter(|m| !m.is_empty()),

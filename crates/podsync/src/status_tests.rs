@@ -194,10 +194,52 @@ fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
 #[test]
 fn the_next_kubelet_knows_who_is_to_return() {
     let mut killed = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
-    let recalled = |case: &Case| Memory::recalled(&Pod { status: Some(case.status()), ..Pod::default() }).restarting;
-    assert!(recalled(&killed).is_empty());
     killed.memory.restarting.insert("a-0".into());
-    assert_eq!(recalled(&killed), killed.memory.restarting);
+    let said = killed.status();
+    killed.memory = Memory::default();
+    let phases = [Some(said), None].map(|old| killed.status_after(old).phase.unwrap_or_default());
+    assert_eq!(phases, ["Running", "Succeeded"]);
+}
+
+fn ruled(name: &str, policy: &str, action: &str) -> Value {
+    let rules = json!([{"action": action, "exitCodes": {"operator": "NotIn", "values": [0, 137]}}]);
+    json!({"name": name, "image": "i", "restartPolicy": policy, "restartPolicyRules": rules})
+}
+
+#[test]
+fn who_waits_for_its_restart_does_so_without_its_remains() {
+    let mut crashing = case(json!({"containers": [ruled("a", "Never", "Restart")]}), vec![exited("a", 1, 42, 95)]);
+    crashing.memory.crashes.next("a", at(80), at(90));
+    let said = crashing.status();
+    crashing.containers.clear();
+    assert_eq!(crashing.status_after(Some(said.clone())), said);
+    assert_eq!(words(&said), "Running; a=CrashLoopBackOff<42; Ready ContainersReady");
+}
+
+#[test]
+fn after_a_reboot_the_order_of_ends_does_not_count() {
+    let mut spec = one("Never");
+    spec["initContainers"] = json!([ruled("s", "Always", "RestartAllContainers")]);
+    let found = |name, second| {
+        let mut dead = exited(name, 0, 255, second);
+        dead.state = State::Exited(Exit { reason: "Unknown".into(), ..dead.exit().expect("ended").clone() });
+        dead
+    };
+    for (main, sidecar) in [(50, 51), (51, 50)] {
+        let rebooted = Case { sandbox_ready: false, ..case(spec.clone(), vec![found("a", main), found("s", sidecar)]) };
+        assert!(words(&rebooted.status()).contains("a=RestartingAllContainers"), "{main} {sidecar}");
+    }
+}
+
+#[test]
+fn an_init_container_has_its_own_policy_after_a_reboot() {
+    for (policy, phase) in [("OnFailure", "Pending"), ("Never", "Failed")] {
+        let mut spec = one("Never");
+        spec["initContainers"] = json!([{"name": "i", "image": "i", "restartPolicy": policy}]);
+        let mut rebooted = Case { sandbox_ready: false, ..case(spec, vec![exited("i", 0, 255, 50)]) };
+        rebooted.memory.stopped.insert("sb".into());
+        assert_eq!(rebooted.status().phase.as_deref(), Some(phase));
+    }
 }
 
 #[test]

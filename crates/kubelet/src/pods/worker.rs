@@ -98,7 +98,7 @@ impl Worker {
             podsync::backoff::Backoff::up_to(ctx.settings.config.crash_loop_back_off.max_container_restart_period);
         Worker {
             probes: probes::Manager::new(ctx.clone(), entry.clone()),
-            memory: Memory { crashes, ..Memory::recalled(&entry.desired().pod) },
+            memory: Memory { crashes, ..Memory::default() },
             ctx,
             pods,
             entry,

@@ -1,7 +1,7 @@
 //! What is drawn from the seed: the pod, and what befalls it.
 
 use k8s_openapi::api::core::v1::{EphemeralContainer, Pod};
-use podsync::{Outcome, Reason};
+use podsync::{Container, Outcome, Reason};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
@@ -46,7 +46,7 @@ pub fn let_init_succeed(node: &mut Node) {
 
 pub fn strike(node: &mut Node, rng: &mut StdRng) {
     let running = node.runtime.containers.iter().filter(|one| one.is_running()).choose(rng).cloned();
-    match (rng.random_range(0..50), running) {
+    match (rng.random_range(0..53), running) {
         (0..20, Some(one)) => node.exit(&one.id, one_of(&[0, 0, 1, RULED], rng)),
         (20..23, Some(one)) if !node.is_plain_init(&one.name) => {
             node.tell(format!("{} fails its probe", one.id));
@@ -64,11 +64,12 @@ pub fn strike(node: &mut Node, rng: &mut StdRng) {
         }
         (43..46, _) => node.obstacle = Some(one_of(&["ErrImagePull", "CreateContainerConfigError"], rng)),
         (46..48, _) => debug(node),
-        (48, _) => prune(node),
-        (49, _) => {
+        (48..50, _) => remove(node, |one| !one.is_running()),
+        (50..52, Some(one)) => remove(node, |other| other.id == one.id),
+        (52, _) => {
             reboot(node);
-            node.tell("the runtime has lost everything".to_owned());
-            (node.runtime, node.has_forgotten) = (Default::default(), true);
+            remove(node, |_| true);
+            node.runtime.sandboxes.clear();
         }
         _ => {}
     }
@@ -102,9 +103,12 @@ fn debug(node: &mut Node) {
     node.tell(format!("{name} is added"));
 }
 
-/// As an administrator who wants room.
-fn prune(node: &mut Node) {
-    node.tell("what does not run is removed".to_owned());
-    node.runtime.containers.retain(|one| one.is_running());
-    node.has_forgotten = true;
+/// Behind the kubelet's back.
+fn remove(node: &mut Node, is_meant: impl Fn(&Container) -> bool) {
+    for one in Vec::from_iter(node.runtime.containers.iter().filter(|one| is_meant(one)).cloned()) {
+        node.exit(&one.id, 137);
+        node.tell(format!("{} is removed", one.id));
+        node.has_forgotten |= !serde_json::to_string(&node.published).expect("JSON").contains(&format!("{}\"", one.id));
+        node.runtime.containers.retain(|other| other.id != one.id);
+    }
 }

@@ -37,7 +37,7 @@ pub struct Node {
     pub now: Timestamp,
     /// Every instance that has ever been started, as it was seen last.
     pub started: Vec<Container>,
-    /// The runtime has lost instances, which nobody may have heard of.
+    /// The runtime has lost an instance that the API server had not heard of.
     pub has_forgotten: bool,
     pub is_finished: bool,
     pub story: Vec<String>,
@@ -97,9 +97,9 @@ impl Node {
     /// If it runs.
     pub fn exit(&mut self, id: &str, code: i32) {
         let Some(one) = self.runtime.containers.iter_mut().find(|one| one.id == id && one.is_running()) else { return };
+        let reason = if code == 255 { "Unknown" } else { "" }.to_owned();
         let (started_at, finished_at) = (one.started_at(), Some(self.now));
-        one.state =
-            State::Exited(Exit { code, reason: String::new(), message: String::new(), started_at, finished_at });
+        one.state = State::Exited(Exit { code, reason, message: String::new(), started_at, finished_at });
         self.started.iter_mut().filter(|seen| seen.id == id).for_each(|seen| seen.state = one.state.clone());
         self.tell(format!("{id} ends with {code}"));
     }
@@ -118,7 +118,7 @@ impl Node {
         self.tell("the kubelet starts anew".to_owned());
         // It knows of no pod before the API server is back.
         (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
-        self.memory = Memory::recalled(&self.pod);
+        self.memory = Memory::default();
         self.ending = self.pod.metadata.deletion_timestamp.as_ref().map(|_| None);
         (self.job, self.kills, self.stops, self.probes) = Default::default();
     }

@@ -59,7 +59,8 @@ pub fn of_a_start(node: &Node, new: &Container) -> Result<(), String> {
     let pod = &node.pod;
     require!(!pod.status.as_ref().is_some_and(has_ended), "a container starts in a pod that has ended");
     require!(!runs(node, &new.name).any(Container::is_running), "a container runs twice at once");
-    let has_run = runs(node, &new.name).next().is_some() && !node.has_forgotten;
+    let is_of_this_round = |one: &Container| one.round == new.round || new.name.starts_with('e');
+    let has_run = runs(node, &new.name).any(is_of_this_round) && !node.has_forgotten;
     if new.name.starts_with('e') {
         require!(!has_run, "an ephemeral container runs again");
         return Ok(());
@@ -69,7 +70,7 @@ pub fn of_a_start(node: &Node, new: &Container) -> Result<(), String> {
     let is_main = spec::containers(pod).iter().any(|main| main.name == new.name);
     require!(!is_main || node.running_init().is_none(), "a container starts beside an init container");
     let own = spec::container(pod, &new.name).expect("one of the pod's");
-    let is_once = is_main && own.restart_policy_rules.is_none() && !restart::may_restart_all(pod);
+    let is_once = is_main && own.restart_policy_rules.is_none();
     let is_once = is_once && restart::policy(pod, &own) == spec::RestartPolicy::Never;
     require!(!(is_once && has_run && own.image.as_deref() == Some("i")), "what is never restarted runs again");
     Ok(())
@@ -97,7 +98,10 @@ pub fn of_a_report(node: &Node, new: &PodStatus) -> Result<(), String> {
     require!(all_run || !is_true(new, "Ready"), "a pod is ready that lacks a container");
     let has_succeeded =
         |main: &Spec| runs(node, &main.name).last().and_then(Container::exit).is_some_and(|e| e.code == 0);
-    require!(phase(new) != "Succeeded" || spec::containers(pod).iter().all(has_succeeded), "a success that was none");
+    require!(
+        phase(new) != "Succeeded" || node.has_forgotten || spec::containers(pod).iter().all(has_succeeded),
+        "a success that was none"
+    );
     Ok(())
 }
 
@@ -108,6 +112,7 @@ pub fn at_rest(node: &Node) -> Result<(), String> {
         return at_the_end(node);
     }
     require!(node.published == pod.status, "the API server has an old report");
+    require!(!is_true(&status, "AllContainersRestarting"), "a restart of all stays under way");
     require!(phase(&status) == "Running", "a pod stays {}", phase(&status));
     for one in containers(&status).filter(|one| !node.is_plain_init(&one.name)) {
         let own = spec::container(pod, &one.name).expect("one of the pod's");
