@@ -217,6 +217,18 @@ fn who_waits_for_its_restart_does_so_without_its_remains() {
 }
 
 #[test]
+fn whole_seconds_do_not_put_a_removed_container_before_its_round() {
+    let mut spec = json!({"restartPolicy": "Never", "containers": [ruled("a", "Never", "RestartAllContainers")]});
+    spec["initContainers"] = json!([{"name": "i", "image": "i"}]);
+    let within = |millis| at(1) + jiff::SignedDuration::from_millis(millis);
+    let anew = |one| Container { created_at: within(600), round: Some(within(300)), ..one };
+    let mut second = case(spec, vec![anew(running("a", 1)), anew(exited("i", 1, 0, 2))]);
+    let said = second.status();
+    second.containers.pop();
+    assert_eq!(words(&second.status_after(Some(said.clone()))), words(&said));
+}
+
+#[test]
 fn after_a_reboot_the_order_of_ends_does_not_count() {
     let mut spec = one("Never");
     spec["initContainers"] = json!([ruled("s", "Always", "RestartAllContainers")]);

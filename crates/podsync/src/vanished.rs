@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -62,10 +62,13 @@ fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Con
         ..unseen_end()
     });
     let (started_at, finished_at) = (ended.started_at.map(|at| at.0), ended.finished_at.map(|at| at.0));
-    let created_at = started_at.or(finished_at).unwrap_or_default();
-    let sandbox = runtime.sandboxes.iter().find(|sandbox| Some(sandbox.created_at) <= started_at);
     let waits_for = said.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
     let is_void = waits_for == Some(crate::restart::WAITING);
+    // The API server keeps whole seconds. Within that one it has come after its sandbox, and after the last cut unless it says otherwise.
+    let is_rough = |at: Timestamp| at.subsec_nanosecond() == 0 && !is_void;
+    let began = started_at.map(|at| if is_rough(at) { at + SignedDuration::new(0, 999_999_999) } else { at });
+    let created_at = began.or(finished_at).unwrap_or_default();
+    let sandbox = runtime.sandboxes.iter().find(|sandbox| Some(sandbox.created_at) <= began);
     let (reason, message) = (ended.reason.unwrap_or_default(), ended.message.unwrap_or_default());
     Container {
         id: id(said).to_owned(),

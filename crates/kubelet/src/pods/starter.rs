@@ -123,6 +123,7 @@ impl Starter {
                 break;
             }
             let Some(container) = spec::container(&self.pod, &start.name) else { continue };
+            let start = &self.counted(start);
             self.note(Note::Launching(start.clone())).await;
             let launch = Launch {
                 starter: self,
@@ -138,6 +139,13 @@ impl Starter {
             }
         }
         Ok(())
+    }
+
+    /// A static pod has no status to tell of instances that the runtime has lost; their logs are not to be written to again.
+    fn counted(&self, start: &Start) -> Start {
+        let logs = sandbox::log_dir(&self.ctx, &self.pod).join(&start.name);
+        let logged = if spec::is_static(&self.pod) { crate::server::logs::instances(&logs) } else { 0 };
+        Start { restart_count: start.restart_count.max(logged), ..start.clone() }
     }
 
     /// containerd 1.6 would leave half a sandbox, which it cannot stop until there is a network.

@@ -173,6 +173,13 @@ pub fn tail(path: &Path, lines: usize, max_bytes: usize) -> String {
     String::from_utf8_lossy(&out[start..]).into_owned()
 }
 
+/// How many instances there have been, by the newest log.
+pub fn instances(dir: &Path) -> u32 {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let numbers = files.filter_map(|file| file.file_name().to_str()?.split_once(".log")?.0.parse::<u32>().ok());
+    numbers.max().map_or(0, |last| last.saturating_add(1))
+}
+
 /// Removes an instance's log and what was rotated out of it.
 pub fn remove(dir: &Path, restart_count: u32) {
     let name = format!("{restart_count}.log");
@@ -349,6 +356,16 @@ async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn logs_tell_of_instances_that_nobody_remembers() {
+        let dir = tempfile::tempdir().expect("a directory");
+        assert_eq!(instances(&dir.path().join("none")), 0);
+        for name in ["9.log", "10.log.20261229-220000.gz", "notes"] {
+            std::fs::write(dir.path().join(name), "").expect("writable");
+        }
+        assert_eq!(instances(dir.path()), 11);
+    }
     use std::io::Write;
 
     #[test]

@@ -13,14 +13,14 @@ use rand::{Rng as _, SeedableRng as _};
 use node::Node;
 
 const SEEDS: u64 = 1_000;
-const STORMY_SECONDS: u32 = 120;
+const STORMY_TICKS: u32 = 120;
 /// More than the back-offs of all containers in a row.
 const CALM_SECONDS: u32 = 2_400;
 
 fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
     let rate = rng.random_range(0.02..0.3);
-    for _ in 0..STORMY_SECONDS {
-        node.pass(1);
+    for _ in 0..STORMY_TICKS {
+        node.tick();
         match () {
             () if rng.random_bool(rate) => faults::strike(node, rng),
             () if rng.random_bool(0.2) => faults::let_init_succeed(node),
@@ -43,7 +43,7 @@ fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
 fn settle(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
     let end = node.now + jiff::SignedDuration::from_secs(CALM_SECONDS.into());
     while node.now < end {
-        node.pass(1);
+        node.tick();
         faults::let_init_succeed(node);
         node.progress(rng)?;
         let wake_at = node.sync()?;

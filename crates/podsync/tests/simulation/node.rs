@@ -74,11 +74,12 @@ impl Node {
     }
 
     pub fn tell(&mut self, line: String) {
-        self.story.push(format!("{:4} {line}", self.now.as_second()));
+        self.story.push(format!("{:6} {line}", self.now.as_millisecond()));
     }
 
-    pub fn pass(&mut self, seconds: i64) {
-        self.now += SignedDuration::from_secs(seconds);
+    /// Several make a second, which is all that the API server knows of times.
+    pub fn tick(&mut self) {
+        self.now += SignedDuration::from_millis(301);
     }
 
     pub fn is_busy(&self) -> bool {
@@ -117,6 +118,7 @@ impl Node {
     pub fn restart_kubelet(&mut self) {
         self.tell("the kubelet starts anew".to_owned());
         // It knows of no pod before the API server is back.
+        self.published = serde_json::from_value(serde_json::json!(self.published)).expect("a status");
         (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
         self.memory = Memory::default();
         self.ending = self.pod.metadata.deletion_timestamp.as_ref().map(|_| None);
@@ -204,7 +206,7 @@ impl Node {
         match step {
             Step::Sandbox(_) | Step::Create(_) if self.ending.is_some() => {}
             Step::Sandbox(attempt) => {
-                let (id, ips) = (format!("sandbox@{}", self.now.as_second()), vec!["10.0.0.2".to_owned()]);
+                let (id, ips) = (format!("sandbox@{}", self.now.as_millisecond()), vec!["10.0.0.2".to_owned()]);
                 self.tell(format!("{id} is made"));
                 self.runtime.sandboxes.insert(0, Sandbox { id, attempt, ready: true, created_at: self.now, ips });
             }
@@ -225,7 +227,7 @@ impl Node {
         };
         let wanted = spec::container(&self.wanted, &start.name).expect("one of the pod's");
         let made = Container {
-            id: format!("{}@{}", start.name, self.now.as_second()),
+            id: format!("{}@{}", start.name, self.now.as_millisecond()),
             sandbox_id: sandbox.id.clone(),
             name: start.name.clone(),
             restart_count: start.restart_count,
