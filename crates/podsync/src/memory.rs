@@ -8,16 +8,18 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use crate::backoff::Backoff;
 use crate::plan::{Plan, Reason, Start};
-use crate::pod;
 use crate::resize::Group;
 use crate::runtime::PodRuntime;
+use crate::{pod, vanished};
 
 /// The pause after a failure with no back-off of its own; sources that change wake the worker sooner.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Lost at a restart, at no harm but a shorter back-off.
+/// Lost at a restart, at no harm but a shorter back-off; except for what [`Memory::record_instances`] returns.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
+    /// The newest instance of each container, by name, also when the runtime has lost it.
+    pub seen: BTreeMap<String, crate::Container>,
     pub crashes: Backoff,
     pub pulls: Backoff,
     /// The last failure to start each container, until it is started.
@@ -57,6 +59,24 @@ pub struct Memory {
 }
 
 impl Memory {
+    /// Before each plan. Returns the news that the next kubelet needs in [`Memory::seen`], should the runtime lose them: ends and rounds.
+    /// Of the rest the pod's status tells enough.
+    pub fn record_instances(&mut self, runtime: &PodRuntime, now: Timestamp) -> Vec<crate::Container> {
+        let is_missing =
+            |seen: &crate::Container| vanished::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
+        let lost = self.seen.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
+        let mut news =
+            Vec::from_iter(lost.map(|seen| crate::Container { state: vanished::killed(seen, now), ..seen.clone() }));
+        let newest =
+            runtime.containers.iter().filter(|one| runtime.latest(&one.name).is_some_and(|it| it.id == one.id));
+        news.extend(
+            newest.filter(|one| self.seen.get(&one.name).is_none_or(|seen| seen != *one && !is_missing(seen))).cloned(),
+        );
+        self.seen.extend(news.iter().map(|one| (one.name.clone(), one.clone())));
+        news.retain(|one| one.exit().is_some() || one.round.is_some());
+        news
+    }
+
     /// Notes that `start` is being carried out: its next crash waits longer.
     pub fn record_start(&mut self, start: &Start, now: Timestamp) {
         self.blocked = None;

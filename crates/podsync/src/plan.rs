@@ -124,7 +124,7 @@ impl Plan {
 }
 
 pub fn plan(input: &Input) -> Plan {
-    let input = &Input { runtime: &vanished::restored(input.pod, input.runtime, input.now), ..*input };
+    let input = &Input { runtime: &vanished::restored(input), ..*input };
     let mut plan = Plan::default();
     match input.stage {
         Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds, ""),

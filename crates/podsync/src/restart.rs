@@ -6,8 +6,6 @@ use k8s_openapi::api::core::v1::{Container as Spec, ContainerRestartRule, Pod};
 use crate::pod::{self, RestartPolicy};
 use crate::runtime::{Container, Exit, PodRuntime};
 
-/// Why a container waits whose instance is from before a [`Cut`].
-pub(crate) const WAITING: &str = "RestartingAllContainers";
 const RESTART_ALL: &str = "RestartAllContainers";
 
 pub fn policy(pod: &Pod, spec: &Spec) -> RestartPolicy {

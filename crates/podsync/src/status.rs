@@ -36,7 +36,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     if matches!(old.phase.as_deref(), Some("Failed" | "Succeeded")) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
-    let input = &Input { runtime: &vanished::restored(pod, input.runtime, input.now), ..*input };
+    let input = &Input { runtime: &vanished::restored(input), ..*input };
     let view = View { input, plan };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
@@ -240,7 +240,8 @@ impl View<'_> {
                 (running(*started_at), before(&container.id).or_else(remembered))
             }
             State::Exited(exit) if self.begins_again(spec, container) => {
-                let reason = self.wait_reason(spec, false).unwrap_or_else(|| Reason::new(restart::WAITING, ""));
+                let reason =
+                    self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(container, exit)))
             }
             // The API server lets nothing run again that has ended for good.

@@ -224,6 +224,7 @@ fn whole_seconds_do_not_put_a_removed_container_before_its_round() {
     let anew = |one| Container { created_at: within(600), round: Some(within(300)), ..one };
     let mut second = case(spec, vec![anew(running("a", 1)), anew(exited("i", 1, 0, 2))]);
     let said = second.status();
+    second.memory.record_instances(&PodRuntime { containers: second.containers.clone(), sandboxes: vec![] }, at(99));
     second.containers.pop();
     assert_eq!(words(&second.status_after(Some(said.clone()))), words(&said));
 }

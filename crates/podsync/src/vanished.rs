@@ -1,13 +1,14 @@
-//! Instances that the runtime has lost, or that somebody has removed. The last report stands in for each, so that all other rules
-//! see a container that has ended: as was reported, or else as if it had been killed.
+//! Instances that the runtime has lost, or that somebody has removed. What the kubelet saw last stands in for each, else what it
+//! reported last, so that all other rules see a container that has ended: as it was seen to, or as if it had been killed.
 
 use std::borrow::Cow;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::runtime::{Container, Exit, PodRuntime, State};
+use crate::plan::Input;
+use crate::runtime::{Container, Exit, PodRuntime, Sandbox, State};
 
 pub(crate) const REASON: &str = "ContainerStatusUnknown";
 
@@ -38,19 +39,34 @@ fn end(state: Option<&ContainerState>) -> Option<&ContainerStateTerminated> {
     state?.terminated.as_ref()
 }
 
-/// `runtime`, and the newest instance of each container if only the pod's status knows it.
-pub(crate) fn restored<'r>(pod: &Pod, runtime: &'r PodRuntime, now: Timestamp) -> Cow<'r, PodRuntime> {
-    let mut all = Cow::Borrowed(runtime);
-    for said in reports(pod) {
+/// Whether the runtime has neither that instance nor a later one.
+pub(crate) fn is_missing(runtime: &PodRuntime, name: &str, id: &str, restart_count: u32) -> bool {
+    runtime.latest(name).is_none_or(|latest| latest.id != id && latest.restart_count < restart_count)
+}
+
+/// What the runtime has, and the newest instance of each container if it has lost that.
+pub(crate) fn restored<'r>(input: &Input<'r>) -> Cow<'r, PodRuntime> {
+    let mut all = Cow::Borrowed(input.runtime);
+    for seen in input.memory.seen.values() {
+        if seen.exit().is_some() && is_missing(&all, &seen.name, &seen.id, seen.restart_count) {
+            all.to_mut().containers.insert(0, seen.clone());
+        }
+    }
+    for said in reports(input.pod) {
         let has_been =
-            said.container_id.is_some() || said.state.iter().chain(&said.last_state).any(|it| end(Some(it)).is_some());
-        let is_there =
-            |latest: &Container| latest.id == id(said) || latest.restart_count >= said.restart_count.unsigned_abs();
-        if has_been && !runtime.latest(&said.name).is_some_and(is_there) {
-            all.to_mut().containers.insert(0, instance(said, runtime, now));
+            said.container_id.is_some() || end(said.state.as_ref()).or(end(said.last_state.as_ref())).is_some();
+        if has_been && is_missing(&all, &said.name, id(said), said.restart_count.unsigned_abs()) {
+            all.to_mut().containers.insert(0, instance(said, input.runtime, input.now));
         }
     }
     all
+}
+
+/// How one ends that has vanished under way.
+pub(crate) fn killed(instance: &Container, now: Timestamp) -> State {
+    let ContainerStateTerminated { exit_code, reason, message, .. } = unseen_end();
+    let (reason, message) = (reason.unwrap_or_default(), message.unwrap_or_default());
+    State::Exited(Exit { code: exit_code, reason, message, started_at: instance.started_at(), finished_at: Some(now) })
 }
 
 fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Container {
@@ -62,13 +78,10 @@ fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Con
         ..unseen_end()
     });
     let (started_at, finished_at) = (ended.started_at.map(|at| at.0), ended.finished_at.map(|at| at.0));
-    let waits_for = said.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
-    let is_void = waits_for == Some(crate::restart::WAITING);
-    // The API server keeps whole seconds. Within that one it has come after its sandbox, and after the last cut unless it says otherwise.
-    let is_rough = |at: Timestamp| at.subsec_nanosecond() == 0 && !is_void;
-    let began = started_at.map(|at| if is_rough(at) { at + SignedDuration::new(0, 999_999_999) } else { at });
-    let created_at = began.or(finished_at).unwrap_or_default();
-    let sandbox = runtime.sandboxes.iter().find(|sandbox| Some(sandbox.created_at) <= began);
+    let created_at = started_at.or(finished_at).unwrap_or_default();
+    // The API server keeps whole seconds.
+    let is_older = |sandbox: &&Sandbox| started_at.is_some_and(|at| sandbox.created_at.as_second() <= at.as_second());
+    let sandbox = runtime.sandboxes.iter().find(is_older);
     let (reason, message) = (ended.reason.unwrap_or_default(), ended.message.unwrap_or_default());
     Container {
         id: id(said).to_owned(),
@@ -79,7 +92,7 @@ fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Con
         resources: said.resources.clone(),
         is_being_resized: false,
         created_at,
-        round: is_void.then_some(Timestamp::UNIX_EPOCH),
+        round: None,
         image: said.image.clone(),
         image_id: said.image_id.clone(),
         user: said.user.as_ref().and_then(|user| user.linux.clone()),

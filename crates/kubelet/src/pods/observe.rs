@@ -16,6 +16,7 @@ use crate::container::config::termination_file;
 use crate::container::ranges;
 use crate::context::Context;
 use crate::pods::resizer::Resized;
+use crate::records::{self, Record};
 use crate::server::logs::tail;
 
 /// Upstream's bounds on last words.
@@ -30,6 +31,28 @@ pub struct Observer {
     last: Option<PodRuntime>,
     exited: BTreeMap<String, Container>,
     addresses: BTreeMap<String, Vec<String>>,
+}
+
+/// The newest instance of a container, should the runtime lose it.
+#[derive(serde::Deserialize, serde::Serialize)]
+struct Seen(Container);
+
+impl Record for Seen {
+    const FOLDER: &str = "instances";
+}
+
+/// What an earlier kubelet has left for [`podsync::Memory::seen`].
+pub fn recall(ctx: &Context, uid: &str) -> BTreeMap<String, Container> {
+    records::of_pod(&ctx.settings.pod_dir(uid)).into_iter().map(|(name, Seen(instance))| (name, instance)).collect()
+}
+
+/// Without these the pod's status has to do: a full disk holds up nothing.
+pub fn keep(ctx: &Context, uid: &str, news: Vec<Container>) {
+    for instance in news {
+        if let Err(error) = records::jot(&ctx.settings.pod_dir(uid), &instance.name.clone(), &Seen(instance)) {
+            tracing::warn!(error, pod = uid, "cannot note what has become of a container");
+        }
+    }
 }
 
 pub fn timestamp(nanos: i64) -> Option<Timestamp> {
@@ -143,7 +166,7 @@ fn convert(ctx: &Context, uid: &str, sandbox: &str, status: ContainerStatus) -> 
             finished_at: timestamp(status.finished_at),
         }),
     };
-    let resized = crate::records::read::<Resized>(&ctx.settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
+    let resized = records::read::<Resized>(&ctx.settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
     Container {
         hash: note(labels::CONTAINER_HASH),
         is_being_resized: resized.as_ref().is_some_and(|to| to.is_changing),

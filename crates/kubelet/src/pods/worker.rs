@@ -22,7 +22,7 @@ use crate::container::config;
 use crate::context::Context;
 use crate::pods::entry::View;
 use crate::pods::housekeeping::{collect, remove_remains};
-use crate::pods::observe::Observer;
+use crate::pods::observe::{self, Observer};
 use crate::pods::starter::{Note, Starter};
 use crate::pods::{Entry, Pods, admission, killer, publish, resizer};
 use crate::probes;
@@ -98,7 +98,7 @@ impl Worker {
             podsync::backoff::Backoff::up_to(ctx.settings.config.crash_loop_back_off.max_container_restart_period);
         Worker {
             probes: probes::Manager::new(ctx.clone(), entry.clone()),
-            memory: Memory { crashes, ..Memory::default() },
+            memory: Memory { crashes, seen: observe::recall(&ctx, &entry.uid), ..Memory::default() },
             ctx,
             pods,
             entry,
@@ -262,6 +262,10 @@ impl Worker {
         };
         self.admit(&runtime).await;
         let now = Timestamp::now();
+        let news = self.memory.record_instances(&runtime, now);
+        if !self.released {
+            observe::keep(&self.ctx, &self.entry.uid, news);
+        }
         let pod = Arc::new(self.entry.pod());
         // Whatever is under way may have read what was before: the mark stays until the end of that.
         let marked = !self.refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);

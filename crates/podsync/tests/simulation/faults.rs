@@ -46,7 +46,7 @@ pub fn let_init_succeed(node: &mut Node) {
 
 pub fn strike(node: &mut Node, rng: &mut StdRng) {
     let running = node.runtime.containers.iter().filter(|one| one.is_running()).choose(rng).cloned();
-    match (rng.random_range(0..53), running) {
+    match (rng.random_range(0..56), running) {
         (0..20, Some(one)) => node.exit(&one.id, one_of(&[0, 0, 1, RULED], rng)),
         (20..23, Some(one)) if !node.is_plain_init(&one.name) => {
             node.tell(format!("{} fails its probe", one.id));
@@ -64,7 +64,11 @@ pub fn strike(node: &mut Node, rng: &mut StdRng) {
         }
         (43..46, _) => node.obstacle = Some(one_of(&["ErrImagePull", "CreateContainerConfigError"], rng)),
         (46..48, _) => debug(node),
-        (48..50, _) => remove(node, |one| !one.is_running()),
+        (48, _) => remove(node, |one| !one.is_running()),
+        (49 | 53..56, _) => {
+            remove(node, |one| !one.is_running());
+            node.restart_kubelet();
+        }
         (50..52, Some(one)) => remove(node, |other| other.id == one.id),
         (52, _) => {
             reboot(node);
@@ -108,7 +112,9 @@ fn remove(node: &mut Node, is_meant: impl Fn(&Container) -> bool) {
     for one in Vec::from_iter(node.runtime.containers.iter().filter(|one| is_meant(one)).cloned()) {
         node.exit(&one.id, 137);
         node.tell(format!("{} is removed", one.id));
-        node.has_forgotten |= !serde_json::to_string(&node.published).expect("JSON").contains(&format!("{}\"", one.id));
+        let is_kept = node.kept.get(&one.name).is_some_and(|kept| kept.restart_count >= one.restart_count);
+        let is_published = serde_json::json!(node.published).to_string().contains(&format!("{}\"", one.id));
+        node.has_forgotten |= !is_kept && !is_published;
         node.runtime.containers.retain(|other| other.id != one.id);
     }
 }

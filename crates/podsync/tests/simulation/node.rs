@@ -37,11 +37,13 @@ pub struct Node {
     pub now: Timestamp,
     /// Every instance that has ever been started, as it was seen last.
     pub started: Vec<Container>,
-    /// The runtime has lost an instance that the API server had not heard of.
+    /// The runtime has lost an instance that neither the disk nor the API server knows.
     pub has_forgotten: bool,
     pub is_finished: bool,
     pub story: Vec<String>,
     memory: Memory,
+    /// What the kubelet has written down of its memory.
+    pub kept: BTreeMap<String, Container>,
     ending: Option<Option<Reason>>,
     job: VecDeque<Step>,
     /// The pod as its job has it.
@@ -66,6 +68,7 @@ impl Node {
             has_forgotten: false,
             is_finished: false,
             memory: Memory::default(),
+            kept: BTreeMap::new(),
             ending: None,
             job: VecDeque::new(),
             kills: Vec::new(),
@@ -120,7 +123,7 @@ impl Node {
         // It knows of no pod before the API server is back.
         self.published = serde_json::from_value(serde_json::json!(self.published)).expect("a status");
         (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
-        self.memory = Memory::default();
+        self.memory = Memory { seen: self.kept.clone(), ..Memory::default() };
         self.ending = self.pod.metadata.deletion_timestamp.as_ref().map(|_| None);
         (self.job, self.kills, self.stops, self.probes) = Default::default();
     }
@@ -131,6 +134,8 @@ impl Node {
             self.ending.get_or_insert(None);
         }
         let stage = self.ending.clone().map_or(Stage::Run, |failed| Stage::Terminate { grace_seconds: 30, failed });
+        let news = self.memory.record_instances(&self.runtime, self.now);
+        self.kept.extend(news.into_iter().map(|one| (one.name.clone(), one)));
         self.memory.record_specs(&self.pod);
         let Node { pod, runtime, memory, probes, now, .. } = &*self;
         let input = Input { pod, stage: &stage, runtime, memory, probes, now: *now };

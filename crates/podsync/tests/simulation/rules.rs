@@ -94,6 +94,7 @@ pub fn of_a_report(node: &Node, new: &PodStatus) -> Result<(), String> {
     let is_initialized = spec::init_containers(pod).iter().all(|init| has_done_its_part(node, init, None));
     require!(is_initialized || !is_true(new, "Initialized"), "a pod is initialized before its time");
     require!(is_initialized || phase(new) != "Running", "a pod is running before its time");
+    require!(!is_true(new, "Ready") || phase(new) == "Running", "a pod is ready that is not running");
     let all_run = spec::containers(pod).iter().all(|main| runs(node, &main.name).any(Container::is_running));
     require!(all_run || !is_true(new, "Ready"), "a pod is ready that lacks a container");
     let has_succeeded =
