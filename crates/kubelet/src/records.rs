@@ -71,6 +71,13 @@ pub fn remove<R: Record>(pod_dir: &Path, name: &str) -> Result<(), String> {
     }
 }
 
+/// And the pod's directory, if nothing else is in it.
+pub fn remove_all<R: Record>(pod_dir: &Path) -> std::io::Result<()> {
+    let folder = folder::<R>(pod_dir);
+    std::fs::remove_dir_all(&folder)?;
+    folder.ancestors().skip(1).take(2).try_for_each(std::fs::remove_dir)
+}
+
 /// Those of one pod, by their names.
 pub fn of_pod<R: Record>(pod_dir: &Path) -> Vec<(String, R)> {
     let files = std::fs::read_dir(folder::<R>(pod_dir)).into_iter().flatten().flatten();

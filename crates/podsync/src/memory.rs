@@ -61,12 +61,13 @@ pub struct Memory {
 impl Memory {
     /// Before each plan. Returns the news that the next kubelet needs in [`Memory::seen`], should the runtime lose them: ends and rounds.
     /// Of the rest the pod's status tells enough.
-    pub fn record_instances(&mut self, runtime: &PodRuntime, now: Timestamp) -> Vec<crate::Container> {
+    pub fn record_instances(&mut self, of: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<crate::Container> {
         let is_missing =
             |seen: &crate::Container| vanished::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
         let lost = self.seen.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
-        let mut news =
-            Vec::from_iter(lost.map(|seen| crate::Container { state: vanished::killed(seen, now), ..seen.clone() }));
+        let mut news = Vec::from_iter(
+            lost.map(|seen| crate::Container { state: vanished::end_of(of, seen, now), ..seen.clone() }),
+        );
         let newest =
             runtime.containers.iter().filter(|one| runtime.latest(&one.name).is_some_and(|it| it.id == one.id));
         news.extend(

@@ -281,7 +281,7 @@ impl View<'_> {
     /// An ephemeral container never does, nor any of a pod that is to end.
     fn may_return(&self, spec: &Spec) -> bool {
         let mut regular = pod::init_containers(self.input.pod).iter().chain(pod::containers(self.input.pod));
-        matches!(self.input.stage, Stage::Run) && regular.any(|of| of.name == spec.name)
+        matches!(self.input.stage, Stage::Run) && !self.plan.finished && regular.any(|of| of.name == spec.name)
     }
 
     fn begins_again(&self, spec: &Spec, container: &Container) -> bool {

@@ -224,9 +224,22 @@ fn whole_seconds_do_not_put_a_removed_container_before_its_round() {
     let anew = |one| Container { created_at: within(600), round: Some(within(300)), ..one };
     let mut second = case(spec, vec![anew(running("a", 1)), anew(exited("i", 1, 0, 2))]);
     let said = second.status();
-    second.memory.record_instances(&PodRuntime { containers: second.containers.clone(), sandboxes: vec![] }, at(99));
+    second.memory.record_instances(
+        &Pod::default(),
+        &PodRuntime { containers: second.containers.clone(), sandboxes: vec![] },
+        at(99),
+    );
     second.containers.pop();
     assert_eq!(words(&second.status_after(Some(said.clone()))), words(&said));
+}
+
+#[test]
+fn an_end_that_could_not_be_written_down_is_known_from_the_status() {
+    let mut done = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
+    let pod = Pod { status: Some(done.status()), ..Pod::default() };
+    done.memory.seen.insert("a".into(), running("a", 0));
+    let news = done.memory.record_instances(&pod, &PodRuntime::default(), at(99));
+    assert_eq!(news, done.containers);
 }
 
 #[test]

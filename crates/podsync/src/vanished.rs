@@ -53,8 +53,7 @@ pub(crate) fn restored<'r>(input: &Input<'r>) -> Cow<'r, PodRuntime> {
         }
     }
     for said in reports(input.pod) {
-        let has_been =
-            said.container_id.is_some() || end(said.state.as_ref()).or(end(said.last_state.as_ref())).is_some();
+        let has_been = said.container_id.is_some() || reported_end(said).is_some();
         if has_been && is_missing(&all, &said.name, id(said), said.restart_count.unsigned_abs()) {
             all.to_mut().containers.insert(0, instance(said, input.runtime, input.now));
         }
@@ -62,27 +61,40 @@ pub(crate) fn restored<'r>(input: &Input<'r>) -> Cow<'r, PodRuntime> {
     all
 }
 
-/// How one ends that has vanished under way.
-pub(crate) fn killed(instance: &Container, now: Timestamp) -> State {
-    let ContainerStateTerminated { exit_code, reason, message, .. } = unseen_end();
-    let (reason, message) = (reason.unwrap_or_default(), message.unwrap_or_default());
-    State::Exited(Exit { code: exit_code, reason, message, started_at: instance.started_at(), finished_at: Some(now) })
+/// How one has ended that vanished under way, as far as was written down: the status may know better.
+pub(crate) fn end_of(pod: &Pod, instance: &Container, now: Timestamp) -> State {
+    let said = reports(pod).find(|said| id(said) == instance.id).and_then(reported_end).cloned();
+    let (started_at, finished_at) = (instance.started_at().map(Time), Some(Time(now)));
+    State::Exited(exit(said.unwrap_or_else(|| ContainerStateTerminated { started_at, finished_at, ..unseen_end() })))
+}
+
+/// Of the instance that the report is about, not of the one before.
+fn reported_end(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let is_own =
+        |last: &&ContainerStateTerminated| said.container_id.is_none() || last.container_id == said.container_id;
+    end(said.state.as_ref()).or_else(|| end(said.last_state.as_ref()).filter(is_own))
+}
+
+fn exit(ended: ContainerStateTerminated) -> Exit {
+    Exit {
+        code: ended.exit_code,
+        reason: ended.reason.unwrap_or_default(),
+        message: ended.message.unwrap_or_default(),
+        started_at: ended.started_at.map(|at| at.0),
+        finished_at: ended.finished_at.map(|at| at.0),
+    }
 }
 
 fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Container {
-    let last = end(said.last_state.as_ref())
-        .filter(|last| said.container_id.is_none() || last.container_id == said.container_id);
-    let ended = end(said.state.as_ref()).or(last).cloned().unwrap_or_else(|| ContainerStateTerminated {
+    let ended = exit(reported_end(said).cloned().unwrap_or_else(|| ContainerStateTerminated {
         started_at: said.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.clone()),
         finished_at: Some(Time(now)),
         ..unseen_end()
-    });
-    let (started_at, finished_at) = (ended.started_at.map(|at| at.0), ended.finished_at.map(|at| at.0));
-    let created_at = started_at.or(finished_at).unwrap_or_default();
+    }));
     // The API server keeps whole seconds.
-    let is_older = |sandbox: &&Sandbox| started_at.is_some_and(|at| sandbox.created_at.as_second() <= at.as_second());
+    let is_older =
+        |sandbox: &&Sandbox| ended.started_at.is_some_and(|at| sandbox.created_at.as_second() <= at.as_second());
     let sandbox = runtime.sandboxes.iter().find(is_older);
-    let (reason, message) = (ended.reason.unwrap_or_default(), ended.message.unwrap_or_default());
     Container {
         id: id(said).to_owned(),
         sandbox_id: sandbox.map(|sandbox| sandbox.id.clone()).unwrap_or_default(),
@@ -91,11 +103,11 @@ fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Con
         hash: String::new(),
         resources: said.resources.clone(),
         is_being_resized: false,
-        created_at,
+        created_at: ended.started_at.or(ended.finished_at).unwrap_or_default(),
         round: None,
         image: said.image.clone(),
         image_id: said.image_id.clone(),
         user: said.user.as_ref().and_then(|user| user.linux.clone()),
-        state: State::Exited(Exit { code: ended.exit_code, reason, message, started_at, finished_at }),
+        state: State::Exited(ended),
     }
 }

@@ -47,11 +47,19 @@ pub fn recall(ctx: &Context, uid: &str) -> BTreeMap<String, Container> {
 }
 
 /// Without these the pod's status has to do: a full disk holds up nothing.
-pub fn keep(ctx: &Context, uid: &str, news: Vec<Container>) {
+pub fn keep(ctx: &Context, uid: &str, news: impl IntoIterator<Item = Container>) {
     for instance in news {
         if let Err(error) = records::jot(&ctx.settings.pod_dir(uid), &instance.name.clone(), &Seen(instance)) {
             tracing::warn!(error, pod = uid, "cannot note what has become of a container");
         }
+    }
+}
+
+/// Of a pod whose volumes have gone. What stays is swept later.
+pub fn discard(ctx: &Context, uid: &str) {
+    let dir = ctx.settings.pod_dir(uid);
+    if let Err(error) = records::remove_all::<Seen>(&dir) {
+        tracing::debug!(%error, pod = uid, "cannot remove the pod's directory");
     }
 }
 

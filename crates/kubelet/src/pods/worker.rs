@@ -262,11 +262,8 @@ impl Worker {
         };
         self.admit(&runtime).await;
         let now = Timestamp::now();
-        let news = self.memory.record_instances(&runtime, now);
-        if !self.released {
-            observe::keep(&self.ctx, &self.entry.uid, news);
-        }
         let pod = Arc::new(self.entry.pod());
+        observe::keep(&self.ctx, &self.entry.uid, self.memory.record_instances(&pod, &runtime, now));
         // Whatever is under way may have read what was before: the mark stays until the end of that.
         let marked = !self.refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
@@ -559,6 +556,7 @@ impl Worker {
         if !remove_remains(&self.ctx, pod, runtime).await {
             return again;
         }
+        observe::discard(&self.ctx, &self.entry.uid);
         self.pods.forget(&self.ctx, &self.entry.uid);
         Next::Gone
     }
@@ -569,6 +567,8 @@ impl Worker {
             Ok(()) => self.released = true,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "cannot remove the pod's volumes yet"),
         }
+        // They went with the directory, and the API server may not have heard of them yet.
+        observe::keep(&self.ctx, &self.entry.uid, self.memory.seen.values().cloned());
         self.ctx.tokens.forget(&self.entry.uid);
         self.ctx.cgroups.remove_pod(&self.entry.uid).await;
         crate::devices::cpus::confine(&self.ctx).await;

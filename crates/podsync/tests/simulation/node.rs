@@ -134,7 +134,7 @@ impl Node {
             self.ending.get_or_insert(None);
         }
         let stage = self.ending.clone().map_or(Stage::Run, |failed| Stage::Terminate { grace_seconds: 30, failed });
-        let news = self.memory.record_instances(&self.runtime, self.now);
+        let news = self.memory.record_instances(&self.pod, &self.runtime, self.now);
         self.kept.extend(news.into_iter().map(|one| (one.name.clone(), one)));
         self.memory.record_specs(&self.pod);
         let Node { pod, runtime, memory, probes, now, .. } = &*self;
