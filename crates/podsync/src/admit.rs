@@ -161,7 +161,17 @@ fn out_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
 
 /// The whole status of a pod that this node will not run: nothing of it was ever made here.
 pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
-    let old = pod.status.clone().unwrap_or_default();
+    let mut old = pod.status.clone().unwrap_or_default();
+    // It may have run here before a reboot.
+    for ready in old
+        .conditions
+        .iter_mut()
+        .flatten()
+        .filter(|it| matches!(it.type_.as_str(), "Ready" | "ContainersReady") && it.status == "True")
+    {
+        (ready.status, ready.reason) = ("False".into(), Some("PodFailed".into()));
+        ready.last_transition_time = Some(Time(now));
+    }
     PodStatus {
         phase: Some("Failed".into()),
         reason: Some(why.reason.clone()),
@@ -182,6 +192,13 @@ mod tests {
 
     fn pod(cpu: &str) -> Pod {
         pod_of(json!({"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}}]}))
+    }
+
+    #[test]
+    fn who_is_rejected_is_not_ready() {
+        let status = serde_json::from_value(json!({"conditions": [{"type": "Ready", "status": "True"}]})).ok();
+        let said = rejected(&Pod { status, ..pod("1") }, &Reason::new("OutOfcpu", ""), crate::testing::at(0));
+        assert_eq!(said.conditions.unwrap_or_default()[0].status, "False");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::vanished;
 const DEFERRED: SignedDuration = SignedDuration::from_secs(10);
 
 /// Why a container waits or a pod failed, in upstream's words.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Reason {
     pub reason: String,
     pub message: String,

@@ -114,6 +114,14 @@ impl Entry {
         self.wake();
     }
 
+    /// By an earlier kubelet's word, which counts unless the API server has heard of an end.
+    pub fn has_reached(&self, end: PodStatus) {
+        let said = &mut self.view.lock().status;
+        if is_final(&end) && !said.as_ref().is_some_and(is_final) {
+            *said = Some(end);
+        }
+    }
+
     pub fn eviction(&self) -> Option<(Reason, i64)> {
         self.eviction.lock().clone()
     }

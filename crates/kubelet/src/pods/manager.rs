@@ -122,6 +122,7 @@ impl Pods {
         if let Some(allocation) = super::admission::recalled(ctx, &entry.uid) {
             *entry.allocation.lock() = allocation;
         }
+        super::checkpoint::resume(ctx, &entry);
         if spec::is_static(&pod) {
             let mirror = self.table.lock().mirrors.get(&key(&pod)).cloned();
             entry.update(|desired| desired.mirror = mirror);

@@ -1,6 +1,7 @@
 //! The pods of this node: where they come from, one worker for each, and what they leave behind.
 
 mod admission;
+mod checkpoint;
 pub mod entry;
 pub mod hooks;
 pub mod housekeeping;

@@ -16,7 +16,7 @@ use crate::container::config::termination_file;
 use crate::container::ranges;
 use crate::context::Context;
 use crate::pods::resizer::Resized;
-use crate::records::{self, Record};
+use crate::records;
 use crate::server::logs::tail;
 
 /// Upstream's bounds on last words.
@@ -31,36 +31,6 @@ pub struct Observer {
     last: Option<PodRuntime>,
     exited: BTreeMap<String, Container>,
     addresses: BTreeMap<String, Vec<String>>,
-}
-
-/// The newest instance of a container, should the runtime lose it.
-#[derive(serde::Deserialize, serde::Serialize)]
-struct Seen(Container);
-
-impl Record for Seen {
-    const FOLDER: &str = "instances";
-}
-
-/// What an earlier kubelet has left for [`podsync::Memory::seen`].
-pub fn recall(ctx: &Context, uid: &str) -> BTreeMap<String, Container> {
-    records::of_pod(&ctx.settings.pod_dir(uid)).into_iter().map(|(name, Seen(instance))| (name, instance)).collect()
-}
-
-/// Without these the pod's status has to do: a full disk holds up nothing.
-pub fn keep(ctx: &Context, uid: &str, news: impl IntoIterator<Item = Container>) {
-    for instance in news {
-        if let Err(error) = records::jot(&ctx.settings.pod_dir(uid), &instance.name.clone(), &Seen(instance)) {
-            tracing::warn!(error, pod = uid, "cannot note what has become of a container");
-        }
-    }
-}
-
-/// Of a pod whose volumes have gone. What stays is swept later.
-pub fn discard(ctx: &Context, uid: &str) {
-    let dir = ctx.settings.pod_dir(uid);
-    if let Err(error) = records::remove_all::<Seen>(&dir) {
-        tracing::debug!(%error, pod = uid, "cannot remove the pod's directory");
-    }
 }
 
 pub fn timestamp(nanos: i64) -> Option<Timestamp> {

@@ -22,9 +22,9 @@ use crate::container::config;
 use crate::context::Context;
 use crate::pods::entry::View;
 use crate::pods::housekeeping::{collect, remove_remains};
-use crate::pods::observe::{self, Observer};
+use crate::pods::observe::Observer;
 use crate::pods::starter::{Note, Starter};
-use crate::pods::{Entry, Pods, admission, killer, publish, resizer};
+use crate::pods::{Entry, Pods, admission, checkpoint, killer, publish, resizer};
 use crate::probes;
 use crate::volumes;
 
@@ -98,7 +98,7 @@ impl Worker {
             podsync::backoff::Backoff::up_to(ctx.settings.config.crash_loop_back_off.max_container_restart_period);
         Worker {
             probes: probes::Manager::new(ctx.clone(), entry.clone()),
-            memory: Memory { crashes, seen: observe::recall(&ctx, &entry.uid), ..Memory::default() },
+            memory: Memory { crashes, seen: checkpoint::instances(&ctx, &entry.uid), ..Memory::default() },
             ctx,
             pods,
             entry,
@@ -263,7 +263,8 @@ impl Worker {
         self.admit(&runtime).await;
         let now = Timestamp::now();
         let pod = Arc::new(self.entry.pod());
-        observe::keep(&self.ctx, &self.entry.uid, self.memory.record_instances(&pod, &runtime, now));
+        let news = self.memory.record_instances(&pod, &runtime, now);
+        checkpoint::keep_instances(&self.ctx, &self.entry.uid, if self.released { Vec::new() } else { news });
         // Whatever is under way may have read what was before: the mark stays until the end of that.
         let marked = !self.refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
@@ -313,7 +314,8 @@ impl Worker {
         if let Some(reason) = &self.rejected {
             self.ending = Some(Some(reason.clone()));
         } else if self.ending.is_none() {
-            if let Some((reason, _)) = self.entry.eviction() {
+            if let Some((reason, seconds)) = self.entry.eviction() {
+                checkpoint::keep_eviction(&self.ctx, &self.entry, &reason, seconds);
                 self.ending = Some(Some(reason));
             } else if deadline(pod).is_some_and(|end| end <= now) {
                 let message = "Pod was active on the node longer than the specified deadline";
@@ -533,7 +535,7 @@ impl Worker {
         let is_evicted = status.reason.as_deref() == Some(podsync::victim::EVICTED);
         let is_cleared = !is_evicted || remove_remains(&self.ctx, pod, runtime).await;
         // The object stays for as long as a driver has anything of it: that keeps its volumes attached and its devices its own.
-        let is_released = self.released || self.release(pod).await;
+        let is_released = self.released || self.release(pod, status).await;
         self.publish(&self.shown(status));
         if !is_released {
             let pause = self.release_pause;
@@ -556,19 +558,18 @@ impl Worker {
         if !remove_remains(&self.ctx, pod, runtime).await {
             return again;
         }
-        observe::discard(&self.ctx, &self.entry.uid);
+        checkpoint::discard(&self.ctx, &self.entry.uid);
         self.pods.forget(&self.ctx, &self.entry.uid);
         Next::Gone
     }
 
-    async fn release(&mut self, pod: &Pod) -> bool {
+    async fn release(&mut self, pod: &Pod, status: &PodStatus) -> bool {
         self.upkeep.stop().await;
         match volumes::remove(&self.ctx, spec::uid(pod)).await {
             Ok(()) => self.released = true,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "cannot remove the pod's volumes yet"),
         }
-        // They went with the directory, and the API server may not have heard of them yet.
-        observe::keep(&self.ctx, &self.entry.uid, self.memory.seen.values().cloned());
+        checkpoint::keep_outcome(&self.ctx, &self.entry, status);
         self.ctx.tokens.forget(&self.entry.uid);
         self.ctx.cgroups.remove_pod(&self.entry.uid).await;
         crate::devices::cpus::confine(&self.ctx).await;

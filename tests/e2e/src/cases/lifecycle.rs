@@ -119,6 +119,30 @@ spec:
     c.k("delete pod hasty").map(drop)
 }
 
+/// Its container hears the signal, and leaves with 0 when there is no kubelet any more.
+pub fn an_eviction_outlives_its_kubelet(c: &Cluster) -> anyhow::Result<()> {
+    let dir = c.dir().join("evicted");
+    let script = "trap \"touch /t/told; until [ -e /t/go ]; do sleep 0.1; done; exit 0\" TERM; head -c 2000000 /dev/zero >/v/all; sleep infinity & wait";
+    c.apply(&format!(
+        "apiVersion: v1
+kind: Pod
+metadata: {{name: hoarder}}
+spec:
+  nodeName: node-2
+  restartPolicy: Never
+  volumes: [{{name: v, emptyDir: {{sizeLimit: 1Mi}}}}, {{name: t, hostPath: {{path: {}, type: DirectoryOrCreate}}}}]
+  containers: [{{name: c, image: 'busybox:1.36', command: [sh, -c, '{script}'], volumeMounts: [{{name: v, mountPath: /v}}, {{name: t, mountPath: /t}}]}}]
+",
+        dir.display()
+    ))?;
+    eventually(PATIENCE, || Ok(dir.join("told").metadata()?))?;
+    c.kill("node-2.kubelet")?;
+    std::fs::write(dir.join("go"), "")?;
+    c.xtask_up(&[])?;
+    c.await_json("pod hoarder", "{.status.phase} {.status.reason}", "Failed Evicted")?;
+    c.k("delete pod hoarder").map(drop)
+}
+
 pub fn a_changed_static_pod_waits_for_its_predecessor(c: &Cluster) -> anyhow::Result<()> {
     let (manifest, dir) = (c.dir().join("nodes/node-1/manifests/heir.yaml"), c.dir().join("heir"));
     let pod = |name: &str| {

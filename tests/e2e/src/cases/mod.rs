@@ -53,6 +53,7 @@ cases![FAULTS:
     upkeep::a_driver_that_hangs_over_an_orphan_holds_up_nothing_else,
     faults::pods_end_by_their_priority_before_a_shutdown,
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,
+    lifecycle::an_eviction_outlives_its_kubelet,
     sizes::room_that_was_given_up_is_not_taken_back,
     faults::pods_come_back_after_a_reboot,
     devices::a_pod_follows_its_driver_and_outlives_its_runtime_class,
