@@ -55,10 +55,11 @@ pub fn keep_eviction(ctx: &Context, entry: &Entry, why: &Reason, grace_seconds: 
     }
 }
 
-/// When all else has gone from the pod's directory. A static pod has ended for good only if it has done so by itself.
+/// When all else has gone from the pod's directory. A static pod that the node would not bear gets another try.
 pub fn keep_outcome(ctx: &Context, entry: &Entry, status: &PodStatus) {
     let desired = entry.desired();
-    if !desired.removed && (!spec::is_static(&desired.pod) || status.reason.is_none()) {
+    let was_borne = *entry.is_admitted.lock() != Some(false) && entry.eviction().is_none();
+    if !desired.removed && (was_borne || !spec::is_static(&desired.pod)) {
         jot(ctx, &entry.uid, END, &End::Reached(Box::new(status.clone())));
     }
 }

@@ -157,10 +157,10 @@ impl Entry {
         }
     }
 
-    /// Whether anything of it runs; the heir is woken when nothing does.
+    /// Whether anything of it runs, or may for all that is known yet; the heir is woken when nothing does.
     pub fn holds_up(&self, heir: &Arc<Entry>) -> bool {
         self.heirs.lock().insert(heir.uid.clone(), Arc::downgrade(heir));
-        self.view.lock().runtime.any_running()
+        !self.unseen.is_cancelled() || self.view.lock().runtime.any_running()
     }
 
     /// [`Entry::pod`] by the room that it takes: what it has asked for counts only once that is granted.
@@ -215,6 +215,14 @@ mod tests {
         let pod = serde_json::json!({"metadata": {}, "status": {"conditions": [{"type": "gate", "status": "True"}]}});
         let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(entry.pod().status, entry.desired().pod.status);
+    }
+
+    #[test]
+    fn a_victim_holds_its_room_until_it_has_been_looked_at() {
+        let [victim, heir] = [(); 2].map(|()| Arc::new(Entry::new(Arc::default())));
+        assert!(victim.holds_up(&heir));
+        victim.set_view(View::default());
+        assert!(!victim.holds_up(&heir));
     }
 
     #[test]
