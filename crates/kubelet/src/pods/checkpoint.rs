@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodStatus;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use podsync::{Container, Reason, pod as spec};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,8 @@ impl Record for Seen {
 
 #[derive(Deserialize, Serialize)]
 enum End {
+    /// Of a static pod, which has no status to tell when it has begun: its deadline counts from then.
+    ToCome(Timestamp),
     /// Why, and with how many seconds of grace. A container that leaves politely has not succeeded.
     Evicted(Reason, i64),
     Reached(Box<PodStatus>),
@@ -69,6 +73,10 @@ pub fn resume(ctx: &Context, entry: &Entry) {
     match records::read(&ctx.settings.pod_dir(&entry.uid), END) {
         Some(End::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
         Some(End::Reached(status)) => entry.has_reached(*status),
+        Some(End::ToCome(begun)) => {
+            entry.has_reached(PodStatus { start_time: Some(Time(begun)), ..Default::default() })
+        }
+        None if spec::is_static(&entry.desired().pod) => jot(ctx, &entry.uid, END, &End::ToCome(Timestamp::now())),
         None => {}
     }
 }

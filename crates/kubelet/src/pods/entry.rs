@@ -114,11 +114,11 @@ impl Entry {
         self.wake();
     }
 
-    /// By an earlier kubelet's word, which counts unless the API server has heard of an end.
-    pub fn has_reached(&self, end: PodStatus) {
+    /// By an earlier kubelet's word, which counts if there is no other, or if it is an end that the API server has not heard of.
+    pub fn has_reached(&self, status: PodStatus) {
         let said = &mut self.view.lock().status;
-        if is_final(&end) && !said.as_ref().is_some_and(is_final) {
-            *said = Some(end);
+        if said.as_ref().is_none_or(|said| is_final(&status) && !is_final(said)) {
+            *said = Some(status);
         }
     }
 

@@ -143,6 +143,32 @@ spec:
     c.k("delete pod hoarder").map(drop)
 }
 
+/// It is told to leave when its time is up, and does so with 0 when there is no kubelet any more.
+pub fn a_static_pods_deadline_outlives_its_kubelet(c: &Cluster) -> anyhow::Result<()> {
+    let (manifest, dir) = (c.dir().join("nodes/node-2/manifests/timed.yaml"), c.dir().join("timed"));
+    let text = "apiVersion: v1
+kind: Pod
+metadata: {name: timed}
+spec:
+  restartPolicy: Never
+  activeDeadlineSeconds: 10
+  volumes: [{name: t, hostPath: {path: DIR, type: DirectoryOrCreate}}]
+  containers:
+  - name: c
+    image: busybox:1.36
+    command: [sh, -c, 'trap \"touch /t/told; until [ -e /t/go ]; do sleep 0.1; done; exit 0\" TERM; sleep infinity & wait']
+    volumeMounts: [{name: t, mountPath: /t}]
+";
+    std::fs::write(&manifest, text.replace("DIR", &dir.display().to_string()))?;
+    eventually(PATIENCE, || Ok(dir.join("told").metadata()?))?;
+    c.kill("node-2.kubelet")?;
+    std::fs::write(dir.join("go"), "")?;
+    c.xtask_up(&[])?;
+    c.await_json("pod timed-node-2", "{.status.phase} {.status.reason}", "Failed DeadlineExceeded")?;
+    std::fs::remove_file(manifest)?;
+    c.await_json("pods --field-selector=metadata.name=timed-node-2", "{.items[*].metadata.name}", "")
+}
+
 pub fn a_changed_static_pod_waits_for_its_predecessor(c: &Cluster) -> anyhow::Result<()> {
     let (manifest, dir) = (c.dir().join("nodes/node-1/manifests/heir.yaml"), c.dir().join("heir"));
     let pod = |name: &str| {

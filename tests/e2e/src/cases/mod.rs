@@ -54,6 +54,7 @@ cases![FAULTS:
     faults::pods_end_by_their_priority_before_a_shutdown,
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,
     lifecycle::an_eviction_outlives_its_kubelet,
+    lifecycle::a_static_pods_deadline_outlives_its_kubelet,
     sizes::room_that_was_given_up_is_not_taken_back,
     faults::pods_come_back_after_a_reboot,
     devices::a_pod_follows_its_driver_and_outlives_its_runtime_class,
