@@ -31,10 +31,7 @@ const SETTLE_TRIES: u32 = 10;
 
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, health: Health, token: CancellationToken) {
     let (turned, last_turn) = watch::channel(Instant::now());
-    health.live("syncloop", move || {
-        let since = last_turn.borrow().elapsed();
-        if since < STALLED { Ok(()) } else { Err(format!("pods were last looked at {} s ago", since.as_secs())) }
-    });
+    check_turns(&health, last_turn);
     let streams = watch::Sender::new(0);
     tokio::select! {
         () = token.cancelled() => {}
@@ -46,6 +43,19 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, health: Health, token: Canc
         () = sweep(&ctx, &pods) => {}
         () = rotate::run(&ctx, &pods) => {}
     }
+}
+
+/// Upstream's name for it, also as a path of its own.
+fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
+    let check = move || {
+        let since = last.borrow().elapsed();
+        if since < STALLED { Ok(()) } else { Err(format!("pods were last looked at {} s ago", since.as_secs())) }
+    };
+    health.live("syncloop", check.clone());
+    health.status_page("/healthz/syncloop", move |_| match check() {
+        Ok(()) => (http::StatusCode::OK, "", "ok".to_owned()),
+        Err(why) => (http::StatusCode::INTERNAL_SERVER_ERROR, "", why),
+    });
 }
 
 /// `streams` counts those that are open. A runtime answers with its first event only, but refuses at once: silence is consent.
