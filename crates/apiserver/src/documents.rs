@@ -122,24 +122,8 @@ pub fn handle(api: &Arc<Api>, request: &Request) -> Result<Reply, ApiError> {
 }
 
 fn health(api: &Api, request: &Request, path: &str) -> Option<Reply> {
-    // `/readyz/etcd` asks for one check; its line of the verbose report is the answer.
-    let (endpoint, check) = match path.trim_start_matches('/').split_once('/') {
-        Some((endpoint, check)) if endpoint != "metrics" => (format!("/{endpoint}"), Some(check)),
-        _ => (path.to_owned(), None),
-    };
-    let check = check.filter(|check| !check.is_empty());
-    let query = if check.is_some() { "verbose" } else { request.uri.query().unwrap_or_default() };
-    let (mut code, content_type, mut body) = api.health.respond(&endpoint, query)?;
-    if let Some(check) = check {
-        let Some(line) = body
-            .lines()
-            .find(|l| l.get(3..).is_some_and(|l| l.strip_prefix(check).is_some_and(|r| r.starts_with(' '))))
-        else {
-            return Some(Reply::not_found());
-        };
-        code = if line.starts_with("[+]") { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
-        body = if line.starts_with("[+]") { "ok".to_owned() } else { format!("{line}\n") };
-    }
+    let (code, content_type, body) =
+        api.health.respond(path.trim_end_matches('/'), request.uri.query().unwrap_or_default())?;
     Some(Reply::new(code, content_type, Payload::Bytes(body.into())))
 }
 

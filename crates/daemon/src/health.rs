@@ -165,12 +165,31 @@ impl Health {
             "/metrics/slis" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.indicators.encode())),
             _ => {
                 let page = self.inner.pages.read().get(path).cloned();
-                page.map(|page| {
-                    let (code, kind, body) = page(query);
-                    (code, if kind.is_empty() { plain } else { kind }, body)
-                })
+                let Some(page) = page else { return self.check_one(path) };
+                let (code, kind, body) = page(query);
+                Some((code, if kind.is_empty() { plain } else { kind }, body))
             }
         }
+    }
+
+    fn checks(&self, endpoint: &str) -> Vec<(String, Check)> {
+        let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
+        checks.extend(self.inner.live.read().clone());
+        let counts = |name: &str| endpoint == "readyz" || endpoint == "healthz" && name.starts_with("poststarthook/");
+        checks.extend(self.inner.ready.read().clone().into_iter().filter(|(name, _)| counts(name)));
+        checks
+    }
+
+    /// `/readyz/etcd` asks for one check alone.
+    fn check_one(&self, path: &str) -> Option<Answer> {
+        let (endpoint, name) = path.strip_prefix('/')?.split_once('/')?;
+        let checks = is_health(&path[..=endpoint.len()]).then(|| self.checks(endpoint))?;
+        let (_, check) = checks.into_iter().find(|(known, _)| known == name)?;
+        let plain = "text/plain; charset=utf-8";
+        Some(match check() {
+            Ok(()) => (StatusCode::OK, plain, "ok".to_owned()),
+            Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, plain, format!("[-]{name} failed: {why}\n")),
+        })
     }
 
     /// `?verbose` asks for a line of each check, `?exclude=NAME` leaves one out.
@@ -179,12 +198,8 @@ impl Health {
         let verbose = query.split('&').any(|part| part.starts_with("verbose"));
         let excluded = query.split('&').filter_map(|part| part.strip_prefix("exclude="));
         let excluded: Vec<String> = excluded.map(|name| name.replace("%2F", "/")).collect();
-        let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
-        checks.extend(self.inner.live.read().clone());
-        let counts = |name: &str| endpoint == "readyz" || endpoint == "healthz" && name.starts_with("poststarthook/");
-        checks.extend(self.inner.ready.read().clone().into_iter().filter(|(name, _)| counts(name)));
         let (mut report, mut failed) = (String::new(), false);
-        for (name, check) in checks {
+        for (name, check) in self.checks(endpoint) {
             if excluded.contains(&name) {
                 report.push_str(&format!("[+]{name} excluded: ok\n"));
                 continue;
@@ -364,6 +379,17 @@ mod tests {
         check(&health, "/metrics/slis", "", 200, r#"kubernetes_healthcheck{name="synced",type="readyz"} 0"#);
         check(&health, "/metrics/slis", "", 200, r#"healthchecks_total{name="ping",status="success",type="livez"} 2"#);
         assert!(health.respond("/other", "").is_none());
+    }
+
+    #[test]
+    fn a_check_is_asked_for_by_its_name() {
+        let health = Health::new();
+        health.ready("poststarthook/roles", || Err("not yet".into()));
+        check(&health, "/readyz/ping", "", 200, "ok");
+        check(&health, "/healthz/poststarthook/roles", "", 500, "[-]poststarthook/roles failed: not yet");
+        for unknown in ["/livez/poststarthook/roles", "/readyz/other", "/other/ping"] {
+            assert!(health.respond(unknown, "").is_none(), "{unknown}");
+        }
     }
 
     #[tokio::test]

@@ -25,7 +25,7 @@ use crate::node::{capacity, evictor, identity, image_gc, kernel, lease, register
 use crate::objects::Objects;
 use crate::plugins::device_plugin;
 use crate::plugins::watcher::Watcher;
-use crate::pods::{Pods, lifecycle, static_pods};
+use crate::pods::{Pods, admission, lifecycle, static_pods};
 use crate::server;
 use crate::volumes::token::Tokens;
 
@@ -127,6 +127,8 @@ impl App {
             let following = static_pods::start(self.ctx.clone(), self.pods.clone(), dir);
             tasks.spawn(token.clone().run_until_cancelled_owned(following));
         }
+        let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
+        tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
         tasks.spawn(lifecycle::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
         tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone(), token.clone()));
         tasks.spawn(evictor::run(self.ctx.clone(), self.pods.clone(), token.clone()));

@@ -4,7 +4,7 @@
 //! tell who else uses the same thing.
 
 use std::collections::HashMap;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Weak};
 
@@ -59,14 +59,21 @@ fn store<R: Record>(
     write().map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
+/// One that cannot be read counts as none.
 pub fn read<R: Record>(pod_dir: &Path, name: &str) -> Option<R> {
-    serde_json::from_slice(&std::fs::read(file::<R>(pod_dir, name)).ok()?).ok()
+    let file = file::<R>(pod_dir, name);
+    let record = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    let is_absent = |error: &&std::io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    if let Some(error) = record.as_ref().err().filter(|error| !is_absent(error)) {
+        tracing::warn!(%error, file = %file.display(), "cannot read what was noted of a pod");
+    }
+    record.ok()
 }
 
 pub fn remove<R: Record>(pod_dir: &Path, name: &str) -> Result<(), String> {
     let file = file::<R>(pod_dir, name);
     match std::fs::remove_file(&file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(format!("{}: {error}", file.display())),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(format!("{}: {error}", file.display())),
         _ => Ok(()),
     }
 }

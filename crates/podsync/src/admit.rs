@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Node, NodeSelector, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use scheduling::taints::{self, Effect};
@@ -13,7 +13,7 @@ use crate::eviction::Pressure;
 use crate::plan::Reason;
 use crate::qos::Qos;
 use crate::victim::{EVICTED, may_end};
-use crate::{pod as spec, qos, quantity, resources, sysctl};
+use crate::{pod as spec, qos, quantity, resources, sysctl, vanished};
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
@@ -30,12 +30,10 @@ pub fn admit<'a>(
     }
     sysctl::admit(pod, sysctls)?;
     fits(pod, running.clone(), allocatable)?;
-    let wants = PodInfo::new(pod);
     if let Some(node) = node {
-        suits(pod, &wants, &NodeInfo::new(node))?;
+        suits(pod, &PodInfo::new(pod), &NodeInfo::new(node))?;
     }
-    let taken = running.flat_map(|p| PodInfo::new(p).host_ports);
-    if taken.into_iter().any(|t| wants.host_ports.iter().any(|w| w.clashes(&t))) {
+    if shares_a_port(pod, running) {
         return Err(failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
     }
     Ok(())
@@ -88,6 +86,24 @@ pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String
         !is_spared
     });
     victims
+}
+
+/// Of pods that were admitted without knowing of each other: who is to end for the static ones among them, or for their ports.
+pub fn crowded_out<'a>(pods: impl Iterator<Item = &'a Pod>, allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
+    let (critical, others): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| spec::is_static(pod));
+    let (mut ending, mut staying): (Vec<&Pod>, Vec<&Pod>) =
+        others.into_iter().partition(|other| may_end(other) && shares_a_port(other, critical.iter().copied()));
+    for pod in critical {
+        ending.extend(victims(pod, &staying, allocatable));
+        staying.retain(|other| ending.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
+        staying.push(pod);
+    }
+    ending
+}
+
+fn shares_a_port<'a>(pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> bool {
+    let wanted = PodInfo::new(pod).host_ports;
+    others.flat_map(|other| PodInfo::new(other).host_ports).any(|taken| wanted.iter().any(|port| port.clashes(&taken)))
 }
 
 pub(crate) fn fits<'a>(
@@ -159,7 +175,7 @@ fn out_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
     )
 }
 
-/// The whole status of a pod that this node will not run: nothing of it was ever made here.
+/// The whole status of a pod that this node will not run: the runtime has nothing of it.
 pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
     let mut old = pod.status.clone().unwrap_or_default();
     // It may have run here before a reboot.
@@ -172,6 +188,15 @@ pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
         (ready.status, ready.reason) = ("False".into(), Some("PodFailed".into()));
         ready.last_transition_time = Some(Time(now));
     }
+    let all = [&mut old.init_container_statuses, &mut old.container_statuses, &mut old.ephemeral_container_statuses];
+    for said in all.into_iter().flatten().flatten() {
+        let state = said.state.get_or_insert_default();
+        if let Some(running) = state.running.take() {
+            state.terminated =
+                Some(ContainerStateTerminated { started_at: running.started_at, ..vanished::unseen_end() });
+            (said.ready, said.started) = (false, Some(false));
+        }
+    }
     PodStatus {
         phase: Some("Failed".into()),
         reason: Some(why.reason.clone()),
@@ -179,6 +204,9 @@ pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
         qos_class: Some(qos::class(pod).name().into()),
         start_time: old.start_time.or(Some(Time(now))),
         conditions: old.conditions,
+        init_container_statuses: old.init_container_statuses,
+        container_statuses: old.container_statuses,
+        ephemeral_container_statuses: old.ephemeral_container_statuses,
         observed_generation: pod.metadata.generation,
         ..PodStatus::default()
     }
@@ -196,9 +224,14 @@ mod tests {
 
     #[test]
     fn who_is_rejected_is_not_ready() {
-        let status = serde_json::from_value(json!({"conditions": [{"type": "Ready", "status": "True"}]})).ok();
+        let ran = json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}});
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [ran]});
+        let status = serde_json::from_value(status).ok();
         let said = rejected(&Pod { status, ..pod("1") }, &Reason::new("OutOfcpu", ""), crate::testing::at(0));
         assert_eq!(said.conditions.unwrap_or_default()[0].status, "False");
+        let container = &said.container_statuses.unwrap_or_default()[0];
+        let state = container.state.clone().unwrap_or_default();
+        assert_eq!((container.ready, state.running, state.terminated), (false, None, Some(vanished::unseen_end())));
     }
 
     #[test]
@@ -289,6 +322,28 @@ mod tests {
         check("1", 2_000_000_000, &[&running[1]]);
         check("3", 2_000_000_000, &running.each_ref());
         check("4", 2_000_000_000, &[]);
+    }
+
+    #[test]
+    fn static_pods_get_their_room_and_their_ports_afterwards() {
+        let all = [("small", "1", 81), ("big", "2", 82), ("static", "1", 83), ("static too", "0", 81)];
+        let [small, big, first, second] = all.map(|(uid, cpu, port)| {
+            let container =
+                json!({"resources": {"requests": {"cpu": cpu}}, "ports": [{"containerPort": 1, "hostPort": port}]});
+            let mut pod = pod_of(json!({"containers": [container]}));
+            let source = if uid.starts_with("static") { "file" } else { "api" };
+            pod.metadata.annotations = Some([(crate::labels::CONFIG_SOURCE.into(), source.into())].into());
+            pod.metadata.uid = Some(uid.into());
+            pod
+        });
+        let check = |cpu: &str, pods: &[&Pod], expected: &[&Pod]| {
+            let allocatable = [("cpu".to_owned(), Quantity(cpu.into()))].into();
+            assert_eq!(crowded_out(pods.iter().copied(), &allocatable), expected);
+        };
+        check("4", &[&big, &small, &first], &[]);
+        check("3", &[&big, &small, &first], &[&small]);
+        check("1", &[&big, &small], &[]);
+        check("3", &[&small, &big, &first, &second], &[&small]);
     }
 
     #[test]

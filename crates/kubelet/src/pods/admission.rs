@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;
-use podsync::admit::{PREEMPTING, admit, ahead_of, bears, victims};
+use podsync::admit::{PREEMPTING, admit, ahead_of, bears, crowded_out, victims};
 use podsync::resize::{self, Allocation, Wish};
 use podsync::{PodRuntime, Reason, pod as spec};
 
@@ -60,14 +60,32 @@ fn decide(ctx: &Context, pods: &Pods, pod: &Pod) -> Result<Vec<Arc<Entry>>, Reas
         ctx.events.pod(pod, Type::Warning, &reason.reason, &reason.message);
         return Err(reason);
     }
-    let preempt = |victim: &Pod| {
-        let entry = pods.get(spec::uid(victim))?;
-        let reason = Reason::new(PREEMPTING, "Preempted in order to admit critical pod");
-        ctx.events.pod(victim, Type::Warning, &reason.reason, &reason.message);
-        entry.evict(reason, spec::grace_period(victim));
-        Some(entry)
+    Ok(victims.into_iter().filter_map(|victim| preempt(ctx, pods, victim)).collect())
+}
+
+fn preempt(ctx: &Context, pods: &Pods, victim: &Pod) -> Option<Arc<Entry>> {
+    let entry = pods.get(spec::uid(victim))?;
+    let reason = Reason::new(PREEMPTING, "Preempted in order to admit critical pod");
+    ctx.events.pod(victim, Type::Warning, &reason.reason, &reason.message);
+    entry.evict(reason, spec::grace_period(victim));
+    Some(entry)
+}
+
+/// Static pods do not wait for the API server, which may be one of them: they get their room when its pods are known.
+pub async fn make_room_for_static(ctx: Arc<Context>, pods: Arc<Pods>) {
+    pods.sources_become_ready().await;
+    for entry in pods.all() {
+        entry.seen().await;
+    }
+    let _one_at_a_time = pods.admitting.lock();
+    let stays = |pod: &&Pod| {
+        let is_leaving = |entry: Arc<Entry>| entry.eviction().is_some() || entry.desired().removed;
+        pod.metadata.deletion_timestamp.is_none() && !pods.get(spec::uid(pod)).is_none_or(is_leaving)
     };
-    Ok(victims.into_iter().filter_map(preempt).collect())
+    let active = pods.active_except("");
+    for victim in crowded_out(active.iter().map(AsRef::as_ref).filter(stays), &ctx.machine.allocatable) {
+        preempt(&ctx, &pods, victim);
+    }
 }
 
 impl Record for Allocation {

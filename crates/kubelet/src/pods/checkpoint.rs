@@ -22,20 +22,21 @@ impl Record for Seen {
     const FOLDER: &str = "instances";
 }
 
+/// How far the pod has come.
 #[derive(Deserialize, Serialize)]
-enum End {
+enum Course {
     /// Of a static pod, which has no status to tell when it has begun: its deadline counts from then.
-    ToCome(Timestamp),
+    Begun(Timestamp),
     /// Why, and with how many seconds of grace. A container that leaves politely has not succeeded.
     Evicted(Reason, i64),
     Reached(Box<PodStatus>),
 }
 
-impl Record for End {
+impl Record for Course {
     const FOLDER: &str = "end";
 }
 
-const END: &str = "pod";
+const COURSE: &str = "pod";
 
 fn jot(ctx: &Context, uid: &str, name: &str, record: &impl Record) {
     if let Err(error) = records::jot(&ctx.settings.pod_dir(uid), name, record) {
@@ -55,7 +56,7 @@ pub fn keep_instances(ctx: &Context, uid: &str, news: Vec<Container>) {
 /// Before the first signal. A static pod gets another try from the next kubelet.
 pub fn keep_eviction(ctx: &Context, entry: &Entry, why: &Reason, grace_seconds: i64) {
     if !spec::is_static(&entry.desired().pod) {
-        jot(ctx, &entry.uid, END, &End::Evicted(why.clone(), grace_seconds));
+        jot(ctx, &entry.uid, COURSE, &Course::Evicted(why.clone(), grace_seconds));
     }
 }
 
@@ -64,26 +65,26 @@ pub fn keep_outcome(ctx: &Context, entry: &Entry, status: &PodStatus) {
     let desired = entry.desired();
     let was_borne = *entry.is_admitted.lock() != Some(false) && entry.eviction().is_none();
     if !desired.removed && (was_borne || !spec::is_static(&desired.pod)) {
-        jot(ctx, &entry.uid, END, &End::Reached(Box::new(status.clone())));
+        jot(ctx, &entry.uid, COURSE, &Course::Reached(Box::new(status.clone())));
     }
 }
 
 /// Before the pod's worker begins.
 pub fn resume(ctx: &Context, entry: &Entry) {
-    match records::read(&ctx.settings.pod_dir(&entry.uid), END) {
-        Some(End::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
-        Some(End::Reached(status)) => entry.has_reached(*status),
-        Some(End::ToCome(begun)) => {
+    match records::read(&ctx.settings.pod_dir(&entry.uid), COURSE) {
+        Some(Course::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
+        Some(Course::Reached(status)) => entry.has_reached(*status),
+        Some(Course::Begun(begun)) => {
             entry.has_reached(PodStatus { start_time: Some(Time(begun)), ..Default::default() })
         }
-        None if spec::is_static(&entry.desired().pod) => jot(ctx, &entry.uid, END, &End::ToCome(Timestamp::now())),
+        None if spec::is_static(&entry.desired().pod) => jot(ctx, &entry.uid, COURSE, &Course::Begun(Timestamp::now())),
         None => {}
     }
 }
 
 /// Of a pod that is forgotten. What stays is swept later.
 pub fn discard(ctx: &Context, uid: &str) {
-    if let Err(error) = records::remove_all::<End>(&ctx.settings.pod_dir(uid)) {
+    if let Err(error) = records::remove_all::<Course>(&ctx.settings.pod_dir(uid)) {
         tracing::debug!(%error, pod = uid, "the pod's directory was not removed");
     }
 }

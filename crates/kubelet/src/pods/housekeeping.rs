@@ -116,13 +116,15 @@ async fn remove_runtime(ctx: &Context, uid: &str, grace_seconds: i64) -> cri::Re
     let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
     let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
     let containers = ctx.cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;
+    let unless_gone = |error: cri::Error| if error.is_not_found() { Ok(()) } else { Err(error) };
     for container in &containers {
-        ctx.cri.stop_container(&container.id, grace_seconds).await?;
+        ctx.cri.stop_container(&container.id, grace_seconds).await.or_else(unless_gone)?;
         remove_container(ctx, &container.id).await;
     }
     let filter = PodSandboxFilter { label_selector: selector, ..PodSandboxFilter::default() };
     for sandbox in ctx.cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) }).await?.items {
-        ctx.cri.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: sandbox.id.clone() }).await?;
+        let request = StopPodSandboxRequest { pod_sandbox_id: sandbox.id.clone() };
+        ctx.cri.stop_pod_sandbox(request).await.map(drop).or_else(unless_gone)?;
         remove_sandbox(ctx, &sandbox.id).await;
     }
     Ok(())

@@ -45,16 +45,11 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, health: Health, token: Canc
     }
 }
 
-/// Upstream's name for it, also as a path of its own.
+/// By upstream's name for it.
 fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
-    let check = move || {
+    health.live("syncloop", move || {
         let since = last.borrow().elapsed();
         if since < STALLED { Ok(()) } else { Err(format!("pods were last looked at {} s ago", since.as_secs())) }
-    };
-    health.live("syncloop", check.clone());
-    health.status_page("/healthz/syncloop", move |_| match check() {
-        Ok(()) => (http::StatusCode::OK, "", "ok".to_owned()),
-        Err(why) => (http::StatusCode::INTERNAL_SERVER_ERROR, "", why),
     });
 }
 

@@ -1,6 +1,6 @@
 //! The pods of this node: where they come from, one worker for each, and what they leave behind.
 
-mod admission;
+pub mod admission;
 mod checkpoint;
 pub mod entry;
 pub mod hooks;

@@ -169,6 +169,54 @@ spec:
     c.await_json("pods --field-selector=metadata.name=timed-node-2", "{.items[*].metadata.name}", "")
 }
 
+pub fn a_static_pod_that_is_new_to_a_starting_kubelet_gets_its_room(c: &Cluster) -> anyhow::Result<()> {
+    let room = c.k("get node node-2 -o jsonpath={.status.allocatable.ephemeral-storage}")?;
+    let on_node = |name| super::client(name).replace("spec:\n", "spec:\n  nodeName: node-2\n");
+    let greedy = |name| format!("{}    resources: {{requests: {{ephemeral-storage: '{room}'}}}}", on_node(name));
+    c.apply(&greedy("victim"))?;
+    c.apply(&on_node("modest"))?;
+    c.k("wait pod/victim pod/modest --for=condition=Ready --timeout=60s")?;
+    c.kill("node-2.kubelet")?;
+    let manifest = c.dir().join("nodes/node-2/manifests/late.yaml");
+    std::fs::write(&manifest, greedy("late"))?;
+    c.xtask_up(&[])?;
+    c.await_json("pod victim", "{.status.phase} {.status.reason}", "Failed Preempting")?;
+    for pod in ["pod late-node-2", "pod modest"] {
+        c.await_json(pod, "{.status.phase} {..restartCount}", "Running 0")?;
+    }
+    std::fs::remove_file(manifest)?;
+    c.await_json("pods --field-selector=metadata.name=late-node-2", "{.items[*].metadata.name}", "")?;
+    c.k("delete pod victim modest").map(drop)
+}
+
+/// As `crictl rm -f` does it.
+fn remove_from_runtime(c: &Cluster, pod: &str) -> anyhow::Result<()> {
+    let id = c.k(&format!("get pod {pod} -o jsonpath={{.status.containerStatuses[0].containerID}}"))?;
+    let script = "import grpc, sys
+id = sys.argv[2].split('/')[-1].encode()
+grpc.insecure_channel('unix://' + sys.argv[1]).unary_unary('/runtime.v1.RuntimeService/RemoveContainer')(bytes([10, len(id)]) + id)";
+    let socket = c.dir().join("nodes/node-2/containerd/containerd.sock");
+    let python =
+        std::process::Command::new(super::clients::PYTHON).args(["-c", script]).arg(socket).arg(id).output()?;
+    ensure!(python.status.success(), "{}", String::from_utf8_lossy(&python.stderr));
+    Ok(())
+}
+
+pub fn a_container_that_is_removed_has_ended(c: &Cluster) -> anyhow::Result<()> {
+    for (name, policy) in [("again", "Always"), ("once", "Never")] {
+        let spec = format!("spec:\n  nodeName: node-2\n  restartPolicy: {policy}\n");
+        c.apply(&super::client(name).replace("spec:\n", &spec))?;
+    }
+    c.k("wait pod/again pod/once --for=condition=Ready --timeout=60s")?;
+    remove_from_runtime(c, "again")?;
+    c.await_json("pod again", "{..restartCount} {..containerStatuses[0].ready} {..lastState..exitCode}", "1 true 137")?;
+    c.kill("node-2.kubelet")?;
+    remove_from_runtime(c, "once")?;
+    c.xtask_up(&[])?;
+    c.await_json("pod once", "{.status.phase} {..restartCount} {..state..reason}", "Failed 0 ContainerStatusUnknown")?;
+    c.k("delete pod again once").map(drop)
+}
+
 pub fn a_changed_static_pod_waits_for_its_predecessor(c: &Cluster) -> anyhow::Result<()> {
     let (manifest, dir) = (c.dir().join("nodes/node-1/manifests/heir.yaml"), c.dir().join("heir"));
     let pod = |name: &str| {

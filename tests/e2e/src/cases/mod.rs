@@ -55,6 +55,8 @@ cases![FAULTS:
     faults::a_pod_waits_for_the_network_and_can_be_deleted_meanwhile,
     lifecycle::an_eviction_outlives_its_kubelet,
     lifecycle::a_static_pods_deadline_outlives_its_kubelet,
+    lifecycle::a_static_pod_that_is_new_to_a_starting_kubelet_gets_its_room,
+    lifecycle::a_container_that_is_removed_has_ended,
     sizes::room_that_was_given_up_is_not_taken_back,
     faults::pods_come_back_after_a_reboot,
     devices::a_pod_follows_its_driver_and_outlives_its_runtime_class,
