@@ -67,15 +67,28 @@ pub fn reaches(node: &Node, required: &NodeSelector) -> bool {
 /// The reason of a pod that has made room for a critical one.
 pub const PREEMPTING: &str = "Preempting";
 
+fn priority(pod: &Pod) -> Option<i32> {
+    pod.spec.as_ref().and_then(|spec| spec.priority)
+}
+
 /// For a critical pod that does not fit: who is to end for it, of the lowest class and priority first, and no more than it takes.
 /// None when that would not do.
 pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
-    let priority = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.priority);
     let yields = |other: &Pod| may_end(other) || !spec::is_static(other) && priority(other) < priority(pod);
-    let (mut victims, mut staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| yields(other));
+    let (yielding, staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| yields(other));
     if may_end(pod) || fits(pod, staying.iter().copied(), allocatable).is_err() {
         return Vec::new();
     }
+    fewest(pod, yielding, staying, allocatable)
+}
+
+/// Of `victims`, those who cannot be spared.
+fn fewest<'a>(
+    pod: &Pod,
+    mut victims: Vec<&'a Pod>,
+    mut staying: Vec<&'a Pod>,
+    allocatable: &BTreeMap<String, Quantity>,
+) -> Vec<&'a Pod> {
     victims.sort_by_key(|other| {
         let class = qos::class(other);
         Reverse((!may_end(other), class != Qos::BestEffort, class == Qos::Guaranteed, priority(other)))
@@ -88,15 +101,18 @@ pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String
     victims
 }
 
-/// Of pods that were admitted without knowing of each other: who is to end for the static ones among them, or for their ports.
+/// Who is to end for static pods that were admitted beside each other only. Any other pod yields its room or its ports to them.
 pub fn crowded_out<'a>(pods: impl Iterator<Item = &'a Pod>, allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
-    let (critical, others): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| spec::is_static(pod));
+    let (statics, others): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| spec::is_static(pod));
     let (mut ending, mut staying): (Vec<&Pod>, Vec<&Pod>) =
-        others.into_iter().partition(|other| may_end(other) && shares_a_port(other, critical.iter().copied()));
-    for pod in critical {
-        ending.extend(victims(pod, &staying, allocatable));
-        staying.retain(|other| ending.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
-        staying.push(pod);
+        others.into_iter().partition(|other| shares_a_port(other, statics.iter().copied()));
+    for (nth, pod) in statics.iter().enumerate() {
+        let beside = [&statics[..nth], &statics[nth + 1..]].concat();
+        // If not even they fit, nobody's end would help.
+        if fits(pod, beside.iter().copied(), allocatable).is_ok() {
+            ending.extend(fewest(pod, staying.clone(), beside, allocatable));
+            staying.retain(|other| ending.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
+        }
     }
     ending
 }
@@ -343,6 +359,10 @@ mod tests {
         check("4", &[&big, &small, &first], &[]);
         check("3", &[&big, &small, &first], &[&small]);
         check("1", &[&big, &small], &[]);
+        check("500m", &[&big, &first], &[]);
+        let mut critical = big.clone();
+        critical.spec.get_or_insert_default().priority = Some(2_000_001_000);
+        check("2", &[&critical, &first], &[&critical]);
         check("3", &[&small, &big, &first, &second], &[&small]);
     }
 

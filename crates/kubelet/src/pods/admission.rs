@@ -4,16 +4,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use client::recorder::Type;
+use cri::v1::ListPodSandboxRequest;
 use k8s_openapi::api::core::v1::Pod;
 use podsync::admit::{PREEMPTING, admit, ahead_of, bears, crowded_out, victims};
 use podsync::resize::{self, Allocation, Wish};
-use podsync::{PodRuntime, Reason, pod as spec};
+use podsync::{PodRuntime, Reason, labels, pod as spec};
 
 use crate::context::Context;
 use crate::pods::{Entry, Pods, housekeeping};
 use crate::records::{self, Record};
 
 const RECORD: &str = "pod";
+
+/// What is held while room is given out.
+#[derive(Default)]
+pub struct Turn {
+    /// By [`make_room_for_static`].
+    is_room_made: bool,
+}
 
 /// The pods that are being ended to make room for it, or why it is refused. A pod that already has something running here
 /// was admitted by an earlier kubelet.
@@ -23,14 +31,14 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
     let is_new = !over && runtime.sandboxes.is_empty();
     if is_new
         && spec::is_static(pod)
-        && let Err(error) = housekeeping::end_predecessors(ctx, pods, pod).await
+        && let Err(error) = look_around(ctx, pods, pod).await
     {
-        tracing::warn!(%error, pod = spec::name(pod), "cannot end the static pod's predecessor");
+        tracing::warn!(%error, pod = spec::name(pod), "cannot see to what ran before the static pod");
     }
-    let one_at_a_time = pods.admitting.lock();
-    let verdict = if is_new { decide(ctx, pods, pod) } else { Ok(Vec::new()) };
+    let turn = pods.admitting.lock();
+    let verdict = if is_new { decide(ctx, pods, pod, &turn) } else { Ok(Vec::new()) };
     pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
-    drop(one_at_a_time);
+    drop(turn);
     // The next kubelet may find another spec, and a status that lags. After a power cut that status has to do.
     if verdict.is_ok()
         && !over
@@ -43,8 +51,20 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
     verdict
 }
 
-fn decide(ctx: &Context, pods: &Pods, pod: &Pod) -> Result<Vec<Arc<Entry>>, Reason> {
-    let (others, node) = (pods.staying_beside(pod), ctx.node.get());
+/// Static pods that an earlier kubelet has started come before a new one; what this one was before is ended.
+async fn look_around(ctx: &Context, pods: &Pods, pod: &Pod) -> cri::Result<()> {
+    let mut sandboxes = ctx.cri.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items;
+    sandboxes.retain(|sandbox| sandbox.annotations.get(labels::CONFIG_SOURCE).is_some_and(|source| source == "file"));
+    pods.count_as_admitted(sandboxes.iter().filter_map(|sandbox| sandbox.labels.get(labels::POD_UID)));
+    housekeeping::end_predecessors(ctx, pods, pod, &sandboxes).await
+}
+
+fn decide(ctx: &Context, pods: &Pods, pod: &Pod, turn: &Turn) -> Result<Vec<Arc<Entry>>, Reason> {
+    let (mut others, node) = (pods.staying_beside(pod), ctx.node.get());
+    if spec::is_static(pod) && !turn.is_room_made {
+        // However many of the others happen to be known by now.
+        others.iter_mut().for_each(|all| all.retain(|other| spec::is_static(other)));
+    }
     let (allocatable, sysctls) = (&ctx.machine.allocatable, &ctx.settings.config.allowed_unsafe_sysctls);
     let [taken, waiting] = others.each_ref().map(|all| Vec::from_iter(all.iter().map(AsRef::as_ref)));
     let others = ahead_of(pod, taken, waiting, |other, beside| {
@@ -77,7 +97,8 @@ pub async fn make_room_for_static(ctx: Arc<Context>, pods: Arc<Pods>) {
     for entry in pods.all() {
         entry.seen().await;
     }
-    let _one_at_a_time = pods.admitting.lock();
+    let mut turn = pods.admitting.lock();
+    turn.is_room_made = true;
     let stays = |pod: &&Pod| {
         let is_leaving = |entry: Arc<Entry>| entry.eviction().is_some() || entry.desired().removed;
         pod.metadata.deletion_timestamp.is_none() && !pods.get(spec::uid(pod)).is_none_or(is_leaving)

@@ -4,14 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodStatus;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use podsync::{Container, Reason, pod as spec};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
-use crate::pods::Entry;
+use crate::pods::entry::{Entry, is_final};
 use crate::records::{self, Record};
 
 /// The newest instance of a container, by its name.
@@ -25,10 +23,9 @@ impl Record for Seen {
 /// How far the pod has come.
 #[derive(Deserialize, Serialize)]
 enum Course {
-    /// Of a static pod, which has no status to tell when it has begun: its deadline counts from then.
-    Begun(Timestamp),
     /// Why, and with how many seconds of grace. A container that leaves politely has not succeeded.
     Evicted(Reason, i64),
+    /// Its last status; of a static pod, whose source has none, also those before.
     Reached(Box<PodStatus>),
 }
 
@@ -60,6 +57,13 @@ pub fn keep_eviction(ctx: &Context, entry: &Entry, why: &Reason, grace_seconds: 
     }
 }
 
+/// Of a pod that is to run. It tells when a static pod has begun, and which of its probes have passed.
+pub fn keep_progress(ctx: &Context, entry: &Entry, status: &PodStatus) {
+    if spec::is_static(&entry.desired().pod) && !is_final(status) {
+        jot(ctx, &entry.uid, COURSE, &Course::Reached(Box::new(status.clone())));
+    }
+}
+
 /// When all else has gone from the pod's directory. A static pod that the node would not bear gets another try.
 pub fn keep_outcome(ctx: &Context, entry: &Entry, status: &PodStatus) {
     let desired = entry.desired();
@@ -74,10 +78,6 @@ pub fn resume(ctx: &Context, entry: &Entry) {
     match records::read(&ctx.settings.pod_dir(&entry.uid), COURSE) {
         Some(Course::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
         Some(Course::Reached(status)) => entry.has_reached(*status),
-        Some(Course::Begun(begun)) => {
-            entry.has_reached(PodStatus { start_time: Some(Time(begun)), ..Default::default() })
-        }
-        None if spec::is_static(&entry.desired().pod) => jot(ctx, &entry.uid, COURSE, &Course::Begun(Timestamp::now())),
         None => {}
     }
 }

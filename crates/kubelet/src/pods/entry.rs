@@ -75,7 +75,7 @@ pub struct Entry {
 
 impl Entry {
     pub fn new(pod: Arc<Pod>) -> Entry {
-        let probes = Mutex::new(seed(&pod));
+        let probes = Mutex::new(seed(pod.status.as_ref()));
         let mut whole = Pod::clone(&pod);
         podsync::resources::inherit(&mut whole);
         let allocation = Mutex::new(Allocation::reported(&whole));
@@ -116,6 +116,7 @@ impl Entry {
 
     /// By an earlier kubelet's word, which counts if there is no other, or if it is an end that the API server has not heard of.
     pub fn has_reached(&self, status: PodStatus) {
+        self.probes.lock().extend(seed(Some(&status)));
         let said = &mut self.view.lock().status;
         if said.as_ref().is_none_or(|said| is_final(&status) && !is_final(said)) {
             *said = Some(status);
@@ -191,13 +192,12 @@ impl Entry {
     }
 }
 
-fn is_final(status: &PodStatus) -> bool {
+pub fn is_final(status: &PodStatus) -> bool {
     matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
 /// A container reported as started before this kubelet began needs no second startup probe.
-fn seed(pod: &Pod) -> BTreeMap<String, Probed> {
-    let status = pod.status.as_ref();
+fn seed(status: Option<&PodStatus>) -> BTreeMap<String, Probed> {
     let all =
         [status.and_then(|s| s.init_container_statuses.as_ref()), status.and_then(|s| s.container_statuses.as_ref())];
     let started = all.into_iter().flatten().flatten().filter(|s| s.started == Some(true));

@@ -5,8 +5,8 @@
 use std::collections::{BTreeSet, HashSet};
 
 use cri::v1::{
-    ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandboxFilter, RemoveContainerRequest,
-    RemovePodSandboxRequest, StopPodSandboxRequest,
+    ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandbox, PodSandboxFilter,
+    RemoveContainerRequest, RemovePodSandboxRequest, StopPodSandboxRequest,
 };
 use k8s_openapi::api::core::v1::Pod;
 use podsync::labels;
@@ -97,13 +97,11 @@ pub fn references(pod: &Pod) -> Vec<crate::objects::Reference> {
 
 /// Ends what a static pod was before its manifest changed while no kubelet ran. That needs no word of the API server, which
 /// may be this very pod.
-pub async fn end_predecessors(ctx: &Context, pods: &Pods, pod: &Pod) -> cri::Result<()> {
+pub async fn end_predecessors(ctx: &Context, pods: &Pods, pod: &Pod, of_static_pods: &[PodSandbox]) -> cri::Result<()> {
     let name = [(labels::POD_NAMESPACE, podsync::pod::namespace(pod)), (labels::POD_NAME, podsync::pod::name(pod))];
-    let label_selector = name.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    let filter = Some(PodSandboxFilter { label_selector, ..PodSandboxFilter::default() });
-    for sandbox in ctx.cri.list_pod_sandbox(ListPodSandboxRequest { filter }).await?.items {
-        let is_static = sandbox.annotations.get(labels::CONFIG_SOURCE).is_some_and(|source| source == "file");
-        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| is_static && pods.get(uid).is_none()) {
+    for sandbox in of_static_pods {
+        let has_its_name = name.iter().all(|(key, value)| sandbox.labels.get(*key).is_some_and(|own| own == value));
+        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| has_its_name && pods.get(uid).is_none()) {
             remove_runtime(ctx, uid, podsync::pod::grace_period(pod)).await?;
         }
     }

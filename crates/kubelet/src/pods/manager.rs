@@ -39,7 +39,7 @@ pub struct Pods {
     /// Held while static pods are started.
     starting: Mutex<()>,
     /// Held while one is admitted or refused.
-    pub(super) admitting: Mutex<()>,
+    pub(super) admitting: Mutex<super::admission::Turn>,
     /// Every source has said once which pods there are.
     sources_ready: tokio::sync::watch::Sender<bool>,
 }
@@ -103,6 +103,14 @@ impl Pods {
             if !self.all().iter().any(|other| !ended.contains(&other.uid) && is_in_the_way(&other.desired().pod)) {
                 self.start(ctx, pod);
             }
+        }
+    }
+
+    /// Static pods that have not been refused, though their workers may be yet to look.
+    pub fn count_as_admitted<'a>(&self, uids: impl Iterator<Item = &'a String>) {
+        let _all_have_entries = self.starting.lock();
+        for entry in uids.filter_map(|uid| self.get(uid)) {
+            entry.is_admitted.lock().get_or_insert(true);
         }
     }
 

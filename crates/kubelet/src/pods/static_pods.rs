@@ -162,8 +162,11 @@ fn default(spec: &mut PodSpec) {
             volume.empty_dir = Some(Default::default());
         }
     }
-    let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-    for resources in containers.filter_map(|container| container.resources.as_mut()) {
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        for port in container.ports.iter_mut().flatten().filter(|_| spec.host_network == Some(true)) {
+            port.host_port = port.host_port.filter(|given| *given != 0).or(Some(port.container_port));
+        }
+        let Some(resources) = &mut container.resources else { continue };
         for (name, limit) in resources.limits.iter().flatten() {
             resources.requests.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
         }
@@ -200,6 +203,18 @@ mod tests {
             &good.replace("{containers", "{initContainers: [{name: c, image: i}], containers"),
         ] {
             assert!(parse(bad, Path::new("/m/x"), "n1").is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn in_the_hosts_network_a_port_is_the_hosts() {
+        for (is_shared, expected) in [(true, Some(80)), (false, None)] {
+            let spec = format!(
+                "{{hostNetwork: {is_shared}, containers: [{{name: c, image: i, ports: [{{containerPort: 80}}]}}]}}"
+            );
+            let pod =
+                parse(&format!("metadata: {{name: web}}\nspec: {spec}\n"), Path::new("/m/x"), "n1").expect("a pod");
+            assert_eq!(podsync::pod::containers(&pod)[0].ports.as_ref().and_then(|ports| ports[0].host_port), expected);
         }
     }
 

@@ -350,6 +350,9 @@ impl Worker {
         let target = publish::shown(&self.entry).and_then(|pod| pod.metadata.uid.clone());
         let known = self.states.borrow().as_ref() == Some(status) && self.published_to == target;
         if !known || publish::was_overwritten(&self.entry, status) {
+            if self.ending.is_none() {
+                checkpoint::keep_progress(&self.ctx, &self.entry, status);
+            }
             self.published_to = target;
             self.states.send_replace(Some(status.clone()));
         }

@@ -169,24 +169,34 @@ spec:
     c.await_json("pods --field-selector=metadata.name=timed-node-2", "{.items[*].metadata.name}", "")
 }
 
+/// Of the static ones, the new `early` sorts before the `old` whose port it wants. That one's startup probe passes only once.
 pub fn a_static_pod_that_is_new_to_a_starting_kubelet_gets_its_room(c: &Cluster) -> anyhow::Result<()> {
     let room = c.k("get node node-2 -o jsonpath={.status.allocatable.ephemeral-storage}")?;
-    let on_node = |name| super::client(name).replace("spec:\n", "spec:\n  nodeName: node-2\n");
-    let greedy = |name| format!("{}    resources: {{requests: {{ephemeral-storage: '{room}'}}}}", on_node(name));
-    c.apply(&greedy("victim"))?;
-    c.apply(&on_node("modest"))?;
-    c.k("wait pod/victim pod/modest --for=condition=Ready --timeout=60s")?;
+    let pod = |name, more: &str| super::client(name).replace("spec:\n", "spec:\n  nodeName: node-2\n") + more;
+    let manifest = |name| c.dir().join(format!("nodes/node-2/manifests/{name}.yaml"));
+    let greedy = format!("    resources: {{requests: {{ephemeral-storage: '{room}'}}}}\n");
+    let port = |port: u16| format!("    ports: [{{containerPort: {port}, hostPort: {port}}}]\n");
+    let once = "    startupProbe: {exec: {command: [mkdir, /once]}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}\n";
+    std::fs::write(manifest("old"), pod("old", &(port(9001) + once)))?;
+    c.apply(&[pod("big", &greedy), pod("listener", &port(9002)), pod("modest", "")].join("---\n"))?;
+    eventually(PATIENCE, || {
+        c.k("wait pod/big pod/listener pod/modest pod/old-node-2 --for=condition=Ready --timeout=1s")
+    })?;
     c.kill("node-2.kubelet")?;
-    let manifest = c.dir().join("nodes/node-2/manifests/late.yaml");
-    std::fs::write(&manifest, greedy("late"))?;
+    std::fs::write(manifest("early"), pod("early", &port(9001)))?;
+    std::fs::write(manifest("late"), pod("late", &(greedy + &port(9002))))?;
     c.xtask_up(&[])?;
-    c.await_json("pod victim", "{.status.phase} {.status.reason}", "Failed Preempting")?;
-    for pod in ["pod late-node-2", "pod modest"] {
-        c.await_json(pod, "{.status.phase} {..restartCount}", "Running 0")?;
+    for (pod, reason) in [("big", "Preempting"), ("listener", "Preempting"), ("early-node-2", "NodePorts")] {
+        c.await_json(&format!("pod {pod}"), "{.status.phase} {.status.reason}", &format!("Failed {reason}"))?;
     }
-    std::fs::remove_file(manifest)?;
-    c.await_json("pods --field-selector=metadata.name=late-node-2", "{.items[*].metadata.name}", "")?;
-    c.k("delete pod victim modest").map(drop)
+    for pod in ["pod late-node-2", "pod old-node-2", "pod modest"] {
+        c.await_json(pod, "{..containerStatuses[0].ready} {..restartCount}", "true 0")?;
+    }
+    for name in ["early", "late", "old"] {
+        std::fs::remove_file(manifest(name))?;
+        c.await_json(&format!("pods -l app={name}"), "{.items[*].metadata.name}", "")?;
+    }
+    c.k("delete pod big listener modest").map(drop)
 }
 
 /// As `crictl rm -f` does it.
