@@ -51,6 +51,12 @@ impl Environment {
         if missing.is_empty() { Ok(expanded) } else { Err(format!("missing value for {}", missing.join(", "))) }
     }
 
+    /// The runtime would refuse such a value, too, but quote it to all who may read events.
+    fn check(&self) -> Result<(), String> {
+        let cut_short = self.values.iter().find(|(_, value)| value.contains(&0));
+        cut_short.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
+    }
+
     pub fn into_pairs(self) -> Vec<(String, Vec<u8>)> {
         let mut values = self.values;
         self.names.into_iter().filter_map(|name| values.remove(&name).map(|value| (name, value))).collect()
@@ -88,7 +94,7 @@ pub async fn build(
             env.set(&name, value);
         }
     }
-    Ok(env)
+    env.check().map(|()| env)
 }
 
 async fn env_from(pod: &Pod, container: &Container, objects: &Objects, env: &mut Environment) -> Result<(), String> {
@@ -177,6 +183,13 @@ fn required(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_that_no_process_can_have_is_not_told() {
+        let mut env = Environment::default();
+        env.set("KEY", "sesame\0");
+        assert_eq!(env.check(), Err("environment variable KEY: its value contains a NUL byte".into()));
+    }
 
     #[test]
     fn full_expansion_needs_every_value() {
