@@ -49,9 +49,9 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let as_accounts = || client::connect_accounts(&flags.kubeconfig, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
-    flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     let manager = Manager::new(client.clone(), flags.clone(), &health)
         .with_accounts(accounts.map(|all| move |name: &str| all.client(name)));
+    flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     daemon::notify::ready();
     if !flags.leader_elect {
         manager.run(token).await;

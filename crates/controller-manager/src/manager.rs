@@ -3,6 +3,7 @@
 //! A standby does all that a leader does but take keys from its queues (docs/decisions/0214).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::informer::revision;
@@ -47,6 +48,8 @@ pub struct Manager {
     samples: Samples,
     gauges: Gauges,
     clock: Clock,
+    /// Its caches have been full once.
+    has_synced: Arc<AtomicBool>,
     /// Whom the controllers write as, if not as the manager itself.
     accounts: Option<Accounts>,
     /// For its election to extend.
@@ -76,7 +79,14 @@ impl Manager {
         let metrics = Metrics::register(health.metrics());
         let samples = Samples::register(health.metrics());
         let gauges = Gauges::register(health.metrics(), flags.clone());
+        let has_synced = Arc::new(AtomicBool::new(false));
+        let seen = has_synced.clone();
+        health.ready(
+            "informer-sync",
+            move || if seen.load(Ordering::Relaxed) { Ok(()) } else { Err("not synced".into()) },
+        );
         Self {
+            has_synced,
             client,
             flags,
             metrics,
@@ -126,7 +136,12 @@ impl Manager {
             )
             .await?;
         let (caches, wear) = (standby.caches.clone(), wear_out(self.metrics.clone(), standby.term()));
-        let wear = async move { caches.catch_up(0).then(|()| wear).await };
+        let has_synced = self.has_synced.clone();
+        let wear = async move {
+            caches.catch_up(0).await;
+            has_synced.store(true, Ordering::Relaxed);
+            wear.await;
+        };
         tokio::spawn(standby.watching.clone().run_until_cancelled_owned(wear));
         Some(standby)
     }

@@ -278,7 +278,7 @@ pub(crate) fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> a
 }
 
 /// A certificate without its key is a mistake that must not be papered over. A key alone is what an interrupted run leaves.
-fn read_pair(base: &Path) -> anyhow::Result<Option<Pair>> {
+pub(crate) fn read_pair(base: &Path) -> anyhow::Result<Option<Pair>> {
     let (cert, key) = (suffixed(base, "crt"), suffixed(base, "key"));
     match (files::read(&cert)?, files::read(&key)?) {
         (Some(cert_pem), Some(key_pem)) => Ok(Some(Pair { cert_pem, key_pem })),

@@ -1,9 +1,10 @@
 //! What can be wrong with a host, each with its mend: before it is set up, and while it runs. One check is one row.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -39,7 +40,7 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
     Check { name, when, run, mend }
 }
 
-const CHECKS: [Check; 19] = [
+const CHECKS: [Check; 22] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
@@ -54,14 +55,27 @@ const CHECKS: [Check; 19] = [
     check("Ports", When::Before, free_ports, "stop what `ss -ltnp` shows there"),
     check("DirAvailable", When::Before, no_data, "kubeadm reset, if nothing of it is needed"),
     check("Daemons", When::Running, units, "see journalctl -u NAME, then systemctl restart NAME"),
+    check("Enabled", When::Running, enabled, "systemctl enable NAME"),
     check("Listening", When::Running, listening, "see journalctl -u NAME"),
+    check("Health", When::Running, health, "see journalctl -u NAME; after an upgrade: kubeadm upgrade rollback"),
     check(
         "Certificates",
         When::Running,
         certificates,
         "see journalctl -u kube-certs; for `ca`: kubeadm certs rotate-ca",
     ),
-    check("FileModes", When::Running, modes, "chown root: and chmod 600 them"),
+    check(
+        "Keys",
+        When::Running,
+        keys,
+        "an authority's or `sa`: copy it from a control plane or a backup; else kubeadm certs renew all",
+    ),
+    check(
+        "FileModes",
+        When::Running,
+        modes,
+        "chown root: them; chmod go-rwx what may be read, go-w what may be changed",
+    ),
     check("Store", When::Running, store, "start that host, or kubeadm remove-node NAME if it is gone"),
     check("APIServers", When::Running, servers, "run kubeadm doctor there, or kubeadm remove-node NAME if it is gone"),
     check("Clock", When::Running, clock, "timedatectl set-ntp true, on both hosts"),
@@ -73,7 +87,7 @@ const CHECKS: [Check; 19] = [
         sysctls,
         "modprobe br_netfilter; systemctl restart kube-podnet; see who resets them",
     ),
-    check("Rules", When::Running, rules, "systemctl restart kube-proxy; see which firewall flushes them"),
+    check("Rules", When::Running, rules, "systemctl restart kube-proxy kube-podnet; see which firewall flushes them"),
 ];
 
 /// Prints a line for each check. Those that are `ignored`, or all by `all`, may fail.
@@ -185,6 +199,23 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
     none_of(daemons::of(host).filter_map(|daemon| state(daemon.name)), format!("{} active", daemons::of(host).count()))
 }
 
+fn enabled(host: &Host) -> anyhow::Result<String> {
+    let off = daemons::of(host).filter(|daemon| system::systemctl("is-enabled", &[daemon.name]).is_err());
+    none_of(off.map(|daemon| format!("{} would not start at a boot", daemon.name)), "all start at a boot")
+}
+
+/// Of those that listen where they usually do: that is for the administrator to change.
+pub fn health(host: &Host) -> anyhow::Result<String> {
+    let fault = |daemon: &daemons::Daemon| {
+        let (scheme, at, path) = daemon.health(host).filter(|(_, at, _)| is_served(at))?;
+        let error = Api::stranger(&format!("{scheme}://{at}")).and_then(|server| server.find(path)).err()?;
+        let said = format!("{error:#}");
+        let failed = said.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
+        Some(format!("{}: {}", daemon.name, if failed.is_empty() { said.replace('\n', " ") } else { failed }))
+    };
+    none_of(daemons::of(host).filter_map(fault), "all do their work")
+}
+
 fn listening(host: &Host) -> anyhow::Result<String> {
     let silent = ports(host).into_iter().filter(|(_, at)| !at.iter().any(is_served));
     none_of(silent.map(|(name, at)| format!("{name} does not listen on port {}", at[0].port())), "on all ports")
@@ -205,16 +236,37 @@ fn certificates(_: &Host) -> anyhow::Result<String> {
     )
 }
 
-fn modes(_: &Host) -> anyhow::Result<String> {
-    let all =
-        ["", "pki", "pki/etcd"].into_iter().flat_map(|dir| std::fs::read_dir(paths::etc(dir))).flatten().flatten();
-    let secret =
-        all.filter(|entry| entry.path().extension().is_some_and(|end| end == "key" || end == "conf" || end == "yaml"));
-    let open = secret.filter(|entry| entry.metadata().is_ok_and(|found| found.mode() & 0o077 != 0 || found.uid() != 0));
-    none_of(open.map(|entry| format!("others may read {}", entry.path().display())), "keys are root's alone")
+fn keys(host: &Host) -> anyhow::Result<String> {
+    let authorities = host.authorities().into_iter().filter(|_| host.is_control_plane).map(|ca| ca.path().to_owned());
+    let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().map(|one| one.path);
+    let fault = |name: String| match certs::read_pair(&Path::new(paths::PKI).join(&name)) {
+        Ok(Some(pair)) => (!pair.is_matched()).then(|| format!("{name}.key is not the key of {name}.crt")),
+        Ok(None) => Some(format!("{name}.crt is missing")),
+        Err(error) => Some(format!("{error:#}")),
+    };
+    let of_accounts = ["sa.key", "sa.pub"].into_iter().filter(|_| host.is_control_plane);
+    let missing = of_accounts.filter(|name| !Path::new(paths::PKI).join(name).exists());
+    let faults = authorities.chain(leaves).filter_map(fault).chain(missing.map(|name| format!("{name} is missing")));
+    none_of(faults, "each certificate has its key")
 }
 
-fn store(host: &Host) -> anyhow::Result<String> {
+fn modes(_: &Host) -> anyhow::Result<String> {
+    let dirs = ["", "pki", "pki/etcd", "manifests"].map(paths::etc).into_iter().chain([paths::CURRENT.into()]);
+    let within = dirs.clone().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
+    let fault = |path: PathBuf| {
+        let found = path.metadata().ok()?;
+        let has_secrets =
+            path.extension().is_some_and(|end| ["key", "conf", "yaml", "env"].iter().any(|it| end == *it));
+        let is_private = path == Path::new(paths::STORE) || has_secrets && !path.starts_with(paths::etc("manifests"));
+        let may = if is_private && found.mode() & 0o077 != 0 { "read" } else { "change" };
+        (may == "read" || found.mode() & 0o022 != 0 || found.uid() != 0)
+            .then(|| format!("others may {may} {}", path.display()))
+    };
+    let all = BTreeSet::from_iter(dirs.chain(within).chain([paths::STORE.into()]));
+    none_of(all.into_iter().filter_map(fault), "keys, flags and data are root's alone")
+}
+
+pub fn store(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
         return Ok("none here".to_owned());
     }
@@ -299,16 +351,19 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
 }
 
 fn rules(host: &Host) -> anyhow::Result<String> {
-    if host.cluster.proxy.is_off() {
-        return Ok("kube-proxy is off".to_owned());
-    }
-    let has_api =
-        |rules: anyhow::Result<String>| rules.is_ok_and(|rules| rules.contains(&host.service_address(1).to_string()));
     let (tool, family) = if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") };
-    let is_there = has_api(system::run(tool, &["-w", "5", "-t", "nat", "-S", "KUBE-SERVICES"]))
-        || has_api(system::run("nft", &["list", "table", family, "kube-proxy"]));
-    none_of(
-        (!is_there).then(|| "no rule leads to the Service kubernetes".to_owned()),
-        "the Service kubernetes has its rules",
-    )
+    let has = |chain: &str, words: &str| {
+        system::run(tool, &["-w", "5", "-t", "nat", "-S", chain]).is_ok_and(|rules| rules.contains(words))
+    };
+    let api = host.service_address(1).to_string();
+    let leads_to_api = || {
+        has("KUBE-SERVICES", &api) && ["OUTPUT", "PREROUTING"].iter().all(|from| has(from, "-j KUBE-SERVICES"))
+            || system::run("nft", &["list", "table", family, "kube-proxy"]).is_ok_and(|rules| rules.contains(&api))
+    };
+    let masquerades = || has("POSTROUTING", "-j COX-PODNET-MASQ") && has("COX-PODNET-MASQ", "-j MASQUERADE");
+    let faults = [
+        (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("no rule leads to the Service kubernetes"),
+        (!host.cluster.podnet.is_off() && !masquerades()).then_some("what pods send out is not masqueraded"),
+    ];
+    none_of(faults.into_iter().flatten().map(str::to_owned), "those of the daemons that run here are in place")
 }

@@ -150,6 +150,7 @@ impl Plan {
     pub fn prepare(host: &Host, release: Option<Release>, snapshot: PathBuf) -> Self {
         Self::default()
             .then("preflight", host.is_control_plane.then_some(Step::AwaitApi))
+            .store("preflight", host, [Step::CheckMembers])
             .then("backup", host.is_control_plane.then_some(Step::Backup(snapshot)))
             .then("install", release.map(Step::Install))
     }

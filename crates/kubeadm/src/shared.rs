@@ -1,6 +1,7 @@
 //! What the hosts of a cluster have in common: the ConfigMap `kube-system/kubeadm-config`, of which each has a copy for
 //! when no API server answers.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -14,6 +15,8 @@ use crate::rest::Api;
 
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 const SERVER: &str = "server.";
+/// Each may cost a worker that has no API server the wait for a connection.
+const MAX_FORMER: usize = 6;
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Shared {
@@ -22,6 +25,9 @@ pub struct Shared {
     pub bundle: String,
     /// Changes when the cluster is put back to a backup.
     pub epoch: String,
+    /// Servers that this host has known, the last to go first. A backup may be restored at any of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<SocketAddr>,
 }
 
 fn copy() -> PathBuf {
@@ -42,7 +48,7 @@ impl Shared {
         // A host that took these would never hear of their mend.
         anyhow::ensure!(!servers.is_empty(), "kubeadm-config names no server");
         pki::inspect::facts(&text("ca.crt")?).context("ca.crt of kubeadm-config")?;
-        Ok(Self { servers, bundle: text("ca.crt")?, epoch: text("epoch")? })
+        Ok(Self { servers, bundle: text("ca.crt")?, epoch: text("epoch")?, former: Vec::new() })
     }
 
     pub fn fetch(api: &Api) -> anyhow::Result<Self> {
@@ -52,6 +58,19 @@ impl Shared {
     /// Empty on a host that has heard of no cluster.
     pub fn known() -> anyhow::Result<Self> {
         files::read(&copy())?.map_or_else(|| Ok(Self::default()), |text| Ok(serde_json::from_str(&text)?))
+    }
+
+    /// What a host knows that has known `before`, and hears this.
+    pub fn after(self, before: &Self) -> Self {
+        let has_gone = |at: &&SocketAddr| self.servers.values().all(|now| now != *at);
+        let former = before.servers.values().chain(&before.former).filter(has_gone).take(MAX_FORMER).copied().collect();
+        Self { former, ..self }
+    }
+
+    /// A control plane that was removed, and has not heard of it, tells of the same cluster or an older one.
+    pub fn is_restored_since(&self, before: &Self) -> bool {
+        let founded = |of: &Self| of.epoch.parse::<jiff::Timestamp>().ok();
+        founded(self) > founded(before)
     }
 
     pub fn remember(&self) -> anyhow::Result<()> {
@@ -108,6 +127,33 @@ pub fn found(api: &Api, host: &Host) -> anyhow::Result<()> {
 }
 
 /// `None` takes it off the list.
-pub fn set_server(api: &Api, name: &str, address: Option<std::net::SocketAddr>) -> anyhow::Result<()> {
+pub fn set_server(api: &Api, name: &str, address: Option<SocketAddr>) -> anyhow::Result<()> {
     api.merge(PATH, &json!({"data": {format!("{SERVER}{name}"): address}})).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(last: u8) -> SocketAddr {
+        ([192, 0, 2, last], 6443).into()
+    }
+
+    #[test]
+    fn servers_that_have_gone_are_remembered_until_they_are_back() {
+        let with = |all: &[u8]| Shared {
+            servers: all.iter().map(|last| (last.to_string(), at(*last))).collect(),
+            ..Shared::default()
+        };
+        let shrunk = with(&[3]).after(&with(&[2, 3]).after(&with(&[1, 2, 3])));
+        assert_eq!(shrunk.former, [at(2), at(1)]);
+        assert_eq!(with(&[1]).after(&shrunk).former, [at(3), at(2)]);
+    }
+
+    #[test]
+    fn only_a_later_founding_is_a_restore() {
+        let [old, new] = ["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.5Z"]
+            .map(|epoch| Shared { epoch: epoch.into(), ..Shared::default() });
+        assert!(new.is_restored_since(&old) && !old.is_restored_since(&new) && !new.is_restored_since(&new));
+    }
 }

@@ -51,6 +51,7 @@ pub enum Step {
     Pause(Vec<&'static str>),
     Stop(Vec<&'static str>),
     AwaitApi,
+    CheckMembers,
     AwaitNode,
     /// With whether to do so over what there is.
     FoundCluster(bool),
@@ -95,6 +96,7 @@ impl std::fmt::Display for Step {
             Self::Restart(unit) => write!(f, "restart {unit}"),
             Self::Stop(units) => write!(f, "disable and stop {}", units.join(", ")),
             Self::AwaitApi => write!(f, "wait for this host's store and API server"),
+            Self::CheckMembers => write!(f, "ask all members of the store whether they serve"),
             Self::AwaitNode => write!(f, "wait for the daemons, and for the node to be Ready"),
             Self::FoundCluster(_) | Self::UploadConfig => {
                 write!(f, "keep the configuration in kube-system/kubeadm-config")
@@ -153,6 +155,9 @@ impl Step {
             Self::Stop(units) => systemctl("disable --now", units).map(drop),
             Self::AwaitApi => until(timeouts.control_plane_component_health_check.unsigned_abs(), || serves(host))
                 .context("see journalctl -u kube-store -u kube-apiserver"),
+            Self::CheckMembers => until(PATIENCE / 12, || doctor::store(host)).map(drop).context(
+                "bring that member back, or kubeadm remove-node it; --skip-phases preflight goes on all the same",
+            ),
             Self::AwaitNode => {
                 until(timeouts.kubelet_health_check.unsigned_abs(), || works(host)).context("see kubeadm doctor")
             }
@@ -255,7 +260,7 @@ fn works(host: &Host) -> anyhow::Result<()> {
     if !host.cluster.podnet.is_off() {
         doctor::node(host)?;
     }
-    doctor::units(host).map(drop)
+    doctor::units(host).and_then(|_| doctor::health(host)).map(drop)
 }
 
 fn mark(api: &Api, host: &Host) -> anyhow::Result<()> {

@@ -53,16 +53,19 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics.collect_from(health.metrics(), &shared);
     pod_resources::serve(&health, kube::Api::all(client.clone()));
-    let seen = shared.clone();
-    health.ready("informer-sync", move || if seen.is_synced() { Ok(()) } else { Err("not synced".into()) });
+    let elect = config.leader_election.leader_elect;
+    let watches_at_once = !elect || !config.delay_cache_until_active;
+    if watches_at_once {
+        let seen = shared.clone();
+        health.ready("informer-sync", move || if seen.is_synced() { Ok(()) } else { Err("not synced".into()) });
+    }
     flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     daemon::notify::ready();
 
     let rate = move || flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
     let writers = writers(client.clone(), names, extenders, rate);
-    let elect = config.leader_election.leader_elect;
     let worker = Arc::new(Worker { client, shared, writers, token: token.clone(), informers: OnceLock::new() });
-    if !elect || !config.delay_cache_until_active {
+    if watches_at_once {
         worker.watch();
     }
     if elect {

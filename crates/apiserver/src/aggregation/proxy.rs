@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::ApiError;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, header};
 
 use super::identity;
 use super::remote::Remote;
@@ -11,9 +11,11 @@ use crate::documents;
 use crate::http::info::RequestInfo;
 use crate::http::reply::Reply;
 use crate::http::request::Request;
-use crate::proxy::{self, service};
+use crate::proxy::{self, Destination, service};
 use crate::state::Api;
 
+/// Endpoints, for one request.
+pub(super) const MAX_TRIES: usize = 3;
 const REDIRECTED: &str = "the backend attempted to redirect this request, which is not permitted";
 
 /// Upstream's words, as plain text.
@@ -36,22 +38,17 @@ pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> 
     if !remote.known().available {
         return Ok(unavailable("service unavailable"));
     }
-    let Ok(address) = service::resolve(api, &of.namespace, &of.name, of.port) else {
+    let Ok(addresses) = service::resolve_all(api, &of.namespace, &of.name, of.port) else {
         return Ok(unavailable("service unavailable"));
     };
-    let to = match remote.destination(address) {
-        Ok(to) => to,
+    let places = addresses.into_iter().take(MAX_TRIES).map(|address| remote.destination(address));
+    let places = match places.collect::<Result<Vec<_>, _>>() {
+        Ok(places) => places,
         Err(why) => return Ok(refused(StatusCode::INTERNAL_SERVER_ERROR, &why)),
     };
     identity::put(&mut request.headers, &request.user)?;
     request.headers.insert("audit-id", request.audit_id.clone());
-    let path = request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let answered = if request.headers.contains_key(header::UPGRADE) {
-        proxy::tunnel(&api.backend, &to, &path, request).await
-    } else {
-        let body = request.take_body();
-        proxy::stream(&api.backend, &to, request.method.clone(), &path, request, body).await.map(proxy::reply)
-    };
+    let answered = pass_on(api, &places, request).await;
     let mut reply = match answered {
         // Clients would follow with their credentials.
         Ok(reply) if redirects(&reply) => {
@@ -66,6 +63,24 @@ pub async fn forward(api: &Api, remote: &Arc<Remote>, request: &mut Request) -> 
     // This server says these itself.
     reply.headers.retain(|(name, _)| name != "audit-id" && *name != header::CACHE_CONTROL);
     Ok(reply)
+}
+
+/// An endpoint may have gone a moment ago. What only reads is then asked of the next.
+async fn pass_on(api: &Api, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
+    let path = request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    let (last, others) = places.split_last().expect("a service without endpoints is an error");
+    if request.headers.contains_key(header::UPGRADE) {
+        return proxy::tunnel(&api.backend, last, &path, request).await;
+    }
+    let (method, body) = (request.method.clone(), request.take_body());
+    if method == Method::GET && body.as_ref().is_none_or(hyper::body::Body::is_end_stream) {
+        for to in others {
+            if let Ok(answer) = proxy::stream(&api.backend, to, Method::GET, &path, request, None).await {
+                return Ok(proxy::reply(answer));
+            }
+        }
+    }
+    proxy::stream(&api.backend, last, method, &path, request, body).await.map(proxy::reply)
 }
 
 /// The other server must not read the path otherwise than it was authorized here.

@@ -132,8 +132,20 @@ enum Unfetched {
 
 async fn fetch(api: &Api, remote: &Remote, path: &str) -> Result<Value, Unfetched> {
     let of = &remote.service;
-    let address = service::resolve(api, &of.namespace, &of.name, of.port);
-    let address = address.map_err(|error| Unfetched::Failed(error.to_string()))?;
+    let addresses = service::resolve_all(api, &of.namespace, &of.name, of.port);
+    let mut failure = String::new();
+    for address in
+        addresses.map_err(|error| Unfetched::Failed(error.to_string()))?.into_iter().take(super::proxy::MAX_TRIES)
+    {
+        match fetch_at(api, remote, address, path).await {
+            Err(Unfetched::Failed(why)) => failure = why,
+            answered => return answered,
+        }
+    }
+    Err(Unfetched::Failed(failure))
+}
+
+async fn fetch_at(api: &Api, remote: &Remote, address: service::Address, path: &str) -> Result<Value, Unfetched> {
     let url = format!("https://{}:{}{path}", address.0, address.1);
     let words = |why: &str| format!("failing or missing response from {url}: {why}");
     let to = remote.destination(address).map_err(Unfetched::Failed)?;

@@ -67,7 +67,7 @@ fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
         return Ok(None);
     }
     if user.name.is_empty() {
-        return Err(ApiError::bad_request(format!("requested {user:?} without impersonating a user name")));
+        return Err(ApiError::bad_request("requested groups, a uid or extras without impersonating a user name"));
     }
     Ok(Some(user))
 }

@@ -43,6 +43,8 @@ pub enum Error {
     Expired,
     #[error("service account token is not valid yet")]
     Early,
+    #[error("service account token is issued in the future")]
+    Postdated,
     #[error("service account token has been invalidated")]
     Invalidated,
     #[error("token audiences [{}] is invalid for the target audiences [{}]", quoted(.given), quoted(.wanted))]
@@ -174,14 +176,14 @@ impl Tokens {
         names
     }
 
-    /// The one place that signs.
+    /// The one place that signs. Returns the token and its id.
     pub fn sign(
         &self,
         private: Private,
         audiences: Vec<String>,
         now: Timestamp,
         seconds: i64,
-    ) -> Result<String, Error> {
+    ) -> Result<(String, String), Error> {
         let issued = now.as_second();
         let claims = Claims {
             aud: audiences,
@@ -194,7 +196,7 @@ impl Tokens {
             private,
         };
         let header = Header { kid: Some(self.signing.kid.clone()), typ: None, ..Header::new(self.signing.algorithm) };
-        jsonwebtoken::encode(&header, &claims, &self.signing.key).map_err(Error::Sign)
+        Ok((jsonwebtoken::encode(&header, &claims, &self.signing.key).map_err(Error::Sign)?, claims.jti))
     }
 
     /// Whose token this is. `audiences`: those that the asker serves; empty means the API server's own.
@@ -209,6 +211,9 @@ impl Tokens {
         let claims = self.known.get_or(token, verify)?;
         if claims.exp + LEEWAY_SECONDS.cast_signed() < Timestamp::now().as_second() {
             return Err(Error::Expired);
+        }
+        if claims.iat.saturating_sub(LEEWAY_SECONDS.cast_signed()) > Timestamp::now().as_second() {
+            return Err(Error::Postdated);
         }
         if !claims.sub.starts_with(PREFIX) {
             return Err(Error::Foreign);

@@ -20,6 +20,7 @@ use arc_swap::ArcSwap;
 use futures::FutureExt as _;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use crate::authn::{MASTERS, User};
@@ -45,6 +46,8 @@ pub struct Attributes {
     pub path: String,
     /// What the selected objects have in their fields.
     pub fields: Vec<(String, String)>,
+    /// Of fields and of labels, as in a SubjectAccessReview: null, or with `rawSelector` or `requirements`.
+    pub selectors: [Value; 2],
 }
 
 impl From<&RequestInfo> for Attributes {
@@ -60,6 +63,10 @@ impl From<&RequestInfo> for Attributes {
             name: info.name.clone(),
             path: info.path.clone(),
             fields: info.fields.clone(),
+            selectors: info
+                .selectors
+                .each_ref()
+                .map(|raw| if raw.is_empty() { Value::Null } else { json!({"rawSelector": raw}) }),
         }
     }
 }

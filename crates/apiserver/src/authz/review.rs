@@ -110,6 +110,7 @@ fn attributes(spec: &Value) -> Attributes {
         name: text(resource, "name"),
         path: String::new(),
         fields: equal_fields(&resource["fieldSelector"]),
+        selectors: ["fieldSelector", "labelSelector"].map(|of| resource[of].clone()),
     }
 }
 

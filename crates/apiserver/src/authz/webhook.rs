@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use api::selector::{FieldSelector, Operator, Requirement, Selector, Term};
 use schema::cel::{Expression, Scope, Variables};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -145,9 +146,56 @@ fn spec(user: &User, asked: &Attributes) -> Value {
         "namespace": asked.namespace, "verb": asked.verb, "group": asked.group, "version": asked.version,
         "resource": asked.resource, "subresource": asked.subresource, "name": asked.name,
     });
-    if !asked.fields.is_empty() {
-        let equal = asked.fields.iter().map(|(key, value)| json!({"key": key, "operator": "In", "values": [value]}));
-        spec["resourceAttributes"]["fieldSelector"] = json!({"requirements": Vec::from_iter(equal)});
+    let [fields, labels] = &asked.selectors;
+    for (name, all) in
+        [("fieldSelector", requirements(fields, of_fields)), ("labelSelector", requirements(labels, of_labels))]
+    {
+        if !all.is_empty() {
+            spec["resourceAttributes"][name] = json!({"requirements": all});
+        }
     }
     spec
+}
+
+/// A webhook gets no text to parse. What cannot be told is left out, so more is asked for than will be served (KEP-4601).
+fn requirements(selector: &Value, parse: fn(&str) -> Vec<Value>) -> Vec<Value> {
+    match selector["rawSelector"].as_str().filter(|raw| !raw.is_empty()) {
+        Some(raw) => parse(raw),
+        None => selector["requirements"].as_array().cloned().unwrap_or_default(),
+    }
+}
+
+fn of_fields(raw: &str) -> Vec<Value> {
+    let one = |term: &Term| json!({"key": term.field, "operator": if term.negated { "NotIn" } else { "In" }, "values": [term.value]});
+    FieldSelector::parse(raw).unwrap_or_default().terms().iter().map(one).collect()
+}
+
+fn of_labels(raw: &str) -> Vec<Value> {
+    let one = |Requirement { key, operator, values }: &Requirement| match operator {
+        Operator::Equals | Operator::DoubleEquals | Operator::In => {
+            Some(json!({"key": key, "operator": "In", "values": values}))
+        }
+        Operator::NotEquals | Operator::NotIn => Some(json!({"key": key, "operator": "NotIn", "values": values})),
+        Operator::Exists => Some(json!({"key": key, "operator": "Exists"})),
+        Operator::DoesNotExist => Some(json!({"key": key, "operator": "DoesNotExist"})),
+        Operator::GreaterThan | Operator::LessThan => None,
+    };
+    Selector::parse(raw).iter().flat_map(Selector::requirements).filter_map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::info::RequestInfo;
+    use crate::http::query::Query;
+
+    #[test]
+    fn a_webhook_is_told_both_selectors() {
+        let query = Query::parse("fieldSelector=a!%3Db&labelSelector=c%3Dd,!e,f%3E1");
+        let told = spec(&User::default(), &(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &query)).into());
+        let of = |selector: &str| &told["resourceAttributes"][selector]["requirements"];
+        assert_eq!(*of("fieldSelector"), json!([{"key": "a", "operator": "NotIn", "values": ["b"]}]));
+        let labels = json!([{"key": "c", "operator": "In", "values": ["d"]}, {"key": "e", "operator": "DoesNotExist"}]);
+        assert_eq!(*of("labelSelector"), labels);
+    }
 }

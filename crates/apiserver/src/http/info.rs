@@ -22,6 +22,8 @@ pub struct RequestInfo {
     pub rest: Vec<String>,
     /// What a collection's field selector asks to be equal.
     pub fields: Vec<(String, String)>,
+    /// A collection's `fieldSelector` and `labelSelector`, as they were given.
+    pub selectors: [String; 2],
 }
 
 impl RequestInfo {
@@ -82,6 +84,9 @@ impl RequestInfo {
         }
         // A list of one name is authorized as that name.
         let collection = self.name.is_empty() && matches!(self.verb.as_str(), "list" | "watch" | "deletecollection");
+        if collection {
+            self.selectors = ["fieldSelector", "labelSelector"].map(|of| query.get(of).unwrap_or_default().to_owned());
+        }
         if let Some(selector) = query.get("fieldSelector").filter(|_| collection) {
             self.fields = equal_fields(selector);
             let name = self.fields.iter().find(|(field, name)| field == "metadata.name" && !name.is_empty());

@@ -2,7 +2,7 @@
 
 use api::ApiError;
 use api::status::GroupResource;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::seq::SliceRandom as _;
 use serde_json::Value;
 
 use crate::state::Api;
@@ -37,11 +37,17 @@ pub fn slices(api: &Api, namespace: &str, name: &str) -> Vec<Value> {
 
 /// One place where a port of a service is answered.
 pub fn resolve(api: &Api, namespace: &str, name: &str, port: u16) -> Result<Address, ApiError> {
+    Ok(resolve_all(api, namespace, name, port)?.pop().expect("a service without endpoints is an error"))
+}
+
+/// All such places, in an order of chance.
+pub fn resolve_all(api: &Api, namespace: &str, name: &str, port: u16) -> Result<Vec<Address>, ApiError> {
     if let Some(elsewhere) = external_name(api, namespace, name) {
-        return Ok((elsewhere, port.into()));
+        return Ok(vec![(elsewhere, port.into())]);
     }
-    let ready = ready(api, namespace, name, &port.to_string())?;
-    Ok(ready.choose(&mut rand::rng()).expect("a service without endpoints is an error").clone())
+    let mut ready = ready(api, namespace, name, &port.to_string())?;
+    ready.shuffle(&mut rand::rng());
+    Ok(ready)
 }
 
 /// By chance, one whose host fits.

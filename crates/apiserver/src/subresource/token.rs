@@ -88,7 +88,11 @@ fn issue(call: &Call<'_>, mut private: Private, audiences: Vec<String>, asked: i
     let extended = api.config.accounts.extended_seconds(granted).filter(|_| dies_with_pod);
     private.warnafter = extended.map(|_| request.now.as_second() + granted);
     let signed = api.tokens.sign(private, audiences, request.now, extended.unwrap_or(granted));
-    Ok((signed.map_err(ApiError::internal)?, granted))
+    let (signed, id) = signed.map_err(ApiError::internal)?;
+    // By which its later requests are found in the log.
+    request
+        .audit(|trail| trail.annotate("authentication.kubernetes.io/issued-credential-id".into(), format!("JTI={id}")));
+    Ok((signed, granted))
 }
 
 /// Who names the account's uid gets no token of another one that has taken its name.

@@ -273,12 +273,13 @@ async fn a_review_says_why_a_token_does_not_hold() {
     for (from, audience, expected) in [
         (now - 3600, ISSUER, "token has expired"),
         (now + 3600, ISSUER, "token is not valid yet"),
+        (now + 3600, ISSUER, "token is issued in the future"),
         (now, "b", r#"token audiences ["a" "b"] is"#),
         (now, ISSUER, "token has been invalidated"),
     ] {
         let claims = json!({
             "iss": ISSUER, "aud": ["a", audience], "sub": "system:serviceaccount:default:a",
-            "iat": from, "nbf": from, "exp": from + 600,
+            "iat": from, "nbf": if expected.ends_with("future") { now } else { from }, "exp": from + 600,
             "kubernetes.io": {"namespace": "default", "serviceaccount": account, "node": {"name": "gone", "uid": "1"}},
         });
         let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key).expect("signed");

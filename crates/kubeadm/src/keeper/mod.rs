@@ -132,7 +132,7 @@ impl Keeper {
     /// cluster that has changed keeps it from renewing.
     fn look(&self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         let (host, known) = (&self.host, Shared::known()?);
-        let heard = self.hear();
+        let heard = self.hear(&known);
         let shared = heard.as_ref().unwrap_or(&known);
         let renewed = renew::ensure(host, &shared.servers, Renew::Due, None, written);
         self.restart(&known, shared)?;
@@ -144,15 +144,22 @@ impl Keeper {
         renewed.and(heard).and_then(|shared| self.acknowledge(&api, &shared)).and(served)
     }
 
-    fn hear(&self) -> anyhow::Result<Shared> {
+    fn hear(&self, known: &Shared) -> anyhow::Result<Shared> {
         let api = Api::own(&self.host)?;
-        let shared = Shared::fetch(&api)?;
+        let shared = Shared::fetch(&api).or_else(|error| self.find_restored(known).ok_or(error))?.after(known);
         if !self.host.is_control_plane {
             files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC)?;
         } else if let Some(authority) = rotation::published(&api)? {
             sealed::write(&self.host, &authority)?;
         }
         Ok(Shared { bundle: files::text(paths::CA)?, ..shared })
+    }
+
+    /// Control planes that are reset leave the list one by one, and a worker is left with the last.
+    fn find_restored(&self, known: &Shared) -> Option<Shared> {
+        let goes_by_list = !self.host.is_control_plane && self.host.cluster.control_plane_endpoint.is_empty();
+        let ask = |at: &std::net::SocketAddr| Shared::fetch(&Api::at(&self.host, *at).ok()?).ok();
+        known.former.iter().filter(|_| goes_by_list).filter_map(ask).find(|said| said.is_restored_since(known))
     }
 
     /// Those that do not find out by themselves.

@@ -10,6 +10,7 @@ mod load;
 mod machine;
 mod machines;
 mod secrecy;
+mod trouble;
 mod walk;
 
 use std::process::ExitCode;
@@ -23,7 +24,7 @@ macro_rules! cases {
     ($($module:ident :: $name:ident),* $(,)?) => { &[$((stringify!($name), $module::$name)),*] };
 }
 
-/// Those that begin with `two_hosts` make a story by themselves.
+/// Those that begin with `two_hosts` make a story by themselves, and so do those with `three_hosts`.
 pub const ALL: &[Case] = cases![
     founding::two_hosts_become_a_cluster,
     founding::two_hosts_get_over_the_end_of_any_daemon,
@@ -42,6 +43,10 @@ pub const ALL: &[Case] = cases![
     living::a_backup_brings_the_cluster_back,
     founding::two_hosts_are_reset,
     living::the_last_release_is_upgraded_and_back,
+    trouble::three_hosts_have_metrics_while_one_has_none,
+    trouble::three_hosts_are_told_of_keys_modes_and_rules,
+    trouble::three_hosts_roll_back_daemons_that_only_run,
+    trouble::three_hosts_are_reset_and_restored,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     habits::habits_found_a_cluster_on_an_external_etcd,
