@@ -41,7 +41,7 @@ pub struct App {
 
 /// Everything that can fail does so here, before anything runs.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
-    for dir in [settings.pods_dir(), settings.root_dir.join("plugins"), settings.root_dir.join("plugins_registry")] {
+    for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
         crate::volumes::plain::seclude(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
     }
     if let Err(error) = crate::volumes::propagation::share(&settings.root_dir) {
@@ -122,11 +122,12 @@ impl App {
         let server = server::Server::new(self.ctx.clone(), self.pods.clone(), self.health.clone());
         tasks.spawn(server.run(self.api_listener, self.tls, token.clone()));
         start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
-        let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
+        // First: a mirror whose static pod is not known is removed.
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {
             let following = static_pods::start(self.ctx.clone(), self.pods.clone(), dir);
             tasks.spawn(token.clone().run_until_cancelled_owned(following));
         }
+        let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
         let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
         tasks.spawn(lifecycle::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));

@@ -23,7 +23,8 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let address = format!("{host}:{port}");
     let call = async {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| e.to_string())?;
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let endpoint = endpoint.and_then(|to| to.user_agent(super::http::PROBE_AGENT)).map_err(|e| e.to_string())?;
         let channel = endpoint.connect().await.map_err(|_| {
             format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout))
         })?;

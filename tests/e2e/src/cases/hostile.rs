@@ -62,10 +62,9 @@ pub fn a_stranger_with_a_host_path_reads_no_token(c: &Cluster) -> anyhow::Result
     )?;
     c.k("wait pod/exporter --for=condition=Ready --timeout=60s")?;
     let uid = c.k("get pod exporter -o=jsonpath={.metadata.uid}")?;
-    contains(
-        &c.refused(&["exec", "exporter", "--", "ls", &format!("/host/pods/{uid}/volumes")])?,
-        &["ermission denied"],
-    )?;
+    for dir in [&format!("/host/pods/{uid}/volumes"), "/host/image_manager"] {
+        contains(&c.refused(&["exec", "exporter", "--", "ls", dir])?, &["ermission denied"])?;
+    }
     c.k("delete pod exporter").map(drop)
 }
 

@@ -182,6 +182,7 @@ pub fn a_static_pod_that_is_new_to_a_starting_kubelet_gets_its_room(c: &Cluster)
     eventually(PATIENCE, || {
         c.k("wait pod/big pod/listener pod/modest pod/old-node-2 --for=condition=Ready --timeout=1s")
     })?;
+    let mirror = c.k("get pod old-node-2 -o jsonpath={.metadata.uid}")?;
     c.kill("node-2.kubelet")?;
     std::fs::write(manifest("early"), pod("early", &port(9001)))?;
     std::fs::write(manifest("late"), pod("late", &(greedy + &port(9002))))?;
@@ -192,6 +193,7 @@ pub fn a_static_pod_that_is_new_to_a_starting_kubelet_gets_its_room(c: &Cluster)
     for pod in ["pod late-node-2", "pod old-node-2", "pod modest"] {
         c.await_json(pod, "{..containerStatuses[0].ready} {..restartCount}", "true 0")?;
     }
+    c.await_json("pod old-node-2", "{.metadata.uid}", &mirror)?;
     for name in ["early", "late", "old"] {
         std::fs::remove_file(manifest(name))?;
         c.await_json(&format!("pods -l app={name}"), "{.items[*].metadata.name}", "")?;
