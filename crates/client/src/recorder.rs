@@ -1,9 +1,11 @@
 //! Events about objects. The same event seen again raises the count of the first instead of making another; events
 //! that differ only in their words are combined when there have been many. Events
-//! are written in the background, in order, and dropped with a log line when more than a bounded number wait.
+//! are written in the background, in order. They wait for an API server that is away, and are dropped with a log line when
+//! that takes too long or too many wait.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
@@ -12,9 +14,13 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, Resource};
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// Events waiting to be written. In a rush they fall behind the work that they tell of, and are written after it.
 const BACKLOG: usize = 16_384;
+/// How long an event waits for an API server, and the pause between its tries.
+const PATIENCE: Duration = Duration::from_secs(15 * 60);
+const RETRY: Duration = Duration::from_secs(5);
 /// Distinct events remembered for counting; the memory is emptied when it is full.
 const REMEMBERED: usize = 4096;
 /// So many messages of one reason about one object, none later than [`QUIET`] after the one before, and the rest is one event.
@@ -59,6 +65,7 @@ struct Wanted {
     about: ObjectReference,
     same: Same,
     at: Timestamp,
+    given_up_at: Instant,
 }
 
 /// Cheap to clone. Needs a runtime when built.
@@ -100,7 +107,8 @@ impl Recorder {
             reason: reason.to_owned(),
             message,
         };
-        let wanted = Wanted { action, about: about.clone(), same, at: Timestamp::now() };
+        let wanted =
+            Wanted { action, about: about.clone(), same, at: Timestamp::now(), given_up_at: Instant::now() + PATIENCE };
         if self.sender.try_send(Arc::new(wanted)).is_err() {
             tracing::warn!(reason, "event dropped: too many wait to be written");
         }
@@ -144,7 +152,8 @@ impl Writer {
                 Some(_) => json!({"series": {"count": *count, "lastObservedTime": MicroTime(wanted.at)}}),
                 None => json!({"count": *count, "lastTimestamp": Time(wanted.at), "message": message}),
             };
-            match api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await {
+            let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
+            match persist(wanted, || api.patch(name, &params, &patch)).await {
                 // Expired in the meantime: start anew below.
                 Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.remove(&same)),
                 result => return result.map(drop),
@@ -152,7 +161,12 @@ impl Writer {
         }
         let event = Event { message: Some(message), ..self.event(wanted, namespace) };
         let name = event.metadata.name.clone().unwrap_or_default();
-        api.create(&PostParams::default(), &event).await?;
+        let params = PostParams::default();
+        match persist(wanted, || api.create(&params, &event)).await {
+            // Only the answer to an earlier try was lost.
+            Err(kube::Error::Api(status)) if status.code == 409 => {}
+            result => drop(result?),
+        }
         if self.seen.len() >= REMEMBERED {
             self.seen.clear();
         }
@@ -199,6 +213,25 @@ impl Writer {
     }
 }
 
+/// Until a server has answered.
+async fn persist<F: Future<Output = kube::Result<Event>>>(
+    wanted: &Wanted,
+    write: impl Fn() -> F,
+) -> kube::Result<Event> {
+    loop {
+        let error = match write().await {
+            Err(error @ (kube::Error::Service(_) | kube::Error::HyperError(_))) => error,
+            Err(kube::Error::Api(status)) if status.code == 503 => kube::Error::Api(status),
+            answered => return answered,
+        };
+        if Instant::now() >= wanted.given_up_at {
+            tracing::warn!(%error, reason = wanted.same.reason, "event dropped: no API server has taken it");
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -225,6 +258,29 @@ mod tests {
             recorder.act(&ObjectReference::default(), Type::Normal, "Made", String::new(), Some(action));
             assert_eq!(told.recv().await, Some((method, true)));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn events_wait_for_a_server_but_not_for_ever() {
+        let ((tell, mut told), back) = (mpsc::unbounded_channel(), Instant::now() + PATIENCE + RETRY * 2);
+        let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let tell = tell.clone();
+            async move {
+                if Instant::now() < back {
+                    return Err(kube::Error::Service("refused".into()));
+                }
+                let body = request.into_body().collect_bytes().await?;
+                let _ = tell.send(serde_json::from_slice::<Event>(&body).ok().and_then(|event| event.reason));
+                Ok(http::Response::new(kube::client::Body::from(body.to_vec())))
+            }
+        });
+        let recorder = Recorder::new(Client::new(service, "default"), "test", None);
+        for reason in ["Old", "Recent"] {
+            recorder.event(&ObjectReference::default(), Type::Normal, reason, "so");
+            tokio::time::sleep(PATIENCE / 2).await;
+        }
+        drop(recorder);
+        assert_eq!((told.recv().await, told.recv().await), (Some(Some("Recent".into())), None));
     }
 
     #[tokio::test]

@@ -139,7 +139,8 @@ pub async fn renew(
     );
     tracing::info!("waiting for: kubectl certificate approve {name}");
     let pem = issued(api, &name).await?;
-    ensure!(pki::inspect::facts(&pem).is_ok(), "what was issued for {name} is no certificate");
+    let pair = pki::Pair { cert_pem: pem.clone(), key_pem: key.clone() };
+    ensure!(pair.is_matched(), "what was issued for {name} is no certificate for its key");
     role.store(settings, &format!("{pem}\n{key}"))
 }
 

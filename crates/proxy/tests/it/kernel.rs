@@ -330,7 +330,15 @@ fn an_emptied_chain_that_services_share_is_missed() {
             Mode::Iptables => {
                 ("iptables -F", &["KUBE-SERVICES -t nat", "KUBE-POSTROUTING -t nat", "KUBE-FORWARD", "INPUT"])
             }
-            Mode::Nftables => ("nft flush chain kube-proxy", &["filter-input", "pick-1-of-tcp-service-ips"]),
+            Mode::Nftables => (
+                "nft flush",
+                &[
+                    "chain kube-proxy filter-input",
+                    "chain kube-proxy pick-1-of-tcp-service-ips",
+                    "map kube-proxy service-ips",
+                    "map kube-proxy tcp-service-ips",
+                ],
+            ),
         };
         for chain in chains {
             kernel.write(&model.full_sync(&kernel.observe().await.expect("read"))).await.expect("written");

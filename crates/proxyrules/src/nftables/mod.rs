@@ -25,7 +25,7 @@ use std::sync::Arc;
 pub(crate) use base::chains_in;
 pub use base::nftables_cleanup;
 
-use self::chain::Step;
+use self::chain::{Audience, Step};
 use self::claim::{Claim, Destination};
 use self::transaction::Transaction;
 use crate::config::Config;
@@ -128,7 +128,20 @@ impl Nftables {
     pub fn probe(&self, config: &Config) -> String {
         let is_own = |step: &Step| matches!(step, Step::Affinity { .. } | Step::Firewall(_));
         let shared = self.chains.keys().map(Vec::as_slice).filter(|steps| !steps.iter().any(is_own));
-        base::probe(config, shared.map(chain::name))
+        base::probe(config, shared.map(chain::name)) + &self.probe_maps(config)
+    }
+
+    /// To delete an element fails if its map has been flushed: those of one destination of each sort will do.
+    fn probe_maps(&self, config: &Config) -> String {
+        let (mut transaction, mut sorts) = (Transaction::new(config), BTreeSet::new());
+        for (to, claims) in self.claims.iter().filter(|(to, _)| !self.written.contains_key(to)) {
+            let routes = Audience::ALL.map(|audience| claims[0].route(audience).map(|route| route.slots.is_empty()));
+            if sorts.insert((to.ip.is_some(), to.protocol, routes)) {
+                transaction.replace(*to, Some(&claims[0]), None);
+            }
+        }
+        self.cluster_ips.keys().take(1).for_each(|ip| transaction.set_cluster_ip(*ip, false));
+        transaction.finish().unwrap_or_default()
     }
 
     /// Takes how many `ports` each has gained, and writes those that got their first or lost their last.

@@ -80,6 +80,7 @@ pub fn a_node_goes_on_without_its_api_server(c: &Cluster) -> anyhow::Result<()> 
     c.await_json("pod crashing", &format!("{{..restartCount}} {READY}"), "1 True")?;
     let started = c.k("get pod crashing -o=jsonpath={..state.running.startedAt}")?;
     ensure!(started.as_bytes() < back.trim_ascii(), "it was started only at {started}, with the API server");
+    c.await_json("events --field-selector=involvedObject.name=crashing,reason=Started", "{..count}", "2")?;
     c.await_json("node node-2", READY, "True")?;
     ensure!(containers(c, "pod steady")? == steady, "the container was replaced");
     on_second_node(c, "later")?;
