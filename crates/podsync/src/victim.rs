@@ -90,10 +90,11 @@ pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
         bytes(crossed.available)
     );
     for container in pod::containers(pod) {
-        let Some(used) = usage.containers.iter().find(|u| u.name == container.name) else { continue };
-        let used = match resource {
-            "memory" => used.memory,
-            "ephemeral-storage" => used.disk,
+        // Instances that have ended are among them.
+        let instances = usage.containers.iter().filter(|u| u.name == container.name);
+        let used: u64 = match resource {
+            "memory" => instances.map(|u| u.memory).sum(),
+            "ephemeral-storage" => instances.map(|u| u.disk).sum(),
             _ => continue,
         };
         let asked = request(container, resource);

@@ -337,6 +337,7 @@ fn an_emptied_chain_that_services_share_is_missed() {
                     "chain kube-proxy pick-1-of-tcp-service-ips",
                     "map kube-proxy service-ips",
                     "map kube-proxy tcp-service-ips",
+                    "set kube-proxy same-byte",
                 ],
             ),
         };

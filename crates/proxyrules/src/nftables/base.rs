@@ -37,12 +37,13 @@ pub fn nftables_cleanup(family: Family) -> String {
     format!("add table {0}\ndelete table {0}\n", table(family))
 }
 
-/// Input for `nft --check` that fails when the table is gone, or one of its own chains or of the `others` has been emptied.
+/// Input for `nft --check` that fails when the table is gone, or its set for hairpins, one of its own chains or one of the `others` has been emptied.
 /// To list a chain instead, nft 1.0.6 would read every element of every map.
 pub(super) fn probe(config: &Config, others: impl Iterator<Item = String>) -> String {
     let own = chains(config).into_iter().filter(|(_, rules)| !rules.is_empty()).map(|(chain, _)| chain.to_owned());
     let check = |chain: String| format!("add rule {} {chain} index 0 continue\n", table(config.family));
-    own.chain(others).map(check).collect()
+    let hairpin = format!("delete element {} {SAME_BYTE} {{ 0 . 0 }}\n", table(config.family));
+    own.chain(others).map(check).chain([hairpin]).collect()
 }
 
 /// The chains of our table in the output of `nft list chains`.
