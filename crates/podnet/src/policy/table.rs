@@ -39,8 +39,8 @@ impl Table {
 
     /// Is it as it was written? If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
-        let Some(Known { outline: Some(written), .. }) = &self.known else { return Ok(true) };
-        if outline().await?.as_ref() != Some(written) {
+        let Some(Known { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
+        if outline().await?.as_ref() != Some(written) || !nft::finds(&probe(text)).await? {
             self.known = None;
         }
         Ok(self.known.is_some())
@@ -49,6 +49,15 @@ impl Table {
 
 async fn outline() -> anyhow::Result<Option<String>> {
     nft::outline(FAMILY, TABLE).await.context("cannot read the table of policies")
+}
+
+/// Input for `nft --check` that fails when a map has been flushed, which no outline shows: it deletes the first element of each.
+fn probe(table: &str) -> String {
+    let check = |map: &str| {
+        let (_, elements) = table.split_once(&format!("map {map} {{"))?.1.split_once("elements = { ")?;
+        Some(format!("delete element {FAMILY} {TABLE} {map} {{ {} }}\n", elements.split_once(" :")?.0))
+    };
+    names(table, "map").filter_map(check).collect()
 }
 
 /// From the table that is `present` to the one that is `wanted`.

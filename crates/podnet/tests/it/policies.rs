@@ -178,9 +178,12 @@ fn the_table_is_written_once_repaired_and_cleaned_up() {
         assert!(!kernel.sync(None).await.expect("nothing to do"));
         assert!(kernel.sync(both.clone()).await.expect("written"));
         assert!(!kernel.sync(both.clone()).await.expect("nothing to do"));
-        for damage in
-            ["flush ruleset", "flush table inet coxswain-policy", "flush chain inet coxswain-policy egress-pod-0"]
-        {
+        for damage in [
+            "flush ruleset",
+            "flush table inet coxswain-policy",
+            "flush chain inet coxswain-policy egress-pod-0",
+            "flush map inet coxswain-policy egress-pods-ip",
+        ] {
             assert!(kernel.is_intact().await.expect("read"));
             command(&format!("nft {damage}"));
             assert!(!kernel.is_intact().await.expect("read"), "{damage}");
