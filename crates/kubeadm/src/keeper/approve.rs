@@ -99,7 +99,8 @@ impl Known<'_> {
         let fits = match name.parse::<IpAddr>() {
             Ok(ip) => {
                 ip.to_canonical() == ip
-                    && !(ip.is_loopback() || ip.is_unspecified())
+                    && !ip.is_loopback()
+                    && !ip.is_unspecified()
                     && !networking.service_subnet.contains(&ip)
                     && !networking.pod_subnet.contains(&ip)
             }
