@@ -47,7 +47,8 @@ impl Api {
     /// Of a server that is not known yet: it is told nothing, and what it says must be verified.
     pub fn stranger(server: &str) -> anyhow::Result<Self> {
         let (_within, mut config) = (RUNTIME.enter(), client::kube::Config::new(server.parse()?));
-        config.accept_invalid_certs = true;
+        // With none given it would want the system's authorities, of which a bare host has none.
+        (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
         Ok(Self(config.try_into()?))
     }
 

@@ -42,7 +42,8 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-1", &format!("{INIT} --skip-phases addon,kubelet-start,mark-control-plane"))?;
     let join = h.sh("cp-1", INIT)?.lines().last().context("it prints how to join")?.to_owned();
     contains(&h.refused("cp-1", &format!("{INIT} --service-cidr 10.100.0.0/16"))?, &["set up otherwise"])?;
-    h.sh("node-1", &format!("{join} && {join}"))?;
+    // The second time as on a host without ca-certificates.
+    h.sh("node-1", &format!("{join} && SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nowhere {join}"))?;
     h.sh("node-1", "test ! -e /etc/kubernetes/pki/ca.key -a ! -e /etc/kubernetes/admin.conf")?;
     h.sh("cp-1", DEPLOY)?;
     // Each word twice: the check of a sector of the store's log may cut one in two.
