@@ -208,7 +208,7 @@ fn enabled(host: &Host) -> anyhow::Result<String> {
 pub fn health(host: &Host) -> anyhow::Result<String> {
     let fault = |daemon: &daemons::Daemon| {
         let (scheme, at, path) = daemon.health(host).filter(|(_, at, _)| is_served(at))?;
-        let error = Api::stranger(&format!("{scheme}://{at}")).and_then(|server| server.find(path)).err()?;
+        let error = Api::stranger(&format!("{scheme}://{at}")).and_then(|server| server.get(path)).err()?;
         let said = format!("{error:#}");
         let failed = said.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
         Some(format!("{}: {}", daemon.name, if failed.is_empty() { said.replace('\n', " ") } else { failed }))
