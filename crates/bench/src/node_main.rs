@@ -3,6 +3,7 @@
 //! It works on the first node of a cluster of `hack/up`, and prints a line of JSON for each row.
 
 use std::collections::{BTreeSet, HashMap};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ struct Flags {
     /// Pods that are started one after the other
     #[arg(long, default_value_t = 50)]
     pods: usize,
+    /// How often 50 are started at once
+    #[arg(long, default_value = "6")]
+    rounds: NonZeroUsize,
     /// How long the kubelet is watched at rest
     #[arg(long, default_value_t = 30)]
     seconds: u64,
@@ -185,17 +189,33 @@ impl Node {
         self.clear().await
     }
 
+    /// Fifty by the kubelet, or on a floor; they are gone afterwards.
+    async fn burst(&self, round: usize, floor: Option<Floor>) -> Result<Vec<f64>> {
+        let names: Vec<String> = (0..AT_ONCE).map(|nth| format!("many-{round}-{nth}")).collect();
+        let Some(floor) = floor else {
+            let times = self.start(&names).await?;
+            return self.clear().await.map(|()| times);
+        };
+        let (sandboxes, times) =
+            try_join_all(names.iter().map(|name| self.floor(name, floor))).await?.into_iter().unzip();
+        self.remove(sandboxes).await.map(|()| times)
+    }
+
+    /// The pods of a burst share their luck, so one burst is one sample. Each round begins with another of the three.
     async fn at_once(&self) -> Result<()> {
-        let names: Vec<String> = (0..AT_ONCE).map(|nth| format!("many-{nth}")).collect();
-        let mut floors = [Vec::new(), Vec::new()];
-        for (floor, times) in [Floor::Plain, Floor::Confined].into_iter().zip(&mut floors) {
-            let sandboxes;
-            (sandboxes, *times) =
-                try_join_all(names.iter().map(|name| self.floor(name, floor))).await?.into_iter().unzip();
-            self.remove(sandboxes).await?;
+        let sides = [None, Some(Floor::Plain), Some(Floor::Confined)];
+        let mut bursts: [Vec<Vec<f64>>; 3] = Default::default();
+        for round in 0..self.flags.rounds.get() {
+            for side in (0..sides.len()).map(|turn| (round + turn) % sides.len()) {
+                bursts[side].push(self.burst(round, sides[side]).await?);
+            }
         }
-        say(&row("50 at once", self.start(&names).await?, floors));
-        self.clear().await
+        let medians = bursts.each_ref().map(|side| Vec::from_iter(side.iter().map(|one| quantile(one.clone(), 0.5))));
+        let [ours, plain, confined] = bursts.map(|side| side.concat());
+        let mut line = row("50 at once", ours, [plain, confined]);
+        line["p50_by_round"] = json!({"pods": medians[0], "floor": medians[1], "floor_with_seccomp": medians[2]});
+        say(&line);
+        Ok(())
     }
 
     async fn at_rest(&self) -> Result<()> {
