@@ -3,11 +3,14 @@
 use anyhow::Context as _;
 use apiserver::config::Flags;
 use apiserver::server::Server;
+use tikv_jemallocator::Jemalloc;
 use tokio::net::TcpListener;
+use zeroizing_alloc::ZeroAlloc;
 
 // A write decodes, copies and encodes its object many times over: docs/decisions/0106.
+// Any of them may be of a Secret: docs/decisions/0223.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
 fn main() -> anyhow::Result<()> {
     // Of a stack only what is used takes memory.

@@ -2,10 +2,13 @@
 
 use clap::Parser;
 use controller_manager::flags::Args;
+use tikv_jemallocator::Jemalloc;
+use zeroizing_alloc::ZeroAlloc;
 
 // Every event of a watch is decoded into many small parts: docs/decisions/0106.
+// Any of them may be of a Secret: docs/decisions/0223.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

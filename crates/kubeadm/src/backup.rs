@@ -2,15 +2,17 @@
 //! host that it was taken on.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use ring::digest;
 
 use crate::config::Host;
 use crate::files::{self, PRIVATE};
 use crate::members::Members;
 use crate::paths::{self, CURRENT, SNAPSHOTS};
+use crate::shared::Shared;
 use crate::{daemons, sealed, system};
 
 const SNAPSHOT: &str = "snapshot.db";
@@ -89,8 +91,33 @@ pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
     Ok((host, secrets))
 }
 
-/// Makes the data of a store whose one member is this host.
+fn digest(backup: &Path) -> anyhow::Result<String> {
+    let (mut file, mut sum) = (BufReader::new(File::open(backup)?), digest::Context::new(&digest::SHA256));
+    while let part @ [_, ..] = file.fill_buf()? {
+        let length = part.len();
+        sum.update(part);
+        file.consume(length);
+    }
+    Ok(sealed::hex(sum.finish().as_ref()))
+}
+
+pub fn begin_restore(backup: &Path) -> anyhow::Result<()> {
+    files::write(paths::RESTORING.as_ref(), &digest(backup)?, PRIVATE)
+}
+
+/// Whether all that this host has of a cluster is what a restore of this very backup has left.
+pub fn is_half_restored(backup: &Path) -> anyhow::Result<bool> {
+    let Some(begun) = files::read(paths::RESTORING.as_ref())? else { return Ok(false) };
+    Ok(begun == digest(backup)? && Shared::known()?.servers.len() <= 1)
+}
+
+/// Makes the data of a store whose one member is this host, unless that store may have run.
 pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
+    if Path::new(paths::STORE_MEMBERS).exists() && !files::is_empty(paths::STORE) {
+        return Ok(());
+    }
+    // The directory itself may be a disk of its own.
+    std::fs::read_dir(paths::STORE).into_iter().flatten().try_for_each(|entry| files::remove(entry?.path()))?;
     files::write_with(&scratch(), PRIVATE, |file| {
         entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
     })?;

@@ -66,20 +66,6 @@ impl Daemon {
         if self.port == 0 { host.address().port() } else { self.port }
     }
 
-    /// Scheme, address and path at which it tells anybody whether it does its work. The store and the API server are asked as by their clients.
-    pub fn health(&self, host: &Host) -> Option<(&'static str, SocketAddr, &'static str)> {
-        let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        Some(match self.name {
-            "kube-controller-manager" | "kube-scheduler" => ("https", local(self.port), "/readyz"),
-            KEEPER | "kube-podnet" => ("http", local(self.port), "/readyz"),
-            "kubelet" => ("http", local(10248), "/healthz"),
-            "kube-proxy" => ("http", local(self.port), "/livez"),
-            "kube-dns" => ("http", local(9153), "/readyz"),
-            "kube-metrics" => ("https", host.at(self.port), "/readyz"),
-            _ => return None,
-        })
-    }
-
     /// The unit's `EnvironmentFile`.
     fn environment(&self, host: &Host) -> anyhow::Result<String> {
         let added: &[Arg] = match self.name {

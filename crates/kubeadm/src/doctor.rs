@@ -11,6 +11,7 @@ use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 
 use crate::config::{self, Host};
+use crate::health::Health;
 use crate::members::Members;
 use crate::rest::{Api, has_condition};
 use crate::shared::Shared;
@@ -172,7 +173,15 @@ fn address(host: &Host) -> anyhow::Result<String> {
 fn ports(host: &Host) -> Vec<(&'static str, [std::net::SocketAddr; 2])> {
     let at = |port| [(host.address().ip(), port).into(), ([127, 0, 0, 1], port).into()];
     let peers = host.has_store().then(|| ("kube-store", at(2380)));
-    daemons::of(host).map(|daemon| (daemon.name, at(daemon.port(host)))).chain(peers).collect()
+    let reached = |daemon: &daemons::Daemon| {
+        let port = daemon.port(host);
+        let Some(health) = Health::of(daemon, host).filter(|health| health.usual.port() == port) else {
+            return Some((daemon.name, at(port)));
+        };
+        let moved = health.address(&system::arguments(daemon.name).or_else(|| daemon.args(host).ok())?)?;
+        Some((daemon.name, [(host.address().ip(), moved.port()).into(), moved]))
+    };
+    daemons::of(host).filter_map(reached).chain(peers).collect()
 }
 
 fn free_ports(host: &Host) -> anyhow::Result<String> {
@@ -204,11 +213,12 @@ fn enabled(host: &Host) -> anyhow::Result<String> {
     none_of(off.map(|daemon| format!("{} would not start at a boot", daemon.name)), "all start at a boot")
 }
 
-/// Of those that listen where they usually do: that is for the administrator to change.
+/// Of those that run, and have not been told to keep it to themselves.
 pub fn health(host: &Host) -> anyhow::Result<String> {
     let fault = |daemon: &daemons::Daemon| {
-        let (scheme, at, path) = daemon.health(host).filter(|(_, at, _)| is_served(at))?;
-        let error = Api::stranger(&format!("{scheme}://{at}")).and_then(|server| server.get(path)).err()?;
+        let health = Health::of(daemon, host)?;
+        let url = health.url(health.address(&system::arguments(daemon.name)?)?);
+        let error = Api::stranger(&url).and_then(|server| server.get(health.path)).err()?;
         let said = format!("{error:#}");
         let failed = said.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
         Some(format!("{}: {}", daemon.name, if failed.is_empty() { said.replace('\n', " ") } else { failed }))
@@ -244,10 +254,19 @@ fn keys(host: &Host) -> anyhow::Result<String> {
         Ok(None) => Some(format!("{name}.crt is missing")),
         Err(error) => Some(format!("{error:#}")),
     };
-    let of_accounts = ["sa.key", "sa.pub"].into_iter().filter(|_| host.is_control_plane);
-    let missing = of_accounts.filter(|name| !Path::new(paths::PKI).join(name).exists());
-    let faults = authorities.chain(leaves).filter_map(fault).chain(missing.map(|name| format!("{name} is missing")));
-    none_of(faults, "each certificate has its key")
+    let of_accounts = host.is_control_plane.then(account_keys).and_then(Result::err).map(|error| format!("{error:#}"));
+    none_of(authorities.chain(leaves).filter_map(fault).chain(of_accounts), "each certificate has its key")
+}
+
+/// `sa.pub` may have others besides, whose tokens are still believed.
+fn account_keys() -> anyhow::Result<()> {
+    let public = |name: &'static str| {
+        let text = files::read(&Path::new(paths::PKI).join(name))?.with_context(|| format!("{name} is missing"))?;
+        pki::key::public(text.as_bytes()).context(name)
+    };
+    let (signing, believed) = (public("sa.key")?, public("sa.pub")?);
+    ensure!(signing.iter().any(|key| believed.contains(key)), "sa.key is not the key of sa.pub");
+    Ok(())
 }
 
 fn modes(_: &Host) -> anyhow::Result<String> {

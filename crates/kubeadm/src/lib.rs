@@ -12,6 +12,7 @@ mod daemons;
 mod doctor;
 mod explain;
 pub mod files;
+mod health;
 mod keeper;
 mod members;
 mod paths;

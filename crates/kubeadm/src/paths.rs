@@ -8,6 +8,8 @@ pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";
 /// With whom the store began; of no concern once it has data.
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
+/// The digest of the backup whose restore has not come to its end.
+pub const RESTORING: &str = "/etc/kubernetes/restoring";
 pub const DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";

@@ -43,6 +43,7 @@ pub enum Step {
     ReachStore,
     FoundStore,
     NeverFoundAgain,
+    BeginRestore(PathBuf),
     RestoreStore(PathBuf),
     AddMember,
     PromoteMember,
@@ -89,6 +90,7 @@ impl std::fmt::Display for Step {
             Self::FoundStore => write!(f, "make this host the store's first member"),
             Self::NeverFoundAgain => write!(f, "keep the store from beginning anew, should it lose its data"),
             Self::Pause(units) => write!(f, "stop {}", units.join(", ")),
+            Self::BeginRestore(_) => write!(f, "note in {} which backup this is", paths::RESTORING),
             Self::RestoreStore(backup) => write!(f, "fill {} from {}", paths::STORE, backup.display()),
             Self::AddMember => write!(f, "add this host to the store, as a learner"),
             Self::PromoteMember => write!(f, "give it a vote when it has caught up"),
@@ -147,6 +149,7 @@ impl Step {
             Self::FoundStore => members::begin(&format!("{}={}", host.name(), daemons::peer_url(host)), "new"),
             Self::NeverFoundAgain => members::never_found_again(),
             Self::Pause(units) => systemctl("stop", units).map(drop),
+            Self::BeginRestore(from) => backup::begin_restore(from),
             Self::RestoreStore(from) => backup::restore_store(host, from),
             Self::AddMember => add_member(host),
             Self::PromoteMember => until(timeouts.store_call.unsigned_abs(), || others(host.name())?.promote(host)),
@@ -233,11 +236,13 @@ fn start(units: &[&str]) -> anyhow::Result<()> {
     // kube-podnet may not load it, and says so if it is missing.
     let _ = system::run("modprobe", &["br_netfilter"]);
     std::fs::create_dir_all(paths::etc("manifests"))?;
+    system::forget_starts(units);
     systemctl("enable --now --no-block", units).map(drop)
 }
 
 /// systemd would wait for ever for a store without a quorum.
 fn restart(unit: &str) -> anyhow::Result<()> {
+    system::forget_starts(&[unit]);
     let restarted = system::run("timeout", &[&PATIENCE.as_secs().to_string(), "systemctl", "restart", unit]);
     let log = || system::run("journalctl", &["--lines=8", "--output=cat", "--unit", unit]).unwrap_or_default();
     restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} does not start:\n{}", log().trim_end()))

@@ -37,6 +37,18 @@ pub(crate) fn systemctl(command: &str, units: &[&str]) -> anyhow::Result<String>
     run("systemctl", &Vec::from_iter(command.split(' ').chain(units.iter().copied())))
 }
 
+/// So that the next start is not refused as one too many. A unit that is not loaded has nothing to forget, and says so.
+pub(crate) fn forget_starts(units: &[&str]) {
+    let _ = systemctl("reset-failed", units);
+}
+
+/// What a unit's program was started with; `None` if it does not run.
+pub(crate) fn arguments(unit: &str) -> Option<Vec<String>> {
+    let pid = systemctl("show --value --property=MainPID", &[unit]).ok()?;
+    let line = std::fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).ok()?;
+    Some(line.split_terminator('\0').map(str::to_owned).collect())
+}
+
 /// Tries until it succeeds or the time is up; then the last error counts.
 pub(crate) fn until<T>(patience: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();

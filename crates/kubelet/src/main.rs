@@ -1,11 +1,17 @@
 //! `kubelet`: runs the pods bound to this node.
 
+use std::alloc::System;
 use std::process::ExitCode;
 
 use clap::Parser;
 use kubelet::config::Settings;
 use kubelet::flags::Flags;
 use nix::sys::stat::{Mode, umask};
+use zeroizing_alloc::ZeroAlloc;
+
+// Secrets and tokens pass through it: docs/decisions/0223.
+#[global_allocator]
+static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 
 /// Enough to keep two cores busy; more would only cost memory.
 const WORKER_THREADS: usize = 2;

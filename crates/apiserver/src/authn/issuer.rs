@@ -117,6 +117,10 @@ impl Issuer {
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("it is signed with {:?}", header.alg));
         }
+        // RFC 7515, section 4.1.11; no extension is known here.
+        if header.crit.is_some() {
+            return Err("it has a critical header".to_owned());
+        }
         if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_HOLD) {
             self.source.refresh();
         }

@@ -264,7 +264,7 @@ impl Tokens {
     }
 
     fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String], required: &[&str]) -> Result<C, Error> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| Error::Foreign)?;
+        let header = jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(Error::Foreign)?;
         let mut last = Error::Foreign;
         for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
             if header.kid.as_ref().is_some_and(|kid| *kid != key.kid) {

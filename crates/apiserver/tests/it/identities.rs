@@ -55,8 +55,12 @@ impl Key {
     }
 
     fn sign(&self, claims: &Value) -> String {
+        self.sign_with(None, claims)
+    }
+
+    fn sign_with(&self, crit: Option<Vec<String>>, claims: &Value) -> String {
         let key = EncodingKey::from_ec_pem(self.1.serialize_pem().as_bytes()).expect("a key");
-        jsonwebtoken::encode(&Header { kid: Some(self.0.into()), ..Header::new(Algorithm::ES256) }, claims, &key)
+        jsonwebtoken::encode(&Header { kid: Some(self.0.into()), crit, ..Header::new(Algorithm::ES256) }, claims, &key)
             .expect("signed")
     }
 }
@@ -112,6 +116,7 @@ async fn an_issuer_names_users_and_changes_its_keys() {
         by_public_key.expect("signed"),
         Key::new("2").sign(&claims),
         second.sign(&claims),
+        first.sign_with(Some(vec!["unheard-of".into()]), &claims),
     ]) {
         assert_eq!(who(&h.bearer(&token)).await, "401", "{token}");
     }

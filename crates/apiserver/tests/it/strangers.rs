@@ -73,6 +73,22 @@ async fn a_request_hides_no_other() {
 }
 
 #[tokio::test]
+async fn a_request_has_one_host_and_no_coding_but_chunks() {
+    let h = Harness::start().await;
+    for (rest, code) in [
+        ("1.0\r\n\r\n", 200),
+        ("1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: Chunked\r\n\r\n0\r\n\r\n", 200),
+        ("1.1\r\n\r\n", 400),
+        ("1.1\r\nhost: a\r\nhost: b\r\n\r\n", 400),
+        ("1.1\r\nhost: a\r\ntransfer-encoding: gzip, chunked\r\n\r\n0\r\n\r\n", 501),
+        ("1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n", 501),
+    ] {
+        let said = answer(tls(&h, "127.0.0.1").await.expect("TLS"), format!("GET /livez HTTP/{rest}").as_bytes()).await;
+        assert_eq!(said.split(' ').nth(1), Some(&*code.to_string()), "{rest:?}: {said}");
+    }
+}
+
+#[tokio::test]
 async fn the_silent_and_the_slow_keep_nobody_out_and_are_let_go() {
     let (h, mut silent, mut slow) = (Harness::start().await, Vec::new(), Vec::new());
     for _ in 0..100 {

@@ -202,7 +202,10 @@ impl Restore {
     pub fn run(self) -> anyhow::Result<()> {
         let (mut host, secrets) = backup::open(&self.file)?;
         let is_new = files::is_empty(paths::STORE) && !paths::etc("cluster.json").exists();
-        ensure!(is_new, "this host belongs to a cluster: `kubeadm reset` every control plane first");
+        ensure!(
+            is_new || backup::is_half_restored(&self.file)?,
+            "this host belongs to a cluster: `kubeadm reset` every control plane first"
+        );
         // Who it is comes from this host, all else from the one that was saved.
         host.local.node_registration.name.clear();
         host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");

@@ -174,6 +174,7 @@ impl Keeper {
             _ => return Ok(()),
         };
         tracing::info!(?units, "restarting");
+        system::forget_starts(&units);
         system::systemctl("try-restart", &units).map(drop)
     }
 

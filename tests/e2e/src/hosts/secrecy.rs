@@ -59,3 +59,33 @@ fn scrape(host: &str, token: &str) -> String {
     }
     script
 }
+
+/// Prints how often the memory of the process `$1` has the word.
+const COUNT: &str = r#"count() { python3 - $(systemctl show -P MainPID $1) <<'END'
+import sys
+found, memory = 0, open(f"/proc/{sys.argv[1]}/mem", "rb", 0)
+for span, rights, *_ in map(str.split, open(f"/proc/{sys.argv[1]}/maps")):
+    start, end = (int(at, 16) for at in span.split("-"))
+    try:
+        memory.seek(start)
+        found += memory.read(end - start).count(b"for-no-other-eyes") if rights == "rw-p" else 0
+    except OSError:
+        pass
+print(found)
+END
+}"#;
+
+/// As it is in a file. What travels is base64, and lies in the buffers of a connection until more comes.
+pub fn two_hosts_keep_no_copy_of_a_secret(h: &Hosts) -> anyhow::Result<()> {
+    let values =
+        String::from_iter((1..200).map(|nth| format!(" --from-literal=k{nth}={}{VALUE}", "x".repeat(64 + 8 * nth))));
+    let pod = USE.replace(" envFrom: [{secretRef: {name: confidant}}],", "");
+    h.sh("cp-1", &format!("kubectl create secret generic confidant{values}\n{pod}"))?;
+    h.sh("node-1", &format!("{COUNT}\ntest $(count kubelet) -ge 199"))?;
+    h.sh("cp-1", "kubectl delete pod,secret,serviceaccount,clusterrolebinding confidant")?;
+    for (host, unit) in [("cp-1", "kube-apiserver"), ("node-1", "kubelet")] {
+        let left = format!("{COUNT}\nleft=$(count {unit}); echo $left copies in {unit}; test $left = 0");
+        h.awaits(host, &left)?;
+    }
+    Ok(())
+}

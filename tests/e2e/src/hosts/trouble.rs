@@ -23,12 +23,14 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
     well(h)?;
     h.sh(
         "cp-2",
-        "cd /etc/kubernetes/pki; mv ca.key /root; cp sa.key ca.key; chmod 777 . /var/lib/kube-store; systemctl disable kubelet
+        "cd /etc/kubernetes/pki; mv ca.key /root; cp sa.key ca.key; mv sa.pub /root; cp ca.crt sa.pub
+        chmod 777 . /var/lib/kube-store; systemctl disable kubelet
         systemctl stop kube-proxy kube-podnet; iptables -t nat -F OUTPUT; iptables -t nat -F COX-PODNET-MASQ",
     )?;
     let words = [
         "kubelet would not start at a boot",
         "ca.key is not the key of ca.crt",
+        "sa.key is not the key of sa.pub",
         "others may change /etc/kubernetes/pki",
         "others may read /var/lib/kube-store",
         "no rule leads to the Service kubernetes; what pods send out is not masqueraded",
@@ -36,18 +38,40 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
     contains(&h.refused("cp-2", "kubeadm doctor")?, &words)?;
     h.sh(
         "cp-2",
-        "cd /etc/kubernetes/pki; mv /root/ca.key .; chmod 755 .; chmod 700 /var/lib/kube-store
+        "cd /etc/kubernetes/pki; mv /root/{ca.key,sa.pub} .; chmod 755 .; chmod 700 /var/lib/kube-store
         systemctl enable --now kubelet kube-proxy kube-podnet",
     )?;
     well(h)
 }
 
-/// With the rights of DNS, both start and can do nothing.
+/// With the rights of DNS, both start and can do nothing. One does not listen where it used to.
 pub fn three_hosts_roll_back_daemons_that_only_run(h: &Hosts) -> anyhow::Result<()> {
     let idle = "extraArgs: [{name: kubeconfig, value: /etc/kubernetes/kube-dns.conf}, ";
-    std::fs::write(h.shared().join("idle.yaml"), CONFIGURATION.replace("extraArgs: [", idle))?;
+    let moved = "scheduler:\n  extraArgs: [{name: secure-port, value: '10359'}, ";
+    let configuration = CONFIGURATION.replace("extraArgs: [", idle).replace("scheduler:\n  extraArgs: [", moved);
+    std::fs::write(h.shared().join("idle.yaml"), configuration)?;
     let said = h.refused("cp-1", "kubeadm upgrade apply --config /mnt/shared/idle.yaml")?;
     contains(&said, &["kube-controller-manager: informer-sync", "kube-scheduler: informer-sync", "rolled back to"])?;
+    well(h)
+}
+
+pub fn three_hosts_let_a_daemon_rest_that_ends_again_and_again(h: &Hosts) -> anyhow::Result<()> {
+    let (file, units) = ("/etc/kubernetes/kube-{proxy,podnet}.conf", "kube-proxy kube-podnet");
+    h.sh("node-1", &format!("systemctl stop kube-certs; mv {file} /root; systemctl restart --no-block {units}"))?;
+    h.awaits(
+        "node-1",
+        "for unit in kube-{proxy,podnet}; do systemctl is-failed $unit; systemctl is-active kube-retry@$unit; done",
+    )?;
+    // One is stopped by hand meanwhile, and stays so.
+    h.sh("node-1", "mv /root/kube-*.conf /etc/kubernetes; systemctl stop kube-podnet")?;
+    h.awaits(
+        "node-1",
+        "test $(systemctl is-active kube-retry@kube-podnet) = inactive; systemctl is-active kube-proxy",
+    )?;
+    h.sh(
+        "node-1",
+        "systemctl is-failed kube-podnet; systemctl reset-failed kube-podnet; systemctl start kube-podnet kube-certs",
+    )?;
     well(h)
 }
 
@@ -57,6 +81,11 @@ pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
     h.awaits("node-1", &format!("test $(grep -c {} /etc/kubernetes/kubelet.conf) = 0", address("cp-1")))?;
     h.sh("cp-2", "kubeadm reset --force")?;
     h.power_off("cp-2")?;
-    h.sh("cp-1", "kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
+    // As if it had been interrupted: before the store, and with the API server up.
+    let restore = "kubeadm restore /mnt/shared/backup.tar";
+    let late = "upload-config,addon,kubelet-start,mark-control-plane,cleanup";
+    h.sh("cp-1", &format!("{restore} --skip-phases etcd,control-plane,wait-control-plane,{late}; mkdir /var/lib/kube-store; touch /var/lib/kube-store/half"))?;
+    h.sh("cp-1", &format!("{restore} --skip-phases {late}; {restore}; kubeadm remove-node cp-2"))?;
+    contains(&h.refused("cp-1", restore)?, &["belongs to a cluster"])?;
     well(h)
 }
