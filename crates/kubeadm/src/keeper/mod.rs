@@ -121,6 +121,10 @@ impl Keeper {
                         Api::own(&host).and_then(|api| api.watch(&path, || wake.try_send(()).unwrap_or_default()))
                     {
                         tracing::debug!(path, %error, "watching");
+                        // The cluster may have been restored elsewhere, and no event would tell a worker.
+                        if !host.is_control_plane {
+                            wake.try_send(()).unwrap_or_default();
+                        }
                     }
                     std::thread::sleep(WATCH_AGAIN);
                 }

@@ -60,15 +60,14 @@ fn scrape(host: &str, token: &str) -> String {
     script
 }
 
-/// Prints how often the memory of the process `$1` has the word.
+/// Prints how often the memory of the daemon `$1` has [`VALUE`].
 const COUNT: &str = r#"count() { python3 - $(systemctl show -P MainPID $1) <<'END'
-import sys
-found, memory = 0, open(f"/proc/{sys.argv[1]}/mem", "rb", 0)
+import os, sys
+found, memory = 0, os.open(f"/proc/{sys.argv[1]}/mem", os.O_RDONLY)
 for span, rights, *_ in map(str.split, open(f"/proc/{sys.argv[1]}/maps")):
     start, end = (int(at, 16) for at in span.split("-"))
     try:
-        memory.seek(start)
-        found += memory.read(end - start).count(b"for-no-other-eyes") if rights == "rw-p" else 0
+        found += os.pread(memory, end - start, start).count(b"for-no-other-eyes") if rights == "rw-p" else 0
     except OSError:
         pass
 print(found)
@@ -78,9 +77,9 @@ END
 /// As it is in a file. What travels is base64, and lies in the buffers of a connection until more comes.
 pub fn two_hosts_keep_no_copy_of_a_secret(h: &Hosts) -> anyhow::Result<()> {
     let values =
-        String::from_iter((1..200).map(|nth| format!(" --from-literal=k{nth}={}{VALUE}", "x".repeat(64 + 8 * nth))));
+        format!("$(for nth in $(seq 199); do printf ' --from-literal=k%d=%0*d{VALUE}' $nth $((64 + 8 * nth)) 0; done)");
     let pod = USE.replace(" envFrom: [{secretRef: {name: confidant}}],", "");
-    h.sh("cp-1", &format!("kubectl create secret generic confidant{values}\n{pod}"))?;
+    h.sh("cp-1", &format!("kubectl create secret generic confidant {values}\n{pod}"))?;
     h.sh("node-1", &format!("{COUNT}\ntest $(count kubelet) -ge 199"))?;
     h.sh("cp-1", "kubectl delete pod,secret,serviceaccount,clusterrolebinding confidant")?;
     for (host, unit) in [("cp-1", "kube-apiserver"), ("node-1", "kubelet")] {
