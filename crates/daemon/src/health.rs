@@ -24,8 +24,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{self, Indicators, Metrics};
+use crate::places::Places;
 
-/// A peer that opens a connection and says nothing is let go after this.
+/// For a handshake, and for the head of a request of HTTP/1. Who idles otherwise stays until the place is needed.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Side ports serve a handful of scrapers.
 const MAX_CONNECTIONS: usize = 64;
@@ -304,25 +305,14 @@ fn cannot_listen(address: SocketAddr) -> String {
 
 /// Serves until the token is cancelled.
 pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health: Health, token: CancellationToken) {
-    let acceptor = tls.map(TlsAcceptor::from);
-    let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
-    loop {
-        let accepted = tokio::select! {
-            () = token.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let Ok((stream, _)) = accepted else {
+    let (acceptor, mut places) = (tls.map(TlsAcceptor::from), Places::new(MAX_CONNECTIONS));
+    while let Some(accepted) = token.run_until_cancelled(listener.accept()).await {
+        let Ok((stream, peer)) = accepted else {
             // Out of file descriptors, most likely: give others time to close theirs.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
-        let (health, acceptor, token) = (health.clone(), acceptor.clone(), token.clone());
-        tokio::spawn(async move {
-            let work = connection(stream, acceptor, health);
-            tokio::select! { () = token.cancelled() => {}, () = work => {} }
-            drop(slot);
-        });
+        places.seat(peer.ip(), connection(stream, acceptor.clone(), health.clone()));
     }
 }
 

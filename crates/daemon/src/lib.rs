@@ -13,6 +13,7 @@ pub mod health;
 pub mod join;
 pub mod metrics;
 pub mod notify;
+pub mod places;
 mod revoked;
 pub mod servers;
 pub mod shutdown;

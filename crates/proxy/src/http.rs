@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daemon::places::Places;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::server::conn::http1;
@@ -32,22 +33,18 @@ pub type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
 
 /// Serves until the token is cancelled.
 pub async fn serve(listener: TcpListener, handler: Handler, token: CancellationToken) {
-    let mut open: Vec<tokio::task::JoinHandle<_>> = Vec::new();
+    let mut places = Places::new(MAX_CONNECTIONS);
     loop {
         let accepted = tokio::select! {
             () = token.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
-        let Ok((stream, _)) = accepted else {
+        let Ok((stream, peer)) = accepted else {
             // Out of file descriptors, most likely: give others time to close theirs.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        open.retain(|task| !task.is_finished());
-        if open.len() >= MAX_CONNECTIONS {
-            open.remove(0).abort();
-        }
-        open.push(tokio::spawn(token.clone().run_until_cancelled_owned(connection(stream, handler.clone()))));
+        places.seat(peer.ip(), connection(stream, handler.clone()));
     }
 }
 
