@@ -24,6 +24,7 @@ const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "Exte
 const SETTLED: &[(&str, &[&str])] = &[
     ("apiserver-count", &[]),
     ("audit-log-format", &["json"]),
+    ("audit-log-truncate-max-batch-size", &[]),
     ("audit-log-version", &["audit.k8s.io/v1"]),
     ("audit-webhook-version", &["audit.k8s.io/v1"]),
     ("contention-profiling", &["false"]),

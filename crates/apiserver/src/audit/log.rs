@@ -1,10 +1,13 @@
 //! Events as lines of a file, which is put aside under the name of that moment when it is full.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
 
+use flate2::write::GzEncoder;
 use jiff::{SignedDuration, Timestamp};
 
 const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
@@ -15,6 +18,8 @@ pub struct Limits {
     pub bytes: u64,
     pub backups: usize,
     pub days: u32,
+    /// Whether what is put aside is packed.
+    pub packs: bool,
 }
 
 pub struct Log {
@@ -22,6 +27,28 @@ pub struct Log {
     limits: Limits,
     /// With its length; none for the standard output.
     file: Option<(File, u64)>,
+    packer: Option<JoinHandle<()>>,
+}
+
+/// The plain file goes when the packed one is safe; until then the latter is only a draft.
+fn pack(path: &Path) -> io::Result<()> {
+    let mut plain = File::open(path)?;
+    let packed = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(packed(path))?;
+    let mut packer = GzEncoder::new(packed, flate2::Compression::fast());
+    io::copy(&mut plain, &mut packer)?;
+    packer.finish()?.sync_all()?;
+    fs::remove_file(path)
+}
+
+fn packed(path: &Path) -> PathBuf {
+    format!("{}.gz", path.display()).into()
+}
+
+/// That is only told: a file that stays as it is costs no event.
+fn try_to(what: &str, path: &Path, work: fn(&Path) -> io::Result<()>) {
+    if let Some(error) = work(path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        tracing::warn!(path = %path.display(), %error, "cannot {what} an old audit log");
+    }
 }
 
 fn open(path: &Path) -> io::Result<(File, u64)> {
@@ -34,7 +61,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 impl Log {
     pub fn new(path: &Path, limits: Limits) -> io::Result<Self> {
         let file = (path != Path::new("-")).then(|| open(path)).transpose()?;
-        Ok(Self { path: path.to_owned(), limits, file })
+        Ok(Self { path: path.to_owned(), limits, file, packer: None })
     }
 
     pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
@@ -43,8 +70,20 @@ impl Log {
             self.rotate(now)?;
         }
         let Some((file, length)) = &mut self.file else { return io::stdout().write_all(line) };
+        let mut rest = line;
+        while !rest.is_empty() {
+            match file.write(rest) {
+                Ok(written @ 1..) => rest = &rest[written..],
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                failed => {
+                    // Half a line, as on a full disk, would spoil the next.
+                    file.set_len(file.metadata()?.len().saturating_sub((line.len() - rest.len()) as u64))?;
+                    return Err(failed.err().unwrap_or_else(|| io::ErrorKind::WriteZero.into()));
+                }
+            }
+        }
         *length += line.len() as u64;
-        file.write_all(line)
+        Ok(())
     }
 
     /// `audit.log` becomes `audit-2026-01-02T03-04-05.678.log`.
@@ -57,22 +96,31 @@ impl Log {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => self.file = Some(open(&path)?),
         }
-        let stamp = |name: &str| Some(name.strip_prefix(&before)?.strip_suffix(&after)?.to_owned());
+        let stamp =
+            |name: &str| Some(name.trim_end_matches(".gz").strip_prefix(&before)?.strip_suffix(&after)?.to_owned());
         let all =
             fs::read_dir(path.parent().unwrap_or(&path))?.filter_map(|entry| stamp(entry.ok()?.file_name().to_str()?));
-        let mut stamps: Vec<String> =
-            all.filter(|stamp| jiff::civil::DateTime::strptime(STAMP, stamp).is_ok()).collect();
-        stamps.sort();
-        let Limits { backups, days, .. } = self.limits;
+        let stamps = BTreeSet::from_iter(all.filter(|stamp| jiff::civil::DateTime::strptime(STAMP, stamp).is_ok()));
+        self.tidy(stamps.into_iter().rev().map(|stamp| (path.with_file_name(name(&stamp)), stamp)), now);
+        Ok(())
+    }
+
+    /// Of the files that were put aside, the newest first, each with its stamp.
+    fn tidy(&mut self, all: impl Iterator<Item = (PathBuf, String)>, now: Timestamp) {
+        let (Limits { backups, days, packs, .. }, mut kept) = (self.limits, Vec::new());
         let oldest = now.checked_sub(SignedDuration::from_hours(24 * i64::from(days))).unwrap_or(Timestamp::UNIX_EPOCH);
-        for (nth, stamp) in stamps.iter().rev().enumerate() {
-            if backups > 0 && nth >= backups || days > 0 && *stamp < oldest.strftime(STAMP).to_string() {
-                // One that stays costs no event, and keeps no older one.
-                fs::remove_file(path.with_file_name(name(stamp)))
-                    .unwrap_or_else(|error| tracing::warn!(%stamp, %error, "removing an old audit log"));
+        for (nth, (path, stamp)) in all.enumerate() {
+            if backups > 0 && nth >= backups || days > 0 && stamp < oldest.strftime(STAMP).to_string() {
+                [packed(&path), path].iter().for_each(|path| try_to("remove", path, |path| fs::remove_file(path)));
+            } else {
+                kept.push(path);
             }
         }
-        Ok(())
+        // What a busy packer misses is packed the next time.
+        if packs && self.packer.as_ref().is_none_or(JoinHandle::is_finished) {
+            let work = move || kept.iter().for_each(|path| try_to("pack", path, pack));
+            self.packer = std::thread::Builder::new().name("audit-packer".into()).spawn(work).ok();
+        }
     }
 }
 
@@ -85,7 +133,8 @@ mod tests {
         let check = |backups, days, expected: &[&str]| {
             let dir = tempfile::tempdir().expect("a directory");
             fs::write(dir.path().join("a-notes.log"), "").expect("writable");
-            let mut log = Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups, days }).expect("opens");
+            let mut log =
+                Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups, days, packs: false }).expect("opens");
             for day in [0, 1, 2, 9] {
                 log.write(b"line\n", Timestamp::from_second(day * 86_400).expect("a time")).expect("written");
             }
@@ -99,10 +148,26 @@ mod tests {
     }
 
     #[test]
+    fn packed_files_count_as_plain_ones() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let limits = Limits { bytes: 5, backups: 1, days: 0, packs: true };
+        let mut log = Log::new(&dir.path().join("a.log"), limits).expect("opens");
+        for second in 0..3 {
+            log.write(format!("line{second}").as_bytes(), Timestamp::from_second(second).expect("a time"))
+                .expect("written");
+            log.packer.take().into_iter().for_each(|packer| packer.join().expect("packed"));
+        }
+        assert_eq!(fs::read_dir(dir.path()).expect("there").count(), 2);
+        let file = File::open(dir.path().join("a-1970-01-01T00-00-02.000.log.gz")).expect("the last one");
+        assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(file)).expect("gzip"), "line1");
+    }
+
+    #[test]
     fn a_file_that_cannot_be_removed_costs_no_event() {
         let dir = tempfile::tempdir().expect("a directory");
         fs::create_dir(dir.path().join("a-1969-01-01T00-00-00.000.log")).expect("writable");
-        let mut log = Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups: 1, days: 0 }).expect("opens");
+        let mut log =
+            Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups: 1, days: 0, packs: false }).expect("opens");
         for _ in 0..2 {
             log.write(b"line\n", Timestamp::UNIX_EPOCH).expect("written");
         }

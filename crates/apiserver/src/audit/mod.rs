@@ -6,16 +6,18 @@ mod policy;
 mod trail;
 mod webhook;
 
-use std::path::PathBuf;
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use clap::{Args, ValueEnum};
+use anyhow::{Context as _, ensure};
+use clap::{ArgAction, Args, ValueEnum};
 use daemon::metrics::Metrics;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use serde_json::Value;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -63,6 +65,15 @@ pub struct Flags {
     /// For how many days; 0 is for ever
     #[arg(long, default_value_t = 366)]
     audit_log_maxage: u32,
+    /// Pack them with gzip
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    audit_log_compress: bool,
+    /// An event that is too long loses its objects, and is lost if that is not enough
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    audit_log_truncate_enabled: bool,
+    /// What is too long, in bytes
+    #[arg(long, default_value_t = 102_400)]
+    audit_log_truncate_max_event_size: usize,
     /// A kubeconfig that names whom the events are sent
     #[arg(long, requires = "audit_policy_file")]
     audit_webhook_config_file: Option<PathBuf>,
@@ -78,6 +89,23 @@ pub struct Flags {
     audit_webhook_batch_max_wait: Duration,
     #[arg(long, default_value = "10s", value_parser = duration)]
     audit_webhook_initial_backoff: Duration,
+    /// Limit the rate of batches, where requests do not wait for them
+    #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    audit_webhook_batch_throttle_enable: bool,
+    /// Batches a second
+    #[arg(long, default_value_t = 10.0)]
+    audit_webhook_batch_throttle_qps: f64,
+    /// Batches at once, after a rest
+    #[arg(long, default_value = "15")]
+    audit_webhook_batch_throttle_burst: std::num::NonZeroU16,
+    /// As for the log
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    audit_webhook_truncate_enabled: bool,
+    #[arg(long, default_value_t = 102_400)]
+    audit_webhook_truncate_max_event_size: usize,
+    /// Of the events of one batch, in bytes
+    #[arg(long, default_value_t = 10 << 20)]
+    audit_webhook_truncate_max_batch_size: usize,
 }
 
 pub struct Auditor {
@@ -86,6 +114,9 @@ pub struct Auditor {
     webhook: Option<(mpsc::Sender<webhook::Waiting>, Arc<Semaphore>)>,
     log_mode: Mode,
     webhook_mode: Mode,
+    /// Of an event, in bytes.
+    log_most: usize,
+    webhook_most: usize,
     events: Counter,
     lost: Family<[(&'static str, &'static str); 1], Counter>,
     stop: CancellationToken,
@@ -118,31 +149,59 @@ impl Flags {
     pub fn build(&self, metrics: &Metrics) -> anyhow::Result<Option<Arc<Auditor>>> {
         let Some(policy) = self.audit_policy_file.as_deref().map(Policy::read).transpose()? else { return Ok(None) };
         let (bytes, backups) = (u64::from(self.audit_log_maxsize) << 20, self.audit_log_maxbackup);
-        let limits = Limits { bytes, backups, days: self.audit_log_maxage };
+        let limits = Limits { bytes, backups, days: self.audit_log_maxage, packs: self.audit_log_compress };
         let open = |path: &PathBuf| Log::new(path, limits).with_context(|| format!("cannot open {}", path.display()));
         let log = self.audit_log_path.as_ref().map(open).transpose()?.map(Mutex::new);
         let (events, lost, stop, tasks) = Default::default();
         let (log_mode, webhook_mode) = (self.audit_log_mode, self.audit_webhook_mode);
-        let mut auditor = Auditor { policy, log, webhook: None, log_mode, webhook_mode, events, lost, stop, tasks };
+        let most = |truncates, bytes| if truncates { bytes } else { usize::MAX };
+        let log_most = most(self.audit_log_truncate_enabled, self.audit_log_truncate_max_event_size);
+        let webhook_most = most(self.audit_webhook_truncate_enabled, self.audit_webhook_truncate_max_event_size);
+        let mut auditor = Auditor {
+            policy,
+            log,
+            webhook: None,
+            log_mode,
+            webhook_mode,
+            log_most,
+            webhook_most,
+            events,
+            lost,
+            stop,
+            tasks,
+        };
         metrics.register(|all| {
             all.register("apiserver_audit_event", "Audit events that were made.", auditor.events.clone());
             all.register("apiserver_audit_error", "Audit events that a backend has lost.", auditor.lost.clone());
         });
         if let Some(file) = &self.audit_webhook_config_file {
-            let is_awaited = webhook_mode != Mode::Batch;
-            let sender = webhook::Sender {
-                remote: Remote::webhook(file, WEBHOOK_TIMEOUT)?,
-                max_size: self.audit_webhook_batch_max_size.get(),
-                max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },
-                tries: if is_awaited { 1 } else { webhook::TRIES },
-                backoff: self.audit_webhook_initial_backoff,
-                lost: auditor.lost("webhook"),
-            };
+            let sender = self.sender(file, auditor.lost("webhook"))?;
             let (queue, waiting) = mpsc::channel(self.audit_webhook_batch_buffer_size.get().try_into()?);
             auditor.tasks.spawn(sender.run(waiting, auditor.stop.clone()));
             auditor.webhook = Some((queue, Arc::new(Semaphore::new(WAITING_BYTES))));
         }
         Ok(Some(Arc::new(auditor)))
+    }
+
+    fn sender(&self, file: &Path, lost: Counter) -> anyhow::Result<webhook::Sender> {
+        let is_awaited = self.audit_webhook_mode != Mode::Batch;
+        let qps = self.audit_webhook_batch_throttle_qps;
+        let is_throttled = self.audit_webhook_batch_throttle_enable && !is_awaited;
+        ensure!(!is_throttled || qps >= 0.001, "--audit-webhook-batch-throttle-qps must be at least 0.001");
+        let room = self.audit_webhook_truncate_max_batch_size.checked_sub(self.audit_webhook_truncate_max_event_size);
+        let room = if self.audit_webhook_truncate_enabled { room } else { Some(usize::MAX) };
+        let room = room.context("--audit-webhook-truncate-max-batch-size must be at least the size of an event")?;
+        Ok(webhook::Sender {
+            remote: Remote::webhook(file, WEBHOOK_TIMEOUT)?,
+            max_size: self.audit_webhook_batch_max_size.get(),
+            full_bytes: room.min(webhook::BATCH_BYTES),
+            max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },
+            pace: if is_throttled { Duration::from_secs_f64(qps.recip()) } else { Duration::ZERO },
+            burst: self.audit_webhook_batch_throttle_burst.get().into(),
+            tries: if is_awaited { 1 } else { webhook::TRIES },
+            backoff: self.audit_webhook_initial_backoff,
+            lost,
+        })
     }
 }
 
@@ -151,13 +210,14 @@ impl Auditor {
         self.lost.get_or_create(&[("plugin", backend)]).clone()
     }
 
-    fn record(&self, mut event: String) -> Receipt {
-        let mut receipt = Receipt::default();
+    fn record(&self, event: &Value) -> Receipt {
+        let (mut receipt, line) = (Receipt::default(), format!("{event}\n"));
         self.events.inc();
-        event.push('\n');
-        if let Some(Err(error)) =
-            self.log.as_ref().map(|log| log.lock().write(event.as_bytes(), jiff::Timestamp::now()))
-        {
+        let write = |log: &Mutex<Log>| {
+            let line = fitted(event, &line, self.log_most).context("it is too long")?;
+            anyhow::Ok(log.lock().write(line.as_bytes(), jiff::Timestamp::now())?)
+        };
+        if let Some(Err(error)) = self.log.as_ref().map(write) {
             tracing::error!(%error, "an audit event is lost");
             self.lost("log").inc();
             receipt.is_lost_by_strict_log = self.log_mode == Mode::BlockingStrict;
@@ -165,8 +225,12 @@ impl Auditor {
         if let Some((queue, room)) = &self.webhook {
             let (delivered, delivery) = oneshot::channel();
             receipt.delivery = (self.webhook_mode != Mode::Batch).then_some((delivery, self.webhook_mode));
-            let share = room.clone().try_acquire_many_owned(event.len().try_into().unwrap_or(u32::MAX));
-            if !share.is_ok_and(|share| queue.try_send((event, share, delivered)).is_ok()) {
+            let Some(line) = fitted(event, &line, self.webhook_most) else {
+                self.lost("truncate").inc();
+                return receipt;
+            };
+            let share = room.clone().try_acquire_many_owned(line.len().try_into().unwrap_or(u32::MAX));
+            if !share.is_ok_and(|share| queue.try_send((line.into_owned(), share, delivered)).is_ok()) {
                 self.lost("buffered").inc();
             }
         }
@@ -181,4 +245,15 @@ impl Auditor {
             tracing::error!("the last audit events are lost: the webhook does not answer");
         }
     }
+}
+
+/// The event's line within so many bytes, if need be without its objects.
+fn fitted<'a>(event: &Value, line: &'a str, most: usize) -> Option<Cow<'a, str>> {
+    if line.len() <= most {
+        return Some(line.into());
+    }
+    let kept = event.as_object()?.iter().filter(|(key, _)| !matches!(key.as_str(), "requestObject" | "responseObject"));
+    let mut short = Value::Object(kept.map(|(key, value)| (key.clone(), value.clone())).collect());
+    short["annotations"]["audit.k8s.io/truncated"] = "true".into();
+    Some(format!("{short}\n")).filter(|line| line.len() <= most).map(Cow::from)
 }

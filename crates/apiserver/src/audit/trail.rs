@@ -121,22 +121,26 @@ impl Trail {
         self.extent.level >= Level::Request
     }
 
-    /// What the client has sent.
+    fn needs_name(&self) -> bool {
+        self.event["verb"] == "create" && self.event["objectRef"]["name"].is_null()
+    }
+
+    /// What the client has sent, if it is no object or was not taken for one. The server may overlook what cannot be read here, such as
+    /// a number without end in a field that it does not know, so that is kept as text.
     pub fn received(&mut self, media_type: &str, body: &Bytes) {
-        let needs_name = self.event["verb"] == "create" && self.event["objectRef"]["name"].is_null();
-        let is_wanted = self.has_objects && (needs_name || self.extent.level >= Level::Request);
-        if !is_wanted || body.is_empty() {
-            return;
+        if self.has_objects && (self.needs_name() || self.shows_requests()) && !body.is_empty() {
+            let object = parsed(&media_type.to_ascii_lowercase(), body);
+            self.decoded(&object.unwrap_or_else(|| json!({"raw": String::from_utf8_lossy(body)})));
         }
-        let Some(object) = self.object(&media_type.to_ascii_lowercase(), body) else {
-            self.event["annotations"]["audit.k8s.io/truncated"] = "true".into();
-            return;
-        };
-        if let Some(name) = object["metadata"]["name"].as_str().filter(|_| needs_name) {
+    }
+
+    /// What the client has sent, as the server has understood it.
+    pub fn decoded(&mut self, object: &Value) {
+        if let Some(name) = object["metadata"]["name"].as_str().filter(|_| self.has_objects && self.needs_name()) {
             self.event["objectRef"]["name"] = cut(name).into();
         }
-        if self.extent.level >= Level::Request {
-            self.event["requestObject"] = object;
+        if self.has_objects && self.shows_requests() {
+            self.event["requestObject"] = self.shown(object.clone());
         }
     }
 
@@ -157,8 +161,8 @@ impl Trail {
         self.event["responseStatus"] = json!({"metadata": {}, "code": reply.code.as_u16()});
         if self.has_objects && self.extent.level == Level::RequestResponse {
             let content_type = reply.content_type.to_str().unwrap_or_default();
-            match gathered(&mut reply.payload).and_then(|body| self.object(content_type, &body)) {
-                Some(object) => self.event["responseObject"] = object,
+            match gathered(&mut reply.payload).and_then(|body| parsed(content_type, &body)) {
+                Some(object) => self.event["responseObject"] = self.shown(object),
                 None => self.event["annotations"]["audit.k8s.io/truncated"] = "true".into(),
             }
         }
@@ -175,14 +179,7 @@ impl Trail {
         self.write(Stage::ResponseComplete)
     }
 
-    fn object(&self, content_type: &str, body: &Bytes) -> Option<Value> {
-        let mut object = if content_type.starts_with(protobuf::MEDIA_TYPE) {
-            from_protobuf(body)?
-        } else if content_type.contains("yaml") {
-            yaml::read(body).ok()?.0
-        } else {
-            serde_json::from_slice(&decode::as_text(body.clone())).ok()?
-        };
+    fn shown(&self, mut object: Value) -> Value {
         if self.extent.omits_managed_fields {
             let forget = |of: &mut Value| {
                 drop(of.get_mut("metadata").and_then(Value::as_object_mut).map(|all| all.remove("managedFields")))
@@ -190,7 +187,7 @@ impl Trail {
             forget(&mut object);
             object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten().for_each(forget);
         }
-        Some(object)
+        object
     }
 
     fn write(&mut self, stage: Stage) -> Receipt {
@@ -199,7 +196,7 @@ impl Trail {
         }
         self.event["stage"] = json!(stage);
         self.event["stageTimestamp"] = now().into();
-        self.auditor.record(self.event.to_string())
+        self.auditor.record(&self.event)
     }
 }
 
@@ -214,6 +211,16 @@ impl Drop for Trail {
                 json!({"metadata": {}, "status": "Failure", "message": message, "code": 500});
         }
         self.write(if std::thread::panicking() { Stage::Panic } else { Stage::ResponseComplete });
+    }
+}
+
+fn parsed(content_type: &str, body: &Bytes) -> Option<Value> {
+    if content_type.starts_with(protobuf::MEDIA_TYPE) {
+        from_protobuf(body)
+    } else if content_type.contains("yaml") {
+        yaml::read(body).ok().map(|(object, _)| object)
+    } else {
+        serde_json::from_slice(&decode::as_text(body.clone())).ok()
     }
 }
 

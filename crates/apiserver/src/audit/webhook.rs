@@ -4,19 +4,25 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc::Receiver;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::webhook::Remote;
 
 /// Upstream's.
 pub const TRIES: u32 = 5;
-/// A batch is sent when it has that much.
-const BATCH_BYTES: usize = 4 << 20;
+/// A batch is sent at the latest when it has that much.
+pub const BATCH_BYTES: usize = 4 << 20;
 
 pub struct Sender {
     pub remote: Remote,
     pub max_size: usize,
+    /// A batch that has more takes no further event.
+    pub full_bytes: usize,
     pub max_wait: Duration,
+    /// Between two batches, but for so many after a rest.
+    pub pace: Duration,
+    pub burst: u32,
     pub tries: u32,
     pub backoff: Duration,
     pub lost: Counter,
@@ -28,8 +34,15 @@ pub type Waiting = (String, tokio::sync::OwnedSemaphorePermit, tokio::sync::ones
 impl Sender {
     /// After `stop`, sends what is left at once, and ends.
     pub async fn run(self, mut events: Receiver<Waiting>, stop: CancellationToken) {
+        // Until when the batches so far would have taken at their pace.
+        let mut spent = Instant::now();
         loop {
+            let early = spent.saturating_duration_since(Instant::now()).saturating_sub(self.pace * (self.burst - 1));
+            if !early.is_zero() {
+                stop.run_until_cancelled(tokio::time::sleep(early)).await;
+            }
             let batch = self.gather(&mut events, &stop).await;
+            spent = spent.max(Instant::now()) + self.pace;
             if batch.is_empty() {
                 return;
             }
@@ -51,8 +64,8 @@ impl Sender {
     }
 
     async fn gather(&self, events: &mut Receiver<Waiting>, stop: &CancellationToken) -> Vec<Waiting> {
-        let (mut batch, mut bytes, mut due) = (Vec::new(), 0, tokio::time::Instant::now());
-        while batch.len() < self.max_size && bytes < BATCH_BYTES {
+        let (mut batch, mut bytes, mut due) = (Vec::new(), 0, Instant::now());
+        while batch.len() < self.max_size && bytes <= self.full_bytes {
             let event = tokio::select! {
                 biased;
                 Some(event) = events.recv() => event,
@@ -60,7 +73,7 @@ impl Sender {
                 () = stop.cancelled() => break,
             };
             if batch.is_empty() {
-                due = tokio::time::Instant::now() + self.max_wait;
+                due = Instant::now() + self.max_wait;
             }
             bytes += event.0.len();
             batch.push(event);

@@ -98,10 +98,16 @@ impl Request {
 
     /// The whole body; a second reader finds it empty.
     pub async fn read_body(&self) -> Result<Bytes, ApiError> {
+        let body = self.read_unaudited().await?;
+        self.audit(|trail| trail.received(body::media_type(&self.headers), &body));
+        Ok(body)
+    }
+
+    /// For a caller that tells the audit what it has made of it.
+    pub async fn read_unaudited(&self) -> Result<Bytes, ApiError> {
         let Some(incoming) = self.take_body() else { return Ok(Bytes::new()) };
         let body = body::read(incoming).await?;
         self.weigh(body.len()).await;
-        self.audit(|trail| trail.received(body::media_type(&self.headers), &body));
         Ok(body)
     }
 

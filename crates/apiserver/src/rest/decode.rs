@@ -18,12 +18,18 @@ use crate::http::request::Request;
 /// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
 pub async fn object(request: &Request, form: Form<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
     let encoding = body::encoding(&request.headers)?;
-    let bytes = request.read_body().await?;
-    match encoding {
-        Encoding::Json => from_json(request, form, &as_text(bytes), validation),
+    let bytes = request.read_unaudited().await?;
+    let decoded = match encoding {
+        Encoding::Json => from_json(request, form, &as_text(bytes.clone()), validation),
         Encoding::Yaml => from_yaml(request, form, &bytes, validation),
         Encoding::Protobuf => from_protobuf(form, &bytes),
-    }
+    };
+    // A second reading might come to another object.
+    request.audit(|trail| match &decoded {
+        Ok(object) => trail.decoded(object),
+        Err(_) => trail.received(body::media_type(&request.headers), &bytes),
+    });
+    decoded
 }
 
 /// Protobuf knows no unknown fields: what the table has no tag for is newer than this server, and skipped.

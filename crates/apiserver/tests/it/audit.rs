@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Harness, config_map, pod};
+use crate::harness::{Harness, config_map, pod, until};
 use crate::hooks::Hooks;
 use crate::outsider::{Outsider, file};
 use crate::policies::{about, bind, validate};
@@ -166,4 +166,57 @@ async fn what_a_strict_backend_loses_is_not_done() {
             assert_eq!(audited.admin().post(SECRETS, &json!({"metadata": {"name": backend}})).await.0, code, "{mode}");
         }
     }
+}
+
+#[tokio::test]
+async fn no_spelling_keeps_an_object_out_of_the_log() {
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    let dir = tempfile::tempdir().expect("a directory");
+    let (policy, log) = (file(&dir, "policy.yaml", POLICY), file(&dir, "audit.log", ""));
+    let mut h = Harness::with_flags(&["--audit-policy-file", &policy, "--audit-log-path", &log]).await;
+    let deep = format!(r#""z":{}{}"#, "[".repeat(200), "]".repeat(200));
+    for (nth, trick) in [r#""z":1e999"#, &deep, r#""metadata":{"labels":{}}"#].into_iter().enumerate() {
+        let body = format!(r#"{{"metadata":{{"name":"m{nth}"}},"data":{{"k":"v"}},{trick}}}"#);
+        h.admin().send(Method::POST, MAPS, "application/json", body.into()).await;
+    }
+    let options = r#"{"z":1e999,"propagationPolicy":"Orphan"}"#;
+    h.admin().send(Method::DELETE, &format!("{MAPS}/m0"), "application/json", options.into()).await;
+    h.drain().await;
+
+    let text = std::fs::read_to_string(&log).expect("the log");
+    let events: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    let made = Vec::from_iter(events.iter().filter(|event| event["responseStatus"]["code"] == 201));
+    assert!(made.len() >= 2, "{text}");
+    for event in made {
+        assert_eq!(event["objectRef"]["name"], event["responseObject"]["metadata"]["name"]);
+        assert_eq!(event["requestObject"]["data"], json!({"k": "v"}));
+    }
+    assert_eq!(events[3]["requestObject"]["raw"], options);
+}
+
+#[tokio::test]
+async fn long_events_lose_their_objects_and_batches_keep_their_size_and_pace() {
+    let hook = Outsider::start(|_, _, _| json!({})).await;
+    let (policy, log) = (file(&hook.dir, "policy.yaml", POLICY), file(&hook.dir, "audit.log", ""));
+    let files =
+        ["--audit-policy-file", &policy, "--audit-log-path", &log, "--audit-webhook-config-file", &hook.kubeconfig];
+    let limits = "--audit-webhook-truncate-enabled --audit-webhook-truncate-max-event-size=3000 \
+        --audit-webhook-truncate-max-batch-size=3000 --audit-webhook-batch-throttle-qps=0.001 --audit-webhook-batch-throttle-burst=2";
+    let mut h = Harness::with_flags(&Vec::from_iter(files.into_iter().chain(limits.split_whitespace()))).await;
+    for (name, length) in [("a", 1), ("b", 5000), ("c", 1), ("d", 1)] {
+        h.admin()
+            .post("/api/v1/namespaces/default/configmaps", &config_map(name, json!({"k": "v".repeat(length)})))
+            .await;
+    }
+    until("a burst has come", async || hook.asked.lock().len() >= 2).await;
+    assert_eq!(hook.asked.lock().len(), 2);
+    h.drain().await;
+
+    let is_whole =
+        |event: &Value| event["requestObject"].is_object() && event["annotations"]["audit.k8s.io/truncated"].is_null();
+    assert_eq!(
+        Vec::from_iter(hook.asked.lock().iter().map(|list| is_whole(&list["items"][0]))),
+        [true, false, true, true]
+    );
+    assert!(std::fs::read_to_string(&log).expect("the log").contains(&"v".repeat(5000)));
 }
