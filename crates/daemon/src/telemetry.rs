@@ -62,7 +62,7 @@ pub fn init(args: &LogArgs) {
 pub fn init_to(args: &LogArgs, level: &str, output: Output) {
     let directives = match (args.verbosity, level) {
         (0, "debug") => filter(2),
-        (0, "warn") => "warn",
+        (0, "warn" | "off") => level,
         (0, "error" | "panic" | "fatal") => "error",
         (verbosity, _) => filter(verbosity),
     };

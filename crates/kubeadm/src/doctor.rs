@@ -15,12 +15,15 @@ use crate::health::Health;
 use crate::members::Members;
 use crate::rest::{Api, has_condition};
 use crate::shared::Shared;
-use crate::{certs, daemons, files, paths, system};
+use crate::{certs, daemons, files, paths, release, system};
 
 /// Certificates are dated back by five minutes, tokens forgive ten seconds.
 const MAX_SKEW_SECONDS: i64 = 5;
 /// Half of the time between two heartbeats of the store.
 const MAX_SYNC: Duration = Duration::from_millis(50);
+
+const FOREIGN: &str =
+    "it is of another cluster, as after a restore: `kubeadm reset` the control planes of the one that is given up";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum When {
@@ -41,7 +44,7 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
     Check { name, when, run, mend }
 }
 
-const CHECKS: [Check; 22] = [
+const CHECKS: [Check; 23] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
@@ -55,7 +58,8 @@ const CHECKS: [Check; 22] = [
     ),
     check("Ports", When::Before, free_ports, "stop what `ss -ltnp` shows there"),
     check("DirAvailable", When::Before, no_data, "kubeadm reset, if nothing of it is needed"),
-    check("Daemons", When::Running, units, "see journalctl -u NAME, then systemctl restart NAME"),
+    check("Daemons", When::Running, units, "see journalctl -u NAME, then systemctl reset-failed NAME and restart it"),
+    check("Release", When::Running, release, "run kubeadm upgrade apply, or upgrade rollback, to its end"),
     check("Enabled", When::Running, enabled, "systemctl enable NAME"),
     check("Listening", When::Running, listening, "see journalctl -u NAME"),
     check("Health", When::Running, health, "see journalctl -u NAME; after an upgrade: kubeadm upgrade rollback"),
@@ -208,6 +212,11 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
     none_of(daemons::of(host).filter_map(|daemon| state(daemon.name)), format!("{} active", daemons::of(host).count()))
 }
 
+fn release(_: &Host) -> anyhow::Result<String> {
+    let current = release::behind(paths::CURRENT).unwrap_or_default();
+    none_of(release::left().map(|left| format!("the way from {left} to {current} was interrupted")), current.clone())
+}
+
 fn enabled(host: &Host) -> anyhow::Result<String> {
     let off = daemons::of(host).filter(|daemon| system::systemctl("is-enabled", &[daemon.name]).is_err());
     none_of(off.map(|daemon| format!("{} would not start at a boot", daemon.name)), "all start at a boot")
@@ -295,9 +304,14 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
             external.endpoints.iter().filter_map(|url| check(url).err().map(|error| format!("{url}: {error:#}")));
         return none_of(faults, "all external endpoints answer");
     }
-    let all = Members::at(host.address().ip())?.list()?;
-    let check =
-        |url: &str| Members::at(url.trim_start_matches("https://").parse::<std::net::SocketAddr>()?.ip())?.check();
+    let mut own = Members::at(host.address().ip())?;
+    let (all, cluster) = (own.list()?, own.cluster().ok());
+    let check = |url: &str| {
+        let theirs =
+            Members::at(url.trim_start_matches("https://").parse::<std::net::SocketAddr>()?.ip())?.cluster()?;
+        ensure!(cluster.is_none_or(|own| own == theirs), FOREIGN);
+        Ok(())
+    };
     let faults = all.iter().filter_map(|member| {
         check(&member.peer_urls().concat()).err().map(|error| format!("{}: {error}", member.name()))
     });
@@ -305,13 +319,14 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
 }
 
 fn servers(host: &Host) -> anyhow::Result<String> {
-    let all = Shared::known()?.servers;
-    let fault = |(name, at): (&String, &_)| {
-        Api::at(host, *at)
-            .and_then(|api| api.get("/readyz"))
-            .err()
-            .map(|error| format!("{name}: {}", error.root_cause()))
+    let Shared { servers: all, epoch, .. } = Shared::known()?;
+    let check = |at| {
+        let api = Api::at(host, at)?;
+        api.get("/readyz")?;
+        ensure!(Shared::fetch(&api)?.epoch == epoch, FOREIGN);
+        Ok(())
     };
+    let fault = |(name, at): (&String, &_)| check(*at).err().map(|error| format!("{name}: {}", error.root_cause()));
     none_of(all.iter().filter_map(fault), format!("{} ready", all.len()))
 }
 

@@ -84,6 +84,11 @@ impl Members {
         within(self.0.get("health", None)).map(drop)
     }
 
+    /// The same, and which store it is: a restore founds another.
+    pub fn cluster(&mut self) -> anyhow::Result<u64> {
+        Ok(within(self.0.get("health", None))?.header().map_or(0, etcd_client::ResponseHeader::cluster_id))
+    }
+
     pub fn has(&mut self, key: &str) -> anyhow::Result<bool> {
         Ok(within(self.0.get(key, None))?.count() > 0)
     }

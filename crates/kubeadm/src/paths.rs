@@ -20,7 +20,7 @@ pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";
-/// The release that an unfinished rollback has come from.
+/// The release that an unfinished upgrade or rollback has come from.
 pub const LEFT: &str = "/opt/coxswain/left";
 
 pub fn etc(file: &str) -> PathBuf {

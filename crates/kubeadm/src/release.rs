@@ -9,7 +9,7 @@ use anyhow::Context;
 
 use crate::config::Host;
 use crate::files::{self, PRIVATE};
-use crate::paths::{CURRENT, PREVIOUS, RELEASES};
+use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
 use crate::{daemons, sealed};
 
 #[derive(Clone, Debug)]
@@ -92,6 +92,16 @@ impl Release {
 /// The name of the release that a link leads to.
 pub fn behind(link: &str) -> Option<String> {
     Some(fs::read_link(link).ok()?.to_str()?.to_owned())
+}
+
+/// The release that some daemons may still run, because an upgrade or a rollback has not come to its end.
+pub fn left() -> Option<String> {
+    behind(LEFT).filter(|left| Some(left) != behind(CURRENT).as_ref())
+}
+
+/// The host as a release that is installed has it.
+pub fn host(name: &str) -> anyhow::Result<Host> {
+    Ok(serde_json::from_str(&files::text(Path::new(RELEASES).join(name).join("host.json"))?)?)
 }
 
 pub fn point(link: &str, release: &str) -> anyhow::Result<()> {

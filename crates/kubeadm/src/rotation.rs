@@ -116,6 +116,9 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         api.merge(shared::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
     })?;
     system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))?;
+    if matches!(stage, Stage::Finish) {
+        println!("[rotate-ca] take a new backup: workers would not trust a cluster that is restored from an older one");
+    }
     println!("[rotate-ca] every host has followed");
     Ok(())
 }

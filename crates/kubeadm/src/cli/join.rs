@@ -187,8 +187,14 @@ fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
         "a Node with name {name:?} and status \"Ready\" already exists in the cluster: give another --node-name"
     );
     ensure!(!displaces(host, &shared.servers), "{name} is a control plane: `kubeadm remove-node {name}` first");
+    let known = Shared::known()?;
     let pins = shared::pins(&files::read(paths::CA.as_ref())?.unwrap_or_default());
     let is_known = pins.is_empty() || shared::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
+    ensure!(
+        known.epoch.is_empty() || known.epoch == shared.epoch || files::is_empty(paths::STORE),
+        "{} is from before the cluster was restored: run `kubeadm reset` first",
+        paths::STORE
+    );
     ensure!(is_known, "{} is of another cluster: run `kubeadm reset` first", paths::CA);
     Ok(())
 }

@@ -256,7 +256,7 @@ fn as_in_go(command: clap::Command) -> clap::Command {
 }
 
 pub fn run(cli: Cli) -> anyhow::Result<()> {
-    let level = if matches!(cli.command, Command::Certs(certs::Certs::Keep)) { "info" } else { "error" };
+    let level = if matches!(cli.command, Command::Certs(certs::Certs::Keep)) { "info" } else { "off" };
     daemon::telemetry::init_to(&cli.log, level, Default::default());
     match cli.command {
         Command::Init(args) => args.run(),

@@ -1,12 +1,12 @@
 //! `upgrade`: one host at a time. What does not come up is rolled back by itself; the store's data stays as it is then.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 
 use crate::config::{self, Host, Purpose};
-use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
+use crate::paths::{CURRENT, LEFT, PREVIOUS};
 use crate::plan::Plan;
 use crate::release::{self, Release};
 use crate::rest::Api;
@@ -103,14 +103,13 @@ impl Upgrade {
             Self::Plan(target) => {
                 let release = Release::of(&target.host(&now)?)?;
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {}", release.name, release.changes().join(", "));
-                println!(
-                    "{}",
-                    if release.name == running {
-                        "This host is up to date."
-                    } else {
-                        "Apply it by: kubeadm upgrade apply"
+                match release::left() {
+                    Some(left) => {
+                        println!("Some daemons may still run {left}: run the command again that was interrupted.")
                     }
-                );
+                    None if release.name == running => println!("This host is up to date."),
+                    None => println!("Apply it by: kubeadm upgrade apply"),
+                }
                 Ok(())
             }
             Self::Diff(target) => {
@@ -128,6 +127,8 @@ impl Upgrade {
                     let mut cluster = now.cluster.clone();
                     !(super::init::switch_off(&mut cluster, phase) && cluster == now.cluster)
                 });
+                // The snapshot that counts was taken by the run that was interrupted.
+                skip_phases.extend(release::left().map(|_| "backup".to_owned()));
                 let (before, after): (Vec<_>, Vec<_>) =
                     skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
                 let new = target.host(&now)?;
@@ -135,7 +136,8 @@ impl Upgrade {
                 let name = release.name.clone();
                 let last = Plan::upgraded(&new, target.config.is_some()).without(&after)?;
                 Plan::prepare(&now, Some(release), backup::place("upgrade")).without(&before)?.run(&now, dry_run)?;
-                switch((&now, running), (&new, &name), dry_run)?;
+                let last_whole = release::left().and(release::behind(PREVIOUS)).unwrap_or(running);
+                switch(&last_whole, (&new, &name), dry_run)?;
                 last.run(&new, dry_run)
             }
             Self::Rollback => roll_back(running),
@@ -147,7 +149,7 @@ impl Upgrade {
 /// follow before there is a quorum.
 fn roll_back(running: String) -> anyhow::Result<()> {
     let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
-    let old = serde_json::from_str(&files::text(Path::new(RELEASES).join(&name).join("host.json"))?)?;
+    let old = release::host(&name)?;
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
     release::point(LEFT, &left)?;
     Plan::switch(&old, None, &name).run(&old, false).with_context(|| {
@@ -158,16 +160,23 @@ fn roll_back(running: String) -> anyhow::Result<()> {
     Plan::upgraded(&old, false).run(&old, false)
 }
 
-fn switch((old, from): (&Host, String), (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result<()> {
-    let before = release::behind(PREVIOUS);
-    // To itself: a run that was interrupted is repeated, or all daemons are to be restarted.
-    let left = Some(from.clone()).filter(|from| from != to);
-    if let Err(error) = Plan::switch(new, left.clone(), to).run(new, dry_run) {
+fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result<()> {
+    // To itself: all daemons are to be restarted.
+    let left = Some(from.to_owned()).filter(|from| from != to);
+    let plan = Plan::switch(new, left.clone(), to);
+    if dry_run {
+        return plan.run(new, true);
+    }
+    let (old, before) = (release::host(from)?, release::behind(PREVIOUS).filter(|before| before != from));
+    release::point(LEFT, from)?;
+    if let Err(error) = plan.run(new, false) {
         ensure!(left.is_some(), "{error:#}\n`kubeadm upgrade rollback` leads to the release before this one");
         eprintln!("[rollback] {error:#}");
-        Plan::switch(old, None, &from).run(old, false).context("the way back has failed, too")?;
+        release::point(LEFT, to)?;
+        Plan::switch(&old, None, from).run(&old, false).context("the way back has failed, too")?;
         before.map_or_else(|| files::remove(PREVIOUS), |before| release::point(PREVIOUS, &before))?;
+        files::remove(LEFT)?;
         return Err(error.context(format!("rolled back to {from}")));
     }
-    Ok(())
+    files::remove(LEFT)
 }

@@ -151,6 +151,14 @@ impl Keeper {
     fn hear(&self, known: &Shared) -> anyhow::Result<Shared> {
         let api = Api::own(&self.host)?;
         let shared = Shared::fetch(&api).or_else(|error| self.find_restored(known).ok_or(error))?.after(known);
+        // Its store stays what it is, whatever has become of another control plane.
+        if self.host.is_control_plane && !known.epoch.is_empty() && shared.epoch != known.epoch {
+            let own = Shared::fetch(&Api::at(&self.host, self.host.address())?)?;
+            anyhow::ensure!(
+                own.epoch == shared.epoch,
+                "another cluster answers among the control planes: see kubeadm doctor"
+            );
+        }
         if !self.host.is_control_plane {
             files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC)?;
         } else if let Some(authority) = rotation::published(&api)? {

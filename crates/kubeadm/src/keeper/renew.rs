@@ -15,6 +15,7 @@ use super::approve::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING};
 use crate::certs::{self, Renew};
 use crate::config::{Host, Servers};
 use crate::rest::{Api, SIGNING_REQUESTS, has_condition};
+use crate::shared::Shared;
 use crate::{files, paths, system};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -43,17 +44,21 @@ pub fn these(
     }
     let ask = |_, leaf: &Leaf| match token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
         Some(token) => ask(&Api::of(token.clone())?, leaf),
-        None => ask(&as_node(wanted)?, leaf),
+        None => ask(&as_node(wanted, leaf)?, leaf),
     };
     wanted.ensure(&ask, renew, now, written)
 }
 
-/// With authorities and servers as they are known now, which its kubeconfig may not say yet.
-fn as_node(wanted: &certs::Wanted) -> anyhow::Result<Api> {
+/// With authorities and servers as they are known now, which its kubeconfig may not say yet. Last come the servers at which the cluster
+/// may have been restored: with an expired certificate it cannot ask them whether that is so.
+fn as_node(wanted: &certs::Wanted, leaf: &Leaf) -> anyhow::Result<Api> {
     let own = certs::embedded(&files::text(paths::etc("kubelet.conf"))?).context("kubelet.conf has no certificate")?;
+    let has_expired = pki::inspect::facts(&own.cert_pem)?.expired(Timestamp::now());
+    ensure!(!has_expired || signer(leaf) == KUBELET_CLIENT, "kubelet.conf has expired, and must be renewed first");
+    let former = if has_expired { Shared::known()?.former } else { Vec::new() };
     let (bundle, own) = (files::text(paths::CA)?, (own.cert_pem.as_bytes(), own.key_pem.as_bytes()));
     let config = Kubeconfig::of(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
-    Api::of(Kubeconfig { others: wanted.others.clone(), ..config })
+    Api::of(Kubeconfig { others: [wanted.others.clone(), former].concat(), ..config })
 }
 
 fn signer(leaf: &Leaf) -> &'static str {

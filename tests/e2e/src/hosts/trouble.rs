@@ -1,5 +1,7 @@
 //! What looks well and is not. A story by itself, on two control planes and a worker.
 
+use anyhow::Context as _;
+
 use super::founding::{CONFIGURATION, INIT, join, well};
 use super::machines::{Hosts, address};
 use crate::cluster::contains;
@@ -55,12 +57,36 @@ pub fn three_hosts_roll_back_daemons_that_only_run(h: &Hosts) -> anyhow::Result<
     well(h)
 }
 
+pub fn three_hosts_remember_an_upgrade_that_was_interrupted(h: &Hosts) -> anyhow::Result<()> {
+    let broken = format!("{CONFIGURATION}apiServer: {{extraArgs: [{{name: no-such-flag, value: x}}]}}");
+    std::fs::write(h.shared().join("broken.yaml"), broken)?;
+    let apply = "kubeadm upgrade apply --config /mnt/shared/broken.yaml";
+    // It ends at the first line that nobody reads.
+    h.sh("cp-2", &format!("{apply} | sed '/restart kube-store/q' || true"))?;
+    contains(&h.awaits("cp-2", "kubeadm upgrade plan")?, &["was interrupted"])?;
+    contains(&h.refused("cp-2", "kubeadm doctor")?, &["FAIL  Release"])?;
+    contains(&h.refused("cp-2", apply)?, &["rolled back to"])?;
+    h.sh("cp-2", "test $(ls /var/lib/kubeadm/snapshots | wc -l) = 1")?;
+    well(h)
+}
+
 pub fn three_hosts_let_a_daemon_rest_that_ends_again_and_again(h: &Hosts) -> anyhow::Result<()> {
     let (file, units) = ("/etc/kubernetes/kube-{proxy,podnet}.conf", "kube-proxy kube-podnet");
     h.sh("node-1", &format!("systemctl stop kube-certs; mv {file} /root; systemctl restart --no-block {units}"))?;
     h.awaits(
         "node-1",
         "for unit in kube-{proxy,podnet}; do systemctl is-failed $unit; systemctl is-active kube-retry@$unit; done",
+    )?;
+    // A stop that is not clean is a failure, too, but none to be made up for.
+    h.sh(
+        "cp-2",
+        "mkdir /run/systemd/system/kube-metrics.service.d; printf '[Service]\\nKillSignal=USR1' >/run/systemd/system/kube-metrics.service.d/a.conf
+        systemctl daemon-reload; systemctl stop kube-metrics; systemctl is-failed kube-metrics",
+    )?;
+    h.awaits("cp-2", "journalctl -u kube-retry@kube-metrics | grep -i skipped")?;
+    h.sh(
+        "cp-2",
+        "rm -r /run/systemd/system/kube-metrics.service.d; systemctl daemon-reload; systemctl start kube-metrics",
     )?;
     // One is stopped by hand meanwhile, and stays so.
     h.sh("node-1", "mv /root/kube-*.conf /etc/kubernetes; systemctl stop kube-podnet")?;
@@ -87,5 +113,35 @@ pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-1", &format!("{restore} --skip-phases etcd,control-plane,wait-control-plane,{late}; mkdir /var/lib/kube-store; touch /var/lib/kube-store/half"))?;
     h.sh("cp-1", &format!("{restore} --skip-phases {late}; {restore}; kubeadm remove-node cp-2"))?;
     contains(&h.refused("cp-1", restore)?, &["belongs to a cluster"])?;
+    well(h)
+}
+
+/// It was only switched off.
+pub fn three_hosts_tell_a_control_plane_from_before_a_restore(h: &Hosts) -> anyhow::Result<()> {
+    h.boot("cp-2")?;
+    join(h, "cp-2", "cp-1")?;
+    h.sh("cp-1", "kubeadm backup /mnt/shared/backup.tar")?;
+    h.power_off("cp-2")?;
+    h.sh("cp-1", "kubeadm reset --force --skip-phases remove-etcd-member; kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
+    h.boot("cp-2")?;
+    contains(&h.refused("cp-2", "kubeadm doctor")?, &["cp-1: it is of another cluster"])?;
+    let refused = join(h, "cp-2", "cp-1").err().context("it has joined")?;
+    contains(&format!("{refused:#}"), &["from before the cluster was restored"])?;
+    h.sh("cp-2", "kubeadm reset --force --skip-phases remove-etcd-member")?;
+    join(h, "cp-2", "cp-1")?;
+    well(h)
+}
+
+/// It knows the control plane that is gone, and the one that was before it.
+pub fn three_hosts_are_restored_after_a_workers_certificates_have_expired(h: &Hosts) -> anyhow::Result<()> {
+    std::fs::write(h.shared().join("short.yaml"), format!("{CONFIGURATION}certificateValidityPeriod: 40s"))?;
+    h.sh("cp-1", "kubeadm upgrade apply --config /mnt/shared/short.yaml")?;
+    h.sh("cp-2", "kubeadm upgrade node")?;
+    h.sh("node-1", "kubeadm certs renew all")?;
+    h.sh("cp-1", "kubeadm backup /mnt/shared/backup.tar; kubeadm reset --force")?;
+    h.awaits("node-1", &format!("test $(grep -c {} /etc/kubernetes/kubelet.conf) = 0", address("cp-1")))?;
+    h.sh("cp-2", "kubeadm reset --force")?;
+    h.power_off("cp-2")?;
+    h.sh("cp-1", "sleep 41; kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
     well(h)
 }
