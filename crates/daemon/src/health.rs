@@ -19,7 +19,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +30,11 @@ use crate::places::Places;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Side ports serve a handful of scrapers.
 const MAX_CONNECTIONS: usize = 64;
+/// With TLS, of those who have shown no certificate, or not yet: an API server may come with hundreds of requests at once.
+const MAX_STRANGERS: usize = 512;
+/// What a connection without a certificate can make a daemon hold: answers, and bytes of a request.
+const MAX_STREAMS: u32 = 4;
+const MAX_HEAD: usize = 64 << 10;
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1_024;
 
@@ -305,26 +310,26 @@ fn cannot_listen(address: SocketAddr) -> String {
 
 /// Serves until the token is cancelled.
 pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health: Health, token: CancellationToken) {
-    let (acceptor, mut places) = (tls.map(TlsAcceptor::from), Places::new(MAX_CONNECTIONS));
+    let mut places = Places::new(if tls.is_some() { MAX_STRANGERS } else { MAX_CONNECTIONS });
+    let acceptor = tls.map(TlsAcceptor::from);
     while let Some(accepted) = token.run_until_cancelled(listener.accept()).await {
         let Ok((stream, peer)) = accepted else {
             // Out of file descriptors, most likely: give others time to close theirs.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        places.seat(peer.ip(), connection(stream, acceptor.clone(), health.clone()));
+        places.seat(peer.ip(), connection(stream, acceptor.clone(), health.clone(), token.clone()));
     }
 }
 
-async fn connection(stream: tokio::net::TcpStream, acceptor: Option<TlsAcceptor>, health: Health) {
-    match acceptor {
-        None => http(TokioIo::new(stream), health, true, None).await,
-        Some(acceptor) => {
-            let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, acceptor.accept(stream)).await else { return };
-            let own = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let shown = own.map(|der| Credential::Certificate(der.to_vec()));
-            http(TokioIo::new(stream), health, shown.is_some(), shown).await;
-        }
+async fn connection(stream: TcpStream, acceptor: Option<TlsAcceptor>, health: Health, token: CancellationToken) {
+    let Some(acceptor) = acceptor else { return http(TokioIo::new(stream), health, true, None).await };
+    let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, acceptor.accept(stream)).await else { return };
+    let own = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    match own.map(|der| Credential::Certificate(der.to_vec())) {
+        None => http(TokioIo::new(stream), health, false, None).await,
+        // It gives up its place, and so cannot be displaced.
+        shown => drop(tokio::spawn(token.run_until_cancelled_owned(http(TokioIo::new(stream), health, true, shown)))),
     }
 }
 
@@ -332,6 +337,13 @@ async fn http<I>(io: I, health: Health, trusted: bool, shown: Option<Credential>
 where
     I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    if shown.is_none() {
+        builder.http1().max_buf_size(MAX_HEAD).http2().max_concurrent_streams(MAX_STREAMS);
+        // Without TLS anybody may have the long answers.
+        builder = if trusted { builder.http1_only() } else { builder };
+    }
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(shown) = shown.clone() {
             request.extensions_mut().insert(shown);
@@ -339,8 +351,6 @@ where
         let health = health.clone();
         async move { Ok::<_, Infallible>(health.answer(&request, trusted).await) }
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     if let Err(error) = builder.serve_connection(io, service).await {
         tracing::debug!(%error, "side port connection");
     }

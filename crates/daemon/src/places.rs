@@ -70,5 +70,10 @@ mod tests {
         assert!(is_answered(&mut from(3).await).await, "a newcomer");
         assert!(is_answered(&mut early).await);
         assert!(!is_answered(&mut hoard[0]).await);
+
+        let (mut many, mut said) = (from(2).await, Vec::new());
+        many.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
+        let ended = tokio::time::timeout(Duration::from_secs(30), many.read_to_end(&mut said)).await;
+        assert!(ended.is_ok() && said.is_empty(), "no streams without TLS: {said:?}");
     }
 }
