@@ -131,11 +131,12 @@ END
     rm -r "$dir"
 }
 
-# need_deny: cargo-deny, where it is there or can be had built.
+# need_deny: cargo-deny, built already if that can be had.
 need_deny() {
     PATH="$PATH:/opt/coxswain-deny/bin"
     command -v cargo-deny >/dev/null 2>&1 ||
-        { command -v micromamba >/dev/null 2>&1 && micromamba create -qy -p /opt/coxswain-deny -c conda-forge 'cargo-deny=0.19'; }
+        { command -v micromamba >/dev/null 2>&1 && micromamba create -qy -p /opt/coxswain-deny -c conda-forge 'cargo-deny=0.19'; } ||
+        cargo install --debug --locked cargo-deny --version '^0.19' || die "cargo-deny cannot be installed"
 }
 
 # build: the daemons and tools, and the static binaries that go into images. PROFILE=dev builds faster, runs slower.

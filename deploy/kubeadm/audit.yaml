@@ -1,4 +1,4 @@
-# Who has changed what, and who has read a Secret; never what is in them. Heartbeats and events are left out.
+# Who has changed what, and who has read a Secret; never what is in them. Heartbeats, events and what kubelets ask about their clients are left out.
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
@@ -8,6 +8,11 @@ rules:
   - {group: coordination.k8s.io, resources: [leases]}
   - {group: events.k8s.io}
   - {resources: [events]}
+- level: None
+  userGroups: ["system:nodes"]
+  resources:
+  - {group: authentication.k8s.io, resources: [tokenreviews]}
+  - {group: authorization.k8s.io, resources: [subjectaccessreviews]}
 - level: Metadata
   resources:
   - {resources: [secrets, pods/exec, pods/attach, pods/portforward, "*/proxy"]}

@@ -3,6 +3,7 @@
 
 mod access;
 mod admission;
+mod files;
 mod flows;
 mod pod_security;
 mod requests;
@@ -20,6 +21,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 pub use admission::{Answered, Step};
+pub use files::{Reloads, Transformations, sha256};
 pub use flows::{FlowLabels, Flows};
 pub use requests::Series;
 pub use standing::Standing;

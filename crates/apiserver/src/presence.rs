@@ -20,7 +20,7 @@ const RENEWAL: Duration = Duration::from_secs(60);
 
 /// Renews this server's Lease, and removes those of servers that have gone.
 pub async fn keep(api: &Api, stop: CancellationToken) {
-    let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let host = host();
     let holder = format!("{}_{}", name(&host), uuid::Uuid::new_v4());
     loop {
         if let Err(error) = renew(api, &host, &holder).await {
@@ -61,6 +61,14 @@ fn is_left_behind(lease: &Value, now: Timestamp) -> bool {
     let renewed = lease["spec"]["renewTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
     let end = renewed.zip(lease["spec"]["leaseDurationSeconds"].as_i64()).map(|(at, life)| at.as_second() + life);
     lease["metadata"]["labels"][LABEL] == COMPONENT && end.is_none_or(|end| end < now.as_second())
+}
+
+fn host() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+pub fn own_name() -> String {
+    name(&host())
 }
 
 /// The one that upstream's server would take on this host, so that either follows the other without a second Lease.

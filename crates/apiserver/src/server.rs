@@ -64,7 +64,7 @@ struct Checks {
 impl Server {
     /// Needs a runtime; binds nothing.
     pub async fn build(config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
-        let stop = after(config.shutdown_delay, &leaving);
+        let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let clients = ClientTrust::load(&config.client_ca).context("loading the authorities of clients")?;
         let service = addresses::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
@@ -76,12 +76,14 @@ impl Server {
         let front_proxies = front_proxies.context("loading the authorities of front proxies")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
         let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
-        let store = Store::connect(&config.store, &catalog).await.context("setting up the store")?;
-        let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone());
         let health = Health::new();
+        let store = Store::connect(&config.store, &catalog, health.metrics()).await.context("setting up the store")?;
+        let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone());
         let tokens = Tokens::load(&config.accounts, caches.clone(), health.metrics());
         let tokens = Arc::new(tokens.context("loading the service account keys")?);
-        let authorizer = Authorizer::new(&caches, &config.authorization).context("setting up authorization")?;
+        let authorizer =
+            Authorizer::new(&caches, &config.authorization, health.metrics()).context("setting up authorization")?;
+        let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics());
         let registered = Registered::new(&caches).context("the resource table has no kinds of admission")?;
         let services = Services::new(&config.service_ranges, config.node_ports);
         let metrics = Metrics::register(health.metrics());
@@ -95,7 +97,7 @@ impl Server {
         let api = Arc::new(Api {
             flow,
             auditor: config.audit.build(health.metrics()).context("setting up audit")?,
-            authenticator: config.authentication.build(tokens.clone(), &caches).context("setting up authentication")?,
+            authenticator: authenticator.context("setting up authentication")?,
             memory: Ceiling::new(config.memory_ceiling_mib),
             config,
             started: jiff::Timestamp::now(),
@@ -164,18 +166,6 @@ async fn first_panic(tasks: &mut JoinSet<()>) -> Option<tokio::task::JoinError> 
             return Some(panic);
         }
     }
-}
-
-/// Cancelled so long after another.
-fn after(delay: Duration, first: &CancellationToken) -> CancellationToken {
-    let (first, later) = (first.clone(), CancellationToken::new());
-    let due = later.clone();
-    tokio::spawn(async move {
-        first.cancelled().await;
-        tokio::time::sleep(delay).await;
-        due.cancel();
-    });
-    later
 }
 
 fn backend(config: &Config) -> Result<Backend, tls::Error> {

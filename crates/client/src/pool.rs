@@ -73,6 +73,8 @@ impl State {
             .pool_timer(TokioTimer::new())
             .http2_keep_alive_interval(ping)
             .http2_keep_alive_timeout(ping)
+            // hyper takes a connection for idle when one watch is all that is left of it.
+            .http2_keep_alive_while_idle(true)
             .http2_adaptive_window(true)
             .build(Connector::new(Timeout::new(
                 https.enable_all_versions().wrap_connector(Dial::new(servers)),

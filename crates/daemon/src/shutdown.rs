@@ -1,5 +1,7 @@
 //! One token per process, cancelled by SIGTERM or SIGINT; a second signal ends the process at once.
 
+use std::time::Duration;
+
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -18,4 +20,16 @@ pub fn token() -> std::io::Result<CancellationToken> {
         std::process::exit(130);
     });
     Ok(token)
+}
+
+/// Cancelled so long after another.
+pub fn after(delay: Duration, first: &CancellationToken) -> CancellationToken {
+    let (first, later) = (first.clone(), CancellationToken::new());
+    let due = later.clone();
+    tokio::spawn(async move {
+        first.cancelled().await;
+        tokio::time::sleep(delay).await;
+        due.cancel();
+    });
+    later
 }

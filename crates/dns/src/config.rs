@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hickory_proto::rr::Name;
@@ -39,6 +40,9 @@ pub struct Flags {
     /// The address of the metrics and health server; empty to disable
     #[arg(long, default_value = "0.0.0.0:9153")]
     pub metrics_bind_address: String,
+    /// For how many seconds after SIGTERM it goes on answering, and is not ready, so that its endpoint can be taken out first
+    #[arg(long, default_value_t = 0)]
+    pub lameduck_seconds: u64,
     #[command(flatten)]
     pub log: daemon::LogArgs,
 }
@@ -54,6 +58,7 @@ pub struct Config {
     /// The hosts' search domains, if paths are walked.
     pub autopath: Option<Vec<Name>>,
     pub metrics_address: Option<SocketAddr>,
+    pub lameduck: Duration,
 }
 
 impl Config {
@@ -75,6 +80,7 @@ impl Config {
                 .collect::<Result<_, _>>()
                 .context("--stub-domains")?,
             metrics_address: if metrics.is_empty() { None } else { Some(parsed()?) },
+            lameduck: Duration::from_secs(flags.lameduck_seconds),
             kubeconfig: flags.kubeconfig,
             allow_from: flags.allow_from,
             bind_addresses,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context;
 use client::informer::{Change, Informer, Key};
@@ -22,13 +23,17 @@ use crate::index::Index;
 use crate::metrics::Metrics;
 use crate::server::Sockets;
 
-/// Runs until the token is cancelled.
-pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
+/// For so long the first questions wait in their sockets for the names to be known, rather than fail.
+const STARTING: Duration = Duration::from_secs(1);
+
+/// Runs until the token is cancelled, and its time as a lame duck is over.
+pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<()> {
+    let token = daemon::shutdown::after(config.lameduck, &leaving);
     let client = client::connect(&config.kubeconfig, "kube-dns")?;
     let sockets = Sockets::bind(&config.bind_addresses).await?;
     let forwarder = Arc::new(Forwarder::new(config.upstreams.clone()).with_stubs(config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));
-    let metrics = serve_side_port(&config, &forwarder, &synced, &token).await?;
+    let metrics = serve_side_port(&config, &forwarder, &synced, leaving, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let clients = Arc::new(Clients::new(&config.allow_from));
     tokio::spawn(watch_nodes(client.clone(), clients.clone(), token.clone()));
@@ -38,7 +43,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let services = watch_services(&client, &cluster, &token);
     let slices = watch_slices(&client, &cluster, &token);
     let namespaces = watch_namespaces(&client, &cluster, &token);
-    tokio::spawn(async move {
+    let known = tokio::spawn(async move {
         services.synced().await;
         slices.synced().await;
         namespaces.synced().await;
@@ -46,6 +51,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         let (services, slices, names) = (services.len(), slices.len(), index.read().len());
         tracing::info!(services, slices, names, "all names are known");
     });
+    let _ = tokio::time::timeout(STARTING, known).await;
     tracing::info!(addresses = ?sockets.addresses()?, upstreams = ?config.upstreams, "answering");
     daemon::notify::ready();
     let served = sockets.serve(handler, token).await;
@@ -57,6 +63,7 @@ async fn serve_side_port(
     config: &Config,
     forwarder: &Forwarder,
     synced: &Arc<AtomicBool>,
+    leaving: CancellationToken,
     token: &CancellationToken,
 ) -> anyhow::Result<Metrics> {
     let health = daemon::health::Health::new();
@@ -66,6 +73,10 @@ async fn serve_side_port(
     health.ready("kubernetes", move || {
         if ready.load(Ordering::Relaxed) { Ok(()) } else { Err("the cluster's Services are not known yet".into()) }
     });
+    health.ready(
+        "shutdown",
+        move || if leaving.is_cancelled() { Err("process is shutting down".into()) } else { Ok(()) },
+    );
     if let Some(address) = config.metrics_address {
         let listener = daemon::health::bind(address).await?;
         tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));

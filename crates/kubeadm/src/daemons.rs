@@ -265,8 +265,10 @@ fn kubelet_configuration(host: &Host) -> Value {
         host.is_control_plane.then(|| json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}));
     let mut all = json!({
         "address": anywhere(host, 0).ip(),
-        "authentication": {"x509": {"clientCAFile": format!("{PKI}/ca.crt")}, "webhook": {"enabled": true}, "anonymous": {"enabled": false}},
-        "authorization": {"mode": "Webhook"},
+        "authentication": {"x509": {"clientCAFile": format!("{PKI}/ca.crt")}, "anonymous": {"enabled": false},
+            // Upstream's minutes would outlive an account or a binding. Zero means those.
+            "webhook": {"enabled": true, "cacheTTL": "1s"}},
+        "authorization": {"mode": "Webhook", "webhook": {"cacheAuthorizedTTL": "1s", "cacheUnauthorizedTTL": "1s"}},
         "tlsCertFile": format!("{PKI}/kubelet.crt"),
         "tlsPrivateKeyFile": format!("{PKI}/kubelet.key"),
         "clusterDNS": [host.service_address(10)],
@@ -338,6 +340,7 @@ fn dns(host: &Host) -> (String, &[Arg]) {
         bind-address={address}
         allow-from={pods}
         cluster-domain={domain}
+        lameduck-seconds=5
         metrics-bind-address={}",
         anywhere(host, 9153)
     );
@@ -350,7 +353,8 @@ fn metrics(host: &Host) -> (String, &[Arg]) {
         bind-address={}
         tls-cert-file={PKI}/metrics.crt
         tls-private-key-file={PKI}/metrics.key
-        requestheader-client-ca-file={PKI}/front-proxy-ca.crt",
+        requestheader-client-ca-file={PKI}/front-proxy-ca.crt
+        requestheader-allowed-names=front-proxy-client",
         host.address().ip()
     );
     (flags, &[])

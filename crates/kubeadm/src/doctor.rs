@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
+use serde_json::Value;
 
 use crate::config::{self, Host};
 use crate::health::Health;
 use crate::members::Members;
-use crate::rest::{Api, has_condition};
+use crate::rest::{Api, each, has_condition};
 use crate::shared::Shared;
 use crate::{certs, daemons, files, paths, release, system};
 
@@ -24,6 +25,9 @@ const MAX_SYNC: Duration = Duration::from_millis(50);
 
 const FOREIGN: &str =
     "it is of another cluster, as after a restore: `kubeadm reset` the control planes of the one that is given up";
+const BEHIND: &str = "it has been restored, and this host has not followed yet: systemctl restart kube-certs, here";
+/// Connections, of which each may take a second to fail.
+const AT_ONCE: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum When {
@@ -44,7 +48,7 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
     Check { name, when, run, mend }
 }
 
-const CHECKS: [Check; 23] = [
+const CHECKS: [Check; 26] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
@@ -56,8 +60,15 @@ const CHECKS: [Check; 23] = [
         address,
         "give an address of this host as --apiserver-advertise-address or --node-ip",
     ),
+    check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
     check("Ports", When::Before, free_ports, "stop what `ss -ltnp` shows there"),
     check("DirAvailable", When::Before, no_data, "kubeadm reset, if nothing of it is needed"),
+    check(
+        "Files",
+        When::Running,
+        named_files,
+        "kube-certs makes certificates and kubeconfigs, if it has admin.conf or kubelet.conf to begin with (else: kubeadm reset, and join again); copy others from a control plane or a backup",
+    ),
     check("Daemons", When::Running, units, "see journalctl -u NAME, then systemctl reset-failed NAME and restart it"),
     check("Release", When::Running, release, "run kubeadm upgrade apply, or upgrade rollback, to its end"),
     check("Enabled", When::Running, enabled, "systemctl enable NAME"),
@@ -83,6 +94,7 @@ const CHECKS: [Check; 23] = [
     ),
     check("Store", When::Running, store, "start that host, or kubeadm remove-node NAME if it is gone"),
     check("APIServers", When::Running, servers, "run kubeadm doctor there, or kubeadm remove-node NAME if it is gone"),
+    check("Reach", When::Running, reach, "run kubeadm doctor there; open that port in the firewalls between the hosts"),
     check("Clock", When::Running, clock, "timedatectl set-ntp true, on both hosts"),
     check("Node", When::Running, node, "see kubectl describe node, and journalctl -u kubelet"),
     check("Disk", When::Running, disk, "give /var/lib/kube-store a faster disk, or one of its own"),
@@ -167,6 +179,30 @@ fn swap(host: &Host) -> anyhow::Result<String> {
     )
 }
 
+/// The kubelet would not start.
+fn kernel(host: &Host) -> anyhow::Result<String> {
+    if host.kubelet["protectKernelDefaults"] != true {
+        return Ok("the kubelet expects nothing of it".to_owned());
+    }
+    let expected = include_str!("../../../deploy/kubeadm/cis.conf").lines().filter_map(|line| line.split_once(" = "));
+    let amiss = expected.filter(|(key, value)| sysctl(key).is_some_and(|found| found != *value));
+    none_of(amiss.map(|(key, value)| format!("{key} is not {value}")), "as protectKernelDefaults expects it")
+}
+
+fn sysctl(key: &str) -> Option<String> {
+    files::text(format!("/proc/sys/{}", key.replace('.', "/"))).ok().map(|value| value.trim().to_owned())
+}
+
+/// What runs would miss them at its next start.
+fn named_files(host: &Host) -> anyhow::Result<String> {
+    let args = daemons::of(host).map(|daemon| daemon.args(host)).collect::<anyhow::Result<Vec<_>>>()?.concat();
+    let is_read = |path: &&str| path.starts_with(paths::ETC) || path.starts_with(paths::CURRENT);
+    let named = args.iter().filter_map(|arg| Some(arg.split_once('=')?.1)).flat_map(|value| value.split(','));
+    let all = BTreeSet::from_iter(named.filter(is_read));
+    let missing = all.iter().filter(|path| !Path::new(path).exists());
+    none_of(missing.map(|path| format!("{path} is missing")), format!("all {} that flags name", all.len()))
+}
+
 fn address(host: &Host) -> anyhow::Result<String> {
     let is_foreign = |ip: &std::net::IpAddr| ip.is_loopback() || TcpListener::bind((*ip, 0)).is_err();
     let foreign = host.addresses().filter(is_foreign).map(|ip| format!("{ip} is not this host's"));
@@ -174,7 +210,7 @@ fn address(host: &Host) -> anyhow::Result<String> {
 }
 
 /// Each with the address at which it is reached.
-fn ports(host: &Host) -> Vec<(&'static str, [std::net::SocketAddr; 2])> {
+fn ports(host: &Host) -> Vec<(&'static str, [SocketAddr; 2])> {
     let at = |port| [(host.address().ip(), port).into(), ([127, 0, 0, 1], port).into()];
     let peers = host.has_store().then(|| ("kube-store", at(2380)));
     let reached = |daemon: &daemons::Daemon| {
@@ -190,12 +226,12 @@ fn ports(host: &Host) -> Vec<(&'static str, [std::net::SocketAddr; 2])> {
 
 fn free_ports(host: &Host) -> anyhow::Result<String> {
     // DNS leaves the loopback to the host's own resolver.
-    let is_taken = |at: &[std::net::SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_served);
+    let is_taken = |at: &[SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_served);
     let taken = ports(host).into_iter().filter(|(_, at)| is_taken(at));
     none_of(taken.map(|(name, at)| format!("port {} of {name} is in use", at[0].port())), "")
 }
 
-fn is_served(address: &std::net::SocketAddr) -> bool {
+fn is_served(address: &SocketAddr) -> bool {
     TcpStream::connect_timeout(address, Duration::from_secs(1)).is_ok()
 }
 
@@ -307,27 +343,60 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
     let mut own = Members::at(host.address().ip())?;
     let (all, cluster) = (own.list()?, own.cluster().ok());
     let check = |url: &str| {
-        let theirs =
-            Members::at(url.trim_start_matches("https://").parse::<std::net::SocketAddr>()?.ip())?.cluster()?;
+        let theirs = Members::at(url.trim_start_matches("https://").parse::<SocketAddr>()?.ip())?.cluster()?;
         ensure!(cluster.is_none_or(|own| own == theirs), FOREIGN);
         Ok(())
     };
+    let name = |member: &etcd_client::Member| match member.name() {
+        "" => format!("one that has never started, at {}", member.peer_urls().concat()),
+        name => name.to_owned(),
+    };
     let faults = all.iter().filter_map(|member| {
-        check(&member.peer_urls().concat()).err().map(|error| format!("{}: {error}", member.name()))
+        check(&member.peer_urls().concat()).err().map(|error| format!("{}: {error}", name(member)))
     });
     none_of(faults, format!("{} members, of which {} may fail", all.len(), all.len().saturating_sub(1) / 2))
 }
 
 fn servers(host: &Host) -> anyhow::Result<String> {
-    let Shared { servers: all, epoch, .. } = Shared::known()?;
+    let known = Shared::known()?;
     let check = |at| {
         let api = Api::at(host, at)?;
         api.get("/readyz")?;
-        ensure!(Shared::fetch(&api)?.epoch == epoch, FOREIGN);
+        let said = Shared::fetch(&api)?;
+        ensure!(host.is_control_plane || !said.is_restored_since(&known), BEHIND);
+        ensure!(said.epoch == known.epoch, FOREIGN);
         Ok(())
     };
     let fault = |(name, at): (&String, &_)| check(*at).err().map(|error| format!("{name}: {}", error.root_cause()));
-    none_of(all.iter().filter_map(fault), format!("{} ready", all.len()))
+    none_of(known.servers.iter().filter_map(fault), format!("{} ready", known.servers.len()))
+}
+
+/// The ports of other hosts that this one needs, besides those of the API and of the store's clients.
+fn reach(host: &Host) -> anyhow::Result<String> {
+    let mut all = Vec::new();
+    for (name, server) in Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name()) {
+        let used = [(53, !host.cluster.dns.is_off()), (2380, host.has_store()), (4443, host.is_control_plane)];
+        all.extend(used.iter().filter(|(_, is)| *is).map(|(port, _)| (name.clone(), (server.ip(), *port).into())));
+    }
+    if host.is_control_plane {
+        all.extend(Api::own(host)?.list("/api/v1/nodes")?.iter().filter_map(kubelet_of));
+    }
+    let fault = |(name, at): &(String, SocketAddr)| (!is_served(at)).then(|| format!("{name} is not reached at {at}"));
+    let faults = all.chunks(AT_ONCE).flat_map(|some| {
+        std::thread::scope(|scope| {
+            let asked = Vec::from_iter(some.iter().map(|one| scope.spawn(|| fault(one))));
+            Vec::from_iter(asked.into_iter().filter_map(|thread| thread.join().ok().flatten()))
+        })
+    });
+    none_of(faults, format!("{} ports of other hosts", all.len()))
+}
+
+/// Of a node that says it is Ready.
+fn kubelet_of(node: &Value) -> Option<(String, SocketAddr)> {
+    let status = Some(&node["status"]).filter(|_| has_condition(node, "Ready"))?;
+    let address = each(&status["addresses"]).find(|one| one["type"] == "InternalIP")?["address"].as_str()?;
+    let port = status["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64()?.try_into().ok()?;
+    Some((node["metadata"]["name"].as_str()?.to_owned(), SocketAddr::new(address.parse().ok()?, port)))
 }
 
 fn clock(host: &Host) -> anyhow::Result<String> {
@@ -373,9 +442,7 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
     if host.cluster.podnet.is_off() {
         return Ok("kube-podnet is off".to_owned());
     }
-    let is_off = |key: &&str| {
-        !files::text(format!("/proc/sys/{}", key.replace('.', "/"))).is_ok_and(|value| value.trim() == "1")
-    };
+    let is_off = |key: &&str| sysctl(key).is_none_or(|value| value != "1");
     let of_family = |is_ipv6| match is_ipv6 {
         true => ["net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables"],
         false => ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"],
@@ -386,9 +453,11 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
 
 fn rules(host: &Host) -> anyhow::Result<String> {
     let (tool, family) = if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") };
-    let has = |chain: &str, words: &str| {
-        system::run(tool, &["-w", "5", "-t", "nat", "-S", chain]).is_ok_and(|rules| rules.contains(words))
+    let is_in = |table: &str, chain: &str, words: &str| {
+        system::run(tool, &["-w", "5", "-t", table, "-S", chain]).is_ok_and(|rules| rules.contains(words))
     };
+    let has = |chain: &str, words: &str| is_in("nat", chain, words);
+    let forwards = |by: &str| is_in("filter", "FORWARD", &format!("-j {by}")) && is_in("filter", by, "-j ACCEPT");
     let api = host.service_address(1).to_string();
     let leads_to_api = || {
         has("KUBE-SERVICES", &api) && ["OUTPUT", "PREROUTING"].iter().all(|from| has(from, "-j KUBE-SERVICES"))
@@ -398,6 +467,8 @@ fn rules(host: &Host) -> anyhow::Result<String> {
     let faults = [
         (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("no rule leads to the Service kubernetes"),
         (!host.cluster.podnet.is_off() && !masquerades()).then_some("what pods send out is not masqueraded"),
+        (has("KUBE-SERVICES", &api) && !forwards("KUBE-FORWARD")).then_some("no rule forwards to Services"),
+        (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("no rule forwards to pods"),
     ];
     none_of(faults.into_iter().flatten().map(str::to_owned), "those of the daemons that run here are in place")
 }

@@ -176,6 +176,10 @@ impl Plan {
         plan.then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
+    pub fn take_back(left: Host) -> Self {
+        Self::default().then("upload-config", left.is_control_plane.then(|| Step::TakeBackConfig(left.into())))
+    }
+
     pub fn upgraded(host: &Host, uploads: bool) -> Self {
         Self::default()
             .then("upload-config", (host.is_control_plane && uploads).then_some(Step::UploadConfig))

@@ -122,6 +122,11 @@ impl Api {
         self.write(Method::PATCH, &path, "application/apply-patch+yaml", object)
     }
 
+    /// Whether it answers, and with a failure.
+    pub fn refuses(&self, path: &str) -> bool {
+        self.exchange(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
+    }
+
     /// By the server's clock, to the second.
     pub fn time(&self) -> anyhow::Result<Timestamp> {
         let answer = self.exchange(Method::GET, "/livez", "application/json", None)?;

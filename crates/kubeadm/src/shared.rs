@@ -14,6 +14,7 @@ use crate::paths;
 use crate::rest::Api;
 
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+const UPLOADED_BY: &str = "coxswain.io/uploaded-by";
 const SERVER: &str = "server.";
 /// Each may cost a worker that has no API server the wait for a connection.
 const MAX_FORMER: usize = 6;
@@ -110,7 +111,18 @@ fn configuration(host: &Host) -> Value {
 }
 
 pub fn upload(api: &Api, host: &Host) -> anyhow::Result<()> {
-    api.merge(PATH, &json!({"data": configuration(host)})).map(drop)
+    let mut data = configuration(host);
+    // Null removes it.
+    data["KubeProxyConfiguration"] = data["KubeProxyConfiguration"].take();
+    api.merge(PATH, &json!({"metadata": {"annotations": {UPLOADED_BY: host.name()}}, "data": data})).map(drop)
+}
+
+/// A rollback undoes what the upgrade of this host has uploaded, and nothing that another has.
+pub fn take_back(api: &Api, left: &Host, host: &Host) -> anyhow::Result<()> {
+    let map = api.get(PATH)?;
+    let is_own = map["metadata"]["annotations"][UPLOADED_BY] == host.name()
+        && configuration(&configured(left, &map)?) == configuration(left);
+    if is_own { upload(api, host) } else { Ok(()) }
 }
 
 /// Of a cluster whose one control plane is this host.

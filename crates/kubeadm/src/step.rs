@@ -57,6 +57,8 @@ pub enum Step {
     /// With whether to do so over what there is.
     FoundCluster(bool),
     UploadConfig,
+    /// With the host as it was before the rollback.
+    TakeBackConfig(Box<Host>),
     /// With whether the cluster is new.
     Addons(bool),
     Announce,
@@ -103,6 +105,7 @@ impl std::fmt::Display for Step {
             Self::FoundCluster(_) | Self::UploadConfig => {
                 write!(f, "keep the configuration in kube-system/kubeadm-config")
             }
+            Self::TakeBackConfig(_) => write!(f, "take the configuration back, if this host has made it the cluster's"),
             Self::Addons(_) => write!(f, "apply roles, cluster-info, and the Services of DNS and metrics"),
             Self::Announce => write!(f, "tell all hosts of this API server"),
             Self::MarkNode => write!(f, "label the node as a control plane"),
@@ -168,6 +171,7 @@ impl Step {
                 asked(&|api| if *anew || api.find(shared::PATH)?.is_none() { shared::found(api, host) } else { Ok(()) })
             }
             Self::UploadConfig => asked(&|api| shared::upload(api, host)),
+            Self::TakeBackConfig(left) => asked(&|api| shared::take_back(api, left, host)),
             Self::Addons(is_new) => asked(&|api| addons::apply(api, host, &files::text(paths::CA)?, *is_new)),
             Self::Announce => asked(&|api| shared::set_server(api, host.name(), Some(host.address()))),
             Self::MarkNode => asked(&|api| mark(api, host)),

@@ -28,6 +28,9 @@ pub struct Flags {
     /// Whose certificates are taken: the authority of the API server's front proxy, which has asked whether the client may
     #[arg(long)]
     pub requestheader_client_ca_file: PathBuf,
+    /// The common names that such a certificate may have; any if none is given
+    #[arg(long, value_delimiter = ',')]
+    pub requestheader_allowed_names: Vec<String>,
     #[command(flatten)]
     pub log: LogArgs,
 }

@@ -11,8 +11,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use daemon::CancellationToken;
-use daemon::health::{self, Health};
+use daemon::health::{self, Credential, Health};
 use daemon::tls::{ClientAuth, ReloadingCert, server_config};
+use http::StatusCode;
 
 use crate::api::Metrics;
 use crate::collector::Collector;
@@ -30,6 +31,8 @@ pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
         let metrics = metrics.clone();
         Box::pin(async move { metrics.answer(&path, &query).await })
     });
+    let names = flags.requestheader_allowed_names;
+    health.review_with(move |shown, _| Box::pin(std::future::ready(review(&names, &shown))));
     let certificate = ReloadingCert::load(&flags.tls_cert_file, &flags.tls_private_key_file)?;
     let clients = ClientAuth::Optional(&flags.requestheader_client_ca_file);
     let tls = server_config(certificate, clients, &["h2", "http/1.1"])?;
@@ -38,4 +41,13 @@ pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     health::serve(listener, Some(Arc::new(tls)), health, token).await;
     daemon::notify::stopping();
     Ok(())
+}
+
+/// The handshake has seen to the certificate's authority.
+fn review(names: &[String], shown: &Credential) -> StatusCode {
+    let is_named = |der| pki::inspect::facts_of(der).is_ok_and(|facts| names.contains(&facts.common_name));
+    match shown {
+        Credential::Certificate(der) if names.is_empty() || is_named(der) => StatusCode::OK,
+        _ => StatusCode::UNAUTHORIZED,
+    }
 }

@@ -4,6 +4,7 @@
 //! [`crate::rules`].
 
 use std::io::Write;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use anyhow::Context;
@@ -48,7 +49,9 @@ pub fn is_written(dir: &Path) -> bool {
 /// Writes the file unless it is as wanted already; a reader never sees a part of it.
 pub fn write(dir: &Path, text: &str) -> anyhow::Result<()> {
     let path = dir.join(FILE_NAME);
-    if std::fs::read_to_string(&path).is_ok_and(|present| present == text) {
+    if std::fs::read_to_string(&path).is_ok_and(|present| present == text)
+        && path.metadata().is_ok_and(|found| found.mode() & 0o077 == 0)
+    {
         return Ok(());
     }
     let written = || -> std::io::Result<()> {
@@ -56,6 +59,7 @@ pub fn write(dir: &Path, text: &str) -> anyhow::Result<()> {
         // Runtimes read *.conf, *.conflist and *.json only.
         let temporary = dir.join(format!(".{FILE_NAME}.tmp"));
         let mut file = std::fs::File::create(&temporary)?;
+        file.set_permissions(std::fs::Permissions::from_mode(0o600))?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         std::fs::rename(&temporary, &path)?;

@@ -35,7 +35,7 @@ const PEERS_PATIENCE: Duration = Duration::from_millis(500);
 pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let client_tls = tls(config.tls.as_ref(), &config.tls_policy, &["h2", "http/1.1"])?;
     let peer_tls = tls(config.peer_tls.as_ref(), &config.tls_policy, &["h2"])?;
-    let connector = Connector::new(peer_client_tls(config.peer_tls.as_ref(), &config.tls_policy)?);
+    let connector = Connector::new(peer_client_tls(config.peer_tls.as_ref(), &config.tls_policy)?, &config);
     let locks = data_dir::lock(&config)?;
     // Who cannot have its addresses begins nothing under them.
     let clients = reserve(&config.clients)?;

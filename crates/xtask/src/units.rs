@@ -161,6 +161,7 @@ pub fn metrics(bin: &Binaries, cluster: &Cluster) -> Unit {
         .flag("tls-cert-file", pki.join("metrics.crt"))
         .flag("tls-private-key-file", pki.join("metrics.key"))
         .flag("requestheader-client-ca-file", pki.join("front-proxy-ca.crt"))
+        .flag("requestheader-allowed-names", "front-proxy-client")
 }
 
 /// `COXSWAIN_RUNTIMES` names folders with a containerd and its shim, one for each node from the first; an empty one is the host's.

@@ -33,10 +33,11 @@ pub struct Log {
 /// The plain file goes when the packed one is safe; until then the latter is only a draft.
 fn pack(path: &Path) -> io::Result<()> {
     let mut plain = File::open(path)?;
-    let packed = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(packed(path))?;
-    let mut packer = GzEncoder::new(packed, flate2::Compression::fast());
-    io::copy(&mut plain, &mut packer)?;
-    packer.finish()?.sync_all()?;
+    let draft = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(packed(path))?;
+    let mut packer = GzEncoder::new(draft, flate2::Compression::fast());
+    let written = io::copy(&mut plain, &mut packer).and_then(|_| packer.finish()?.sync_all());
+    // A draft would keep the last room of a full disk.
+    written.inspect_err(|_| drop(fs::remove_file(packed(path))))?;
     fs::remove_file(path)
 }
 
@@ -160,6 +161,14 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).expect("there").count(), 2);
         let file = File::open(dir.path().join("a-1970-01-01T00-00-02.000.log.gz")).expect("the last one");
         assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(file)).expect("gzip"), "line1");
+    }
+
+    #[test]
+    fn a_full_disk_keeps_no_draft() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let plain = dir.path().join("a.log");
+        fs::write(&plain, "line").and_then(|()| std::os::unix::fs::symlink("/dev/full", packed(&plain))).expect("made");
+        assert!(pack(&plain).is_err() && plain.exists() && !packed(&plain).exists());
     }
 
     #[test]

@@ -247,7 +247,8 @@ impl Auditor {
     }
 }
 
-/// The event's line within so many bytes, if need be without its objects.
+/// The event's line within so many bytes: if need be without its objects, and then with no more of its texts than their beginnings,
+/// since its client chooses some of them.
 fn fitted<'a>(event: &Value, line: &'a str, most: usize) -> Option<Cow<'a, str>> {
     if line.len() <= most {
         return Some(line.into());
@@ -255,5 +256,18 @@ fn fitted<'a>(event: &Value, line: &'a str, most: usize) -> Option<Cow<'a, str>>
     let kept = event.as_object()?.iter().filter(|(key, _)| !matches!(key.as_str(), "requestObject" | "responseObject"));
     let mut short = Value::Object(kept.map(|(key, value)| (key.clone(), value.clone())).collect());
     short["annotations"]["audit.k8s.io/truncated"] = "true".into();
-    Some(format!("{short}\n")).filter(|line| line.len() <= most).map(Cow::from)
+    let fits = |event: &Value| Some(format!("{event}\n")).filter(|line| line.len() <= most).map(Cow::from);
+    fits(&short).or_else(|| {
+        shorten(&mut short);
+        fits(&short)
+    })
+}
+
+fn shorten(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = trail::cut(text),
+        Value::Array(items) => items.iter_mut().for_each(shorten),
+        Value::Object(fields) => fields.values_mut().for_each(shorten),
+        _ => {}
+    }
 }

@@ -41,7 +41,7 @@ fn now() -> String {
     format!("{:.6}", Timestamp::now())
 }
 
-fn cut(text: &str) -> String {
+pub(super) fn cut(text: &str) -> String {
     text.chars().take(MAX_TEXT).collect()
 }
 

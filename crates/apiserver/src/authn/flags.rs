@@ -67,10 +67,15 @@ pub struct Flags {
 
 impl Flags {
     /// Needs a runtime.
-    pub fn build(&self, tokens: Arc<Tokens>, caches: &Arc<Caches>) -> anyhow::Result<Authenticator> {
+    pub fn build(
+        &self,
+        tokens: Arc<Tokens>,
+        caches: &Arc<Caches>,
+        metrics: &daemon::metrics::Metrics,
+    ) -> anyhow::Result<Authenticator> {
         let (anonymous, own) = (self.anonymous_auth, tokens.issuers().to_vec());
         let structured = match &self.authentication_config {
-            Some(path) => Followed::file(path, move |path| Structured::read(path, anonymous, &own))?,
+            Some(path) => Followed::file(path, metrics, Structured::reader(anonymous, own))?,
             None => Followed::fixed(Structured::of_flags(self.oidc()?, &self.oidc_signing_algs, anonymous, &own)?),
         };
         let (version, life) = (&self.authentication_token_webhook_version, self.authentication_token_webhook_cache_ttl);

@@ -1,11 +1,12 @@
 //! From the claims of a token that is verified to a user: by their names, or by expressions.
 
 use anyhow::{Context as _, bail, ensure};
-use schema::cel::{Expression, Scope, Variables};
+use schema::cel::{Expression, Variables, Wanted};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::User;
+use crate::admission::dynamic::conditions;
 
 const CLAIMS: &str = "claims";
 
@@ -64,8 +65,9 @@ pub struct Mapping {
     of_user: Vec<Check>,
 }
 
-fn compile(text: &str, name: &'static str) -> anyhow::Result<Expression> {
-    Ok(Expression::compile(text, Scope { only: Some(name), ..Scope::default() })?)
+fn compile(text: &str, name: &'static str, wanted: Wanted) -> anyhow::Result<Expression> {
+    let definition = (name != CLAIMS).then_some("io.k8s.api.authentication.v1.UserInfo");
+    Ok(conditions::about(name, definition, text, wanted)?)
 }
 
 /// At many issuers anybody can enter any address.
@@ -97,7 +99,9 @@ impl Source {
                 );
                 Ok(Self::Claim { name, prefix: prefix.unwrap_or_default() })
             }
-            Given { claim: None, prefix: None, expression: Some(text) } => Ok(Self::Computed(compile(&text, CLAIMS)?)),
+            Given { claim: None, prefix: None, expression: Some(text) } => {
+                Ok(Self::Computed(compile(&text, CLAIMS, Wanted::Any)?))
+            }
             _ => bail!("give either a claim or an expression"),
         }
     }
@@ -132,7 +136,7 @@ impl Check {
     fn new(rule: Rule, name: &'static str) -> anyhow::Result<Self> {
         match (rule.claim, rule.expression) {
             (Some(claim), None) if name == CLAIMS => Ok(Self::Equal { claim, value: rule.required_value }),
-            (None, Some(text)) => Ok(Self::Holds(compile(&text, name)?, rule.message)),
+            (None, Some(text)) => Ok(Self::Holds(compile(&text, name, Wanted::Bool)?, rule.message)),
             _ => bail!("give either a claim or an expression"),
         }
     }
@@ -161,7 +165,10 @@ impl Mapping {
             let fits = key.split_once('/').is_some_and(|(domain, _)| !is_reserved(domain)) && key == key.to_lowercase();
             ensure!(fits, "claimMappings.extra: {key:?} must be in lower case, and below a domain of one's own");
             ensure!(extra.iter().all(|(other, _)| *other != key), "claimMappings.extra: {key:?} is there twice");
-            extra.push((key, Source::Computed(compile(&value_expression, CLAIMS).context("claimMappings.extra")?)));
+            extra.push((
+                key,
+                Source::Computed(compile(&value_expression, CLAIMS, Wanted::Any).context("claimMappings.extra")?),
+            ));
         }
         Ok(Self {
             of_claims: checks(of_claims, CLAIMS).context("claimValidationRules")?,

@@ -1,6 +1,7 @@
 //! `AuthenticationConfiguration` (KEP-3331, KEP-4633): issuers of JSON web tokens, and the paths that anybody may ask for.
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
@@ -8,7 +9,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::issuer::{self, Issuer};
-use crate::followed::VERSIONS;
+use crate::followed::{Configuration, VERSIONS};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -22,7 +23,7 @@ struct File {
     anonymous: Option<Anonymous>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Anonymous {
     #[serde(default)]
@@ -31,7 +32,7 @@ struct Anonymous {
     conditions: Vec<Condition>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Condition {
     path: String,
@@ -42,9 +43,24 @@ pub struct Structured {
     anonymous: Anonymous,
 }
 
+impl Configuration for Structured {
+    const SUBJECT: &str = "authentication";
+}
+
 impl Structured {
-    /// `anonymous` is the flag, `own` the issuers of service account tokens.
-    pub fn read(path: &Path, anonymous: Option<bool>, own: &[String]) -> anyhow::Result<Self> {
+    /// `anonymous` is the flag, `own` the issuers of service account tokens. What anybody may ask for stays as it was first read:
+    /// a file that has lost that part would open the server.
+    pub fn reader(anonymous: Option<bool>, own: Vec<String>) -> impl Fn(&Path) -> anyhow::Result<Self> {
+        let first = OnceLock::new();
+        move |path| {
+            let all = Self::read(path, anonymous, &own)?;
+            let is_same = *first.get_or_init(|| all.anonymous.clone()) == all.anonymous;
+            ensure!(is_same, "anonymous: Forbidden: changed from initial configuration file");
+            Ok(all)
+        }
+    }
+
+    fn read(path: &Path, anonymous: Option<bool>, own: &[String]) -> anyhow::Result<Self> {
         let file: File = daemon::config::load_any(path, VERSIONS, "AuthenticationConfiguration")?;
         let mut all = Self::of_flags(None, &[], anonymous, own)?;
         if let Some(given) = file.anonymous {

@@ -11,12 +11,16 @@ use serde::de::IgnoredAny;
 
 use super::webhook::{self, Webhook};
 use crate::config::duration;
-use crate::followed::{Followed, VERSIONS};
+use crate::followed::{Configuration, Followed, VERSIONS};
 
 pub enum Link {
     Node,
     Rbac,
     Webhook(Box<Webhook>),
+}
+
+impl Configuration for Vec<Link> {
+    const SUBJECT: &str = "authorization";
 }
 
 #[derive(Clone, Debug, Args)]
@@ -75,9 +79,9 @@ impl Flags {
     }
 
     /// Needs a runtime.
-    pub(super) fn links(&self) -> anyhow::Result<Followed<Vec<Link>>> {
+    pub(super) fn links(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Followed<Vec<Link>>> {
         if let Some(path) = &self.authorization_config {
-            return Followed::file(path, read);
+            return Followed::file(path, metrics, read);
         }
         let lives =
             [self.authorization_webhook_cache_authorized_ttl, self.authorization_webhook_cache_unauthorized_ttl];

@@ -144,7 +144,7 @@ pub struct Authorizer {
 
 impl Authorizer {
     /// Needs a runtime.
-    pub fn new(caches: &Arc<Caches>, flags: &Flags) -> anyhow::Result<Self> {
+    pub fn new(caches: &Arc<Caches>, flags: &Flags, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Self> {
         const LACKS: &str = "the resource table lacks kinds to authorize by";
         let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(LACKS) };
         let sources = Sources {
@@ -154,7 +154,7 @@ impl Authorizer {
             cluster_role_bindings: cache("clusterrolebindings")?,
         };
         let nodes = Arc::new(Nodes::new(caches).context(LACKS)?);
-        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links: flags.links()? })
+        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links: flags.links(metrics)? })
     }
 
     /// The index of what the caches hold now; a change of any RBAC object makes the next question rebuild it.

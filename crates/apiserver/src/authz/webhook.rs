@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::selector::{FieldSelector, Operator, Requirement, Selector, Term};
-use schema::cel::{Expression, Scope, Variables};
+use schema::cel::{Expression, Variables, Wanted};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -87,8 +87,9 @@ impl Webhook {
         ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
         ensure!(is_v1 || given.match_conditions.is_empty(), "matchConditionSubjectAccessReviewVersion must be v1");
-        let scope = Scope { only: Some("request"), ..Scope::default() };
-        let conditions = given.match_conditions.iter().map(|given| Expression::compile(&given.expression, scope));
+        let model = Some("io.k8s.api.authorization.v1.SubjectAccessReviewSpec");
+        let compile = |given: &Condition| conditions::about("request", model, &given.expression, Wanted::Bool);
+        let conditions = given.match_conditions.iter().map(compile);
         let life = |is_kept, given: Option<Duration>, default| match is_kept {
             Some(false) => Duration::ZERO,
             _ => given.filter(|life| !life.is_zero()).unwrap_or(default),

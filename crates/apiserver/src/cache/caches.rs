@@ -248,7 +248,8 @@ mod tests {
             encryption: None,
             follows_encryption: false,
         };
-        Caches::new(kinds, Store::connect(&config, &Catalog::builtin()).await.expect("nothing is contacted yet")).0
+        let store = Store::connect(&config, &Catalog::builtin(), &daemon::metrics::Metrics::default()).await;
+        Caches::new(kinds, store.expect("nothing is contacted yet")).0
     }
 
     #[tokio::test(start_paused = true)]

@@ -154,7 +154,7 @@ impl Chain {
 
     async fn admitted(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
         let _counted = self.api.metrics.requests.inflight(&request.info);
-        asked_timeout(request)?;
+        asked_timeout(request).inspect_err(|_| drop(request.begin_audit(self.api.auditor.as_ref(), None)))?;
         let timeout = self.timeout(request);
         request.deadline = Some(Instant::now() + timeout);
         let timeout = time_to_begin(&request.info, timeout);

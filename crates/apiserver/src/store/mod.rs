@@ -158,9 +158,13 @@ pub struct Store {
 
 impl Store {
     /// Builds the connection; etcd need not be up yet.
-    pub async fn connect(config: &Config, catalog: &Catalog) -> anyhow::Result<Self> {
+    pub async fn connect(
+        config: &Config,
+        catalog: &Catalog,
+        metrics: &daemon::metrics::Metrics,
+    ) -> anyhow::Result<Self> {
         let prefix = format!("/{}", config.prefix.trim_matches('/'));
-        let encryption = Arc::new(Encryption::new(config, &prefix, catalog)?);
+        let encryption = Arc::new(Encryption::new(config, &prefix, catalog, metrics)?);
         let (client, foreign) = (connection::open(config).await?, Arc::new(Foreign::new(&prefix, catalog)));
         Ok(Self { client, prefix, leases: lease::Leases::default(), foreign, encryption })
     }

@@ -32,6 +32,7 @@ async fn each_stage_is_written_at_its_level() {
     c.exchange(Method::GET, MAPS, &[("accept", "application/vnd.kubernetes.protobuf")], Vec::new()).await;
     c.exchange(Method::GET, MAPS, &[("impersonate-user", "eve")], Vec::new()).await;
     h.bearer("sesame").get(MAPS).await;
+    c.get(&format!("{MAPS}?timeout=soon")).await;
     c.get(&format!("{MAPS}?watch=true&timeoutSeconds=1")).await;
     c.patch("/api/v1/namespaces/default/secrets/s", "merge", &json!({"data": {"x": "no base64!"}})).await;
     h.drain().await;
@@ -59,6 +60,7 @@ async fn each_stage_is_written_at_its_level() {
         "ResponseComplete list admin 200 allow",
         "ResponseComplete list admin eve 403 forbid",
         "ResponseComplete list 401",
+        "ResponseComplete list 400",
         "ResponseStarted watch admin 200 allow",
         "ResponseComplete watch admin 200 allow",
         "RequestReceived patch admin s",
@@ -205,7 +207,10 @@ async fn long_events_lose_their_objects_and_batches_keep_their_size_and_pace() {
     let mut h = Harness::with_flags(&Vec::from_iter(files.into_iter().chain(limits.split_whitespace()))).await;
     for (name, length) in [("a", 1), ("b", 5000), ("c", 1), ("d", 1)] {
         h.admin()
-            .post("/api/v1/namespaces/default/configmaps", &config_map(name, json!({"k": "v".repeat(length)})))
+            .post(
+                &format!("/api/v1/namespaces/default/configmaps?x={}", "x".repeat(length)),
+                &config_map(name, json!({"k": "v".repeat(length)})),
+            )
             .await;
     }
     until("a burst has come", async || hook.asked.lock().len() >= 2).await;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::harness::{Harness, until};
+use crate::metrics::sum;
 use crate::outsider::file;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -66,6 +67,9 @@ async fn a_rewrite_moves_a_secret_to_the_first_provider() {
         .await;
         assert!(!stored(&h).await.contains("c2VzYW1l"));
         assert_eq!(rewrite(&h).await, rewrite(&h).await, "once is enough");
+        let written =
+            format!("resource=secrets transformation_type=to_storage transformer_prefix=k8s:enc:{kind}:v1:k:");
+        assert!(sum(&h.admin(), "apiserver_storage_transformation_operations_total", &written).await >= 1.0);
         before = provider;
     }
     // It must not say that there are none.
@@ -131,4 +135,27 @@ async fn a_plugin_wraps_the_seeds_and_changes_its_key() {
     assert_eq!(h.admin().get("/readyz/kms-providers").await.0, 200);
     std::fs::remove_file(socket).expect("it is there");
     assert_eq!(h.beside(&flags).await.admin().get("/readyz/kms-providers").await.0, 500);
+}
+
+#[tokio::test]
+async fn a_file_is_not_taken_before_its_plugin_answers() {
+    const FAMILY: &str = "apiserver_encryption_config_controller";
+    let (dir, plain) = (tempfile::tempdir().expect("a directory"), json!({"identity": {}}));
+    let path = configure(&dir, &[&plain]);
+    let h =
+        with_secret(&["--encryption-provider-config", &path, "--encryption-provider-config-automatic-reload"]).await;
+    let socket = dir.path().join("kms.sock");
+    let provider =
+        json!({"kms": {"apiVersion": "v2", "name": "p", "endpoint": format!("unix://{}", socket.display())}});
+    configure(&dir, &[&provider, &plain]);
+    let digest = ring::digest::digest(&ring::digest::SHA256, &std::fs::read(path).expect("it is there"));
+    let hash = format!("hash=sha256:{}", data_encoding::HEXLOWER.encode(digest.as_ref()));
+    let counts = async |name, labels: &str| sum(&h.admin(), &format!("{FAMILY}_{name}"), labels).await > 0.0;
+    until("it is refused", async || counts("automatic_reloads_total", "status=failure").await).await;
+    assert!(rewrite(&h).await.is_string() && !counts("last_config_info", &hash).await);
+
+    plugin(&socket, Arc::new(AtomicU8::new(b'a')));
+    until("it is taken", async || counts("automatic_reloads_total", "status=success").await).await;
+    assert!(rewrite(&h).await.is_string() && counts("last_config_info", &hash).await);
+    assert!(stored(&h).await.starts_with("k8s:enc:kms:v2:p:"));
 }

@@ -127,6 +127,9 @@ async fn an_issuer_names_users_and_changes_its_keys() {
     assert_eq!(who(&h.bearer(&good)).await, "401");
     configure("new:");
     until("the file is read again", async || who(&next).await.starts_with("new:ann")).await;
+    file(&issuer.dir, "authn.yaml", "{apiVersion: apiserver.config.k8s.io/v1, kind: AuthenticationConfiguration}");
+    is_refused(&h, "authentication").await;
+    assert_eq!(h.nobody().get("/version").await.0, 401);
 
     let ca = file(&issuer.dir, "ca.crt", &issuer.ca);
     let flags =
@@ -214,7 +217,9 @@ async fn a_webhook_decides_in_its_place_in_the_chain() {
             .0,
         201
     );
-    configure("request.user != 'friend'");
+    configure("request.resourceAttributes.resorce == 'secrets'");
+    is_refused(&h, "authorization").await;
+    configure("request.user != 'friend' && request.resourceAttributes.namespace != 'a' && !('b' in request.groups)");
     until("the new condition holds", async || friend.get(MAPS).await.0 == 403).await;
 }
 
@@ -292,4 +297,9 @@ async fn a_review_says_why_a_token_does_not_hold() {
             h.admin().post("/apis/authentication.k8s.io/v1/tokenreviews", &json!({"spec": {"token": token}})).await;
         assert!(review["status"]["error"].as_str().is_some_and(|why| why.contains(expected)), "{review}");
     }
+}
+
+async fn is_refused(h: &Harness, subject: &str) {
+    let name = format!("apiserver_{subject}_config_controller_automatic_reloads_total");
+    until("the file is refused", async || crate::metrics::sum(&h.admin(), &name, "status=failure").await > 0.0).await;
 }

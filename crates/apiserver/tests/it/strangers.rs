@@ -63,6 +63,10 @@ async fn a_request_hides_no_other() {
         "transfer-encoding : chunked\r\n\r\n".to_owned(),
         "x: y\r\n transfer-encoding: chunked\r\n\r\n".to_owned(),
         "transfer-encoding: chunked\r\n\r\n10000000000000000\r\n\r\n".to_owned(),
+        format!("transfer-encoding: chunked\r\n\r\n0\r\n\nGET /livez HTTP/1.1\r\ncontent-length: {length}\r\n\r\n"),
+        format!(
+            "transfer-encoding: chunked\r\n\r\n0\r\na: b\n\r\nGET /livez HTTP/1.1\r\ncontent-length: {length}\r\n\r\n"
+        ),
         format!("x: {}\r\n\r\n", "y".repeat(2 << 20)),
         format!("{}\r\n", "x: y\r\n".repeat(5_000)),
     ] {

@@ -72,3 +72,28 @@ async fn a_service_keeps_its_address_and_its_port() {
     assert_eq!(make("a", "10.96.0.50", 30_050).await, 504);
     assert_eq!([make("b", "10.96.0.50", 30_051).await, make("c", "10.96.0.51", 30_050).await], [422; 2]);
 }
+
+/// The pool lets go of a connection 90 s after its last request, as it does here when the client is dropped.
+#[tokio::test]
+async fn a_client_with_one_old_watch_notices_that_its_server_is_silent() {
+    let (h, listener) = (Harness::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
+    let (at, port, cut) = (listener.local_addr().expect("an address"), h.port(), daemon::CancellationToken::new());
+    let silence = cut.clone();
+    let relay = tokio::spawn(async move {
+        let mut ends = (listener.accept().await?.0, TcpStream::connect(("127.0.0.1", port)).await?);
+        silence.run_until_cancelled(tokio::io::copy_bidirectional(&mut ends.0, &mut ends.1)).await;
+        Ok::<_, std::io::Error>(ends)
+    });
+    let mut config = client::kubeconfig::read(&h.kubeconfig()).expect("a kubeconfig");
+    (config.server, config.files) = (format!("https://{at}").parse().expect("a URL"), Vec::new());
+    let asked = http::Request::get("/api/v1/secrets?watch=true").body(client::kube::client::Body::empty());
+    let client = client::connect::connect_to(config, "test").expect("a client");
+    let watch = client.send(asked.expect("a request")).await.expect("an answer");
+    drop(client);
+    cut.cancel();
+    let _open = relay.await;
+    tokio::time::pause();
+    let ended =
+        tokio::time::timeout(Duration::from_secs(100), http_body_util::BodyExt::collect(watch.into_body())).await;
+    assert!(ended.is_ok_and(|rest| rest.is_err()));
+}

@@ -155,6 +155,7 @@ fn roll_back(running: String) -> anyhow::Result<()> {
     Plan::switch(&old, None, &name).run(&old, false).with_context(|| {
         format!("some daemons still run {left}: roll back the other control planes, then run this again")
     })?;
+    Plan::take_back(release::host(&left)?).run(&old, false)?;
     release::point(PREVIOUS, &left)?;
     files::remove(LEFT)?;
     Plan::upgraded(&old, false).run(&old, false)

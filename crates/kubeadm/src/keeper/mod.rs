@@ -9,9 +9,8 @@ mod readiness;
 pub mod renew;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, SyncSender};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use daemon::health::Health;
@@ -40,14 +39,13 @@ struct Keeper {
     ends: Family<[(&'static str, String); 1], Gauge>,
     /// What was last said to be wrong.
     complaint: String,
-    dns_is_ready: Arc<AtomicBool>,
+    dns: Arc<Mutex<addons::Readiness>>,
 }
 
 /// Ends with the process only; a file is replaced whole or not at all.
 pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
-    let keeper =
-        Keeper { host, ends: Family::default(), complaint: String::new(), dns_is_ready: Arc::new(true.into()) };
+    let keeper = Keeper { host, ends: Family::default(), complaint: String::new(), dns: Arc::default() };
     let health = Health::new();
     let help = "When a certificate of this host expires, in seconds since 1970.";
     health
@@ -110,7 +108,7 @@ impl Keeper {
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
             let wake = wake.clone();
-            readiness::probe(&self.host, self.dns_is_ready.clone(), move || wake.try_send(()).unwrap_or_default());
+            readiness::probe(&self.host, self.dns.clone(), move || wake.try_send(()).unwrap_or_default());
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices", "kube-dns"));
         }
         for path in paths {
@@ -142,8 +140,8 @@ impl Keeper {
         self.restart(&known, shared)?;
         shared.remember()?;
         let api = Api::own(host)?;
-        let dns_is_ready = self.dns_is_ready.load(Ordering::Relaxed);
-        let serve = || addons::follow_servers(&api, host, dns_is_ready).and(approve::run(&api, host, &shared.servers));
+        let dns = *self.dns.lock().expect("nothing panics with it");
+        let serve = || addons::follow_servers(&api, host, dns).and(approve::run(&api, host, &shared.servers));
         let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
         renewed.and(heard).and_then(|shared| self.acknowledge(&api, &shared)).and(served)
     }

@@ -1,36 +1,51 @@
 //! Whether this host's kube-dns answers: what a readiness probe is to a pod of a Deployment.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 
+use crate::addons::Readiness;
 use crate::config::Host;
+use crate::daemons;
+use crate::health::Health;
+use crate::rest::Api;
 
 const PERIOD: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// In a row; a restart takes less.
 const FAILURE_THRESHOLD: u32 = 3;
 
-/// Keeps `is_ready` true to what it finds, and tells of each change.
-pub fn probe(host: &Host, is_ready: Arc<AtomicBool>, changed: impl Fn() + Send + 'static) {
+/// Keeps `known` true to what it finds, and tells of each change.
+pub fn probe(host: &Host, known: Arc<Mutex<Readiness>>, changed: impl Fn() + Send + 'static) {
     let (server, name) = (host.at(53), format!("kubernetes.default.svc.{}", host.cluster.networking.dns_domain));
+    let side_port = side_port(host);
     std::thread::spawn(move || {
-        let mut failures = 0_u32;
+        let (mut failures, mut last) = (0_u32, Readiness::Ready);
         loop {
             let asked = ask(server, &name);
             failures = if asked.is_ok() { 0 } else { failures.saturating_add(1) };
-            let ready = failures < FAILURE_THRESHOLD;
-            if is_ready.swap(ready, Ordering::Relaxed) != ready {
-                tracing::info!(ready, error = asked.err().map(|error| format!("{error:#}")), "kube-dns");
+            let now = match failures {
+                0 if side_port.as_ref().is_some_and(|it| it.refuses("/readyz")) => Readiness::Leaving,
+                0 => Readiness::Ready,
+                FAILURE_THRESHOLD.. => Readiness::Down,
+                _ => last,
+            };
+            if std::mem::replace(&mut last, now) != now {
+                tracing::info!(state = ?now, error = asked.err().map(|error| format!("{error:#}")), "kube-dns");
+                *known.lock().expect("nothing panics with it") = now;
                 changed();
             }
             std::thread::sleep(PERIOD);
         }
     });
+}
+
+fn side_port(host: &Host) -> Option<Api> {
+    let health = Health::of(daemons::of(host).find(|daemon| daemon.name == "kube-dns")?, host)?;
+    Api::stranger(&health.url(health.usual)).ok()
 }
 
 fn ask(server: SocketAddr, name: &str) -> anyhow::Result<()> {

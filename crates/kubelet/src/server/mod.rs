@@ -11,14 +11,13 @@ pub mod rotate;
 pub mod streams;
 pub mod tls;
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
 use daemon::health::Health;
+use daemon::places::Places;
 use daemon::trust::{ClientTrust, Shown};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -27,7 +26,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 
 use crate::context::Context;
@@ -35,9 +33,11 @@ use crate::pods::Pods;
 use auth::{Attributes, Authenticator, Certified};
 use body::{Body, text};
 
-/// Connections on which nothing has been allowed yet; the oldest makes room. The others have no common bound, which one
-/// tenant's followers of logs could use up through the API server.
+/// Connections on which nothing has been allowed yet. The others have no common bound, which one tenant's followers of logs
+/// could use up through the API server.
 const MAX_STRANGERS: usize = 512;
+/// The longest URL, which has the command of an `exec`, and a token.
+const MAX_HEAD: usize = 96 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_SECONDS: u32 = 15;
 
@@ -57,21 +57,23 @@ impl Server {
     pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
-        let mut strangers = VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new();
+        let mut strangers = Places::new(MAX_STRANGERS);
         loop {
             let accepted =
                 tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
-            let Ok((stream, _)) = accepted else {
+            let Ok((stream, peer)) = accepted else {
                 // Out of file descriptors, most likely: others need time to close theirs.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            strangers.retain(|(task, is_known)| !task.is_finished() && !is_known.load(Ordering::Relaxed));
-            strangers.drain(..strangers.len().saturating_sub(MAX_STRANGERS)).for_each(|(task, _)| task.abort());
-            let (server, acceptor, clients) = (server.clone(), acceptor.clone(), tls.clients.clone());
-            let is_known = Arc::<AtomicBool>::default();
-            let served = server.serve(stream, acceptor, clients, is_known.clone());
-            strangers.push_back((tokio::spawn(served).abort_handle(), is_known));
+            let known = CancellationToken::new();
+            let mut served =
+                Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), known.clone()));
+            strangers.seat(peer.ip(), async move {
+                if known.run_until_cancelled(&mut served).await.is_none() {
+                    tokio::spawn(served);
+                }
+            });
         }
     }
 
@@ -80,20 +82,21 @@ impl Server {
         stream: TcpStream,
         acceptor: TlsAcceptor,
         clients: Option<Arc<ClientTrust>>,
-        is_known: Arc<AtomicBool>,
+        known: CancellationToken,
     ) {
         let _ = stream.set_nodelay(true);
         let _ = keep_alive(&stream);
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
         let shown = clients.map(|trust| Arc::new(Shown::new(trust, stream.get_ref().1.peer_certificates())));
         let service = service_fn(move |request| {
-            let (server, shown, is_known) = (self.clone(), shown.clone(), is_known.clone());
-            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &is_known).await) }
+            let (server, shown, known) = (self.clone(), shown.clone(), known.clone());
+            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &known).await) }
         });
         // HTTP/1.1 only: upgrades are what this API is mostly for.
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HANDSHAKE_TIMEOUT)
+            .max_buf_size(MAX_HEAD)
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();
         if let Err(error) = connection.await {
@@ -101,7 +104,12 @@ impl Server {
         }
     }
 
-    async fn handle(&self, request: Request<Incoming>, shown: Option<&Shown>, is_known: &AtomicBool) -> Response<Body> {
+    async fn handle(
+        &self,
+        request: Request<Incoming>,
+        shown: Option<&Shown>,
+        known: &CancellationToken,
+    ) -> Response<Body> {
         let identity = match self.authenticator.authenticate(Certified::of(shown), request.headers()).await {
             Ok(identity) => identity,
             Err(response) => return response,
@@ -110,7 +118,7 @@ impl Server {
         if let Err(response) = self.authenticator.authorize(&identity, &attributes).await {
             return response;
         }
-        is_known.store(true, Ordering::Relaxed);
+        known.cancel();
         self.route(request).await
     }
 

@@ -44,7 +44,7 @@ impl Client {
         Client { config: Arc::new(config), port: env.port }
     }
 
-    async fn connect(&self) -> std::io::Result<TlsStream<TcpStream>> {
+    pub async fn connect(&self) -> std::io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
         let name = ServerName::try_from("127.0.0.1").expect("an address");
         TlsConnector::from(self.config.clone()).connect(name, stream).await

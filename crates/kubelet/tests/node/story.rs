@@ -6,6 +6,7 @@ use std::time::Instant;
 use futures::{SinkExt, StreamExt};
 use kubelet::streaming::spdy::{self, Decoder, Encoder, Frame};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::api::Api;
@@ -59,6 +60,7 @@ pub async fn run() {
     node_registers(&api).await;
     static_pod_runs(&api, &env, &admin).await;
     the_api_is_closed(&env).await;
+    strangers_are_bounded(&env).await;
     followers_crowd_out_only_their_like(&admin).await;
     exec_streams(&admin).await;
     port_forward(&admin).await;
@@ -132,6 +134,24 @@ async fn the_api_is_closed(env: &Env) {
         (status, text.as_str()),
         (403, "Forbidden (user=stranger, verb=get, resource=nodes, subresource(s)=[pods proxy])")
     );
+}
+
+async fn strangers_are_bounded(env: &Env) {
+    let (nobody, mut hoard) = (Client::new(env, None), Vec::new());
+    let mut early = nobody.connect().await.expect("a connection");
+    for _ in 0..520 {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 2], 0).into()).expect("another address");
+        hoard.push(socket.connect(([127, 0, 0, 1], env.port).into()).await.expect("connected"));
+    }
+    assert_eq!(hoard[0].read(&mut [0]).await.unwrap_or_default(), 0);
+    let head = format!("GET /pods HTTP/1.1\r\nhost: a\r\nlong: {}\r\n\r\n", "a".repeat(200 << 10));
+    let mut answer = [0; 12];
+    early.write_all(b"GET /pods HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("sent");
+    early.read_exact(&mut answer).await.expect("it has kept its place");
+    let mut long = nobody.connect().await.expect("a connection");
+    let _refused = long.write_all(head.as_bytes()).await;
+    assert!(long.read_exact(&mut answer).await.is_err() || answer == *b"HTTP/1.1 431", "{answer:?}");
 }
 
 async fn followers_crowd_out_only_their_like(admin: &Client) {

@@ -1,6 +1,7 @@
 //! Connections to peers: TLS with this member's certificate where the URL says so.
 
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,11 +12,12 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use super::link::MAX_BATCH_BYTES;
+use crate::config::Config;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A peer that is gone without a word is noticed by this.
@@ -26,6 +28,8 @@ const WINDOW_BYTES: u32 = 8 << 20;
 #[derive(Clone)]
 pub struct Connector {
     tls: Option<Arc<ClientConfig>>,
+    /// Where this member listens and is known. Peers want to be called from an address of its certificate, which routes need not choose.
+    own: Arc<[IpAddr]>,
 }
 
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -33,8 +37,10 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 type Stream = TokioIo<Box<dyn Io>>;
 
 impl Connector {
-    pub fn new(tls: Option<Arc<ClientConfig>>) -> Connector {
-        Connector { tls }
+    pub fn new(tls: Option<Arc<ClientConfig>>, config: &Config) -> Connector {
+        let is_known = |at: &SocketAddr| config.advertise_peer_urls.contains(&format!("https://{at}"));
+        let own = config.peers.iter().map(|peer| peer.address).filter(is_known).map(|at| at.ip());
+        Connector { tls, own: own.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).collect() }
     }
 
     /// Connects when it is first used, and again when the connection is lost; to one of the URLs after the other.
@@ -48,14 +54,14 @@ impl Connector {
             .initial_connection_window_size(WINDOW_BYTES)
             .buffer_size(MAX_BATCH_BYTES);
         let uris: Vec<Uri> = urls.iter().filter_map(|url| url.parse().ok()).collect();
-        endpoint.connect_with_connector_lazy(Dial { tls: self.tls.clone(), uris: uris.into(), next: 0 })
+        endpoint.connect_with_connector_lazy(Dial { with: self.clone(), uris: uris.into(), next: 0 })
     }
 }
 
 /// What the channel asks for a connection.
 #[derive(Clone)]
 struct Dial {
-    tls: Option<Arc<ClientConfig>>,
+    with: Connector,
     uris: Arc<[Uri]>,
     next: usize,
 }
@@ -72,17 +78,27 @@ impl tower::Service<Uri> for Dial {
     fn call(&mut self, _: Uri) -> Self::Future {
         let uri = self.uris.get(self.next % self.uris.len().max(1)).cloned();
         self.next = self.next.wrapping_add(1);
-        let tls = self.tls.clone();
+        let with = self.with.clone();
         Box::pin(async move {
             let uri = uri.ok_or_else(|| io::Error::other("the peer has no URL"))?;
-            dial(&uri, tls).await
+            dial(&uri, with).await
         })
     }
 }
 
-async fn dial(uri: &Uri, tls: Option<Arc<ClientConfig>>) -> io::Result<Stream> {
+/// Among several addresses of a family, the routes choose.
+async fn connect(host: &str, port: u16, own: &[IpAddr]) -> io::Result<TcpStream> {
+    let Ok(to) = host.parse::<IpAddr>() else { return TcpStream::connect((host, port)).await };
+    let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let [from] = Vec::from_iter(own.iter().filter(|from| from.is_ipv4() == to.is_ipv4()))[..] {
+        socket.bind((*from, 0).into())?;
+    }
+    socket.connect((to, port).into()).await
+}
+
+async fn dial(uri: &Uri, Connector { tls, own }: Connector) -> io::Result<Stream> {
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(2380))).await?;
+    let stream = connect(host, uri.port_u16().unwrap_or(2380), &own).await?;
     stream.set_nodelay(true)?;
     if uri.scheme_str() != Some("https") {
         return Ok(TokioIo::new(Box::new(stream)));

@@ -20,7 +20,7 @@ controllerManager:
   extraArgs: [{name: leader-elect-lease-duration, value: 8s}, {name: leader-elect-renew-deadline, value: 7s}]
 ";
 pub const INIT: &str = "kubeadm init --config /mnt/shared/kubeadm.yaml";
-const UNITS: &str = "$(basename -s .env /opt/coxswain/current/*.env)";
+pub const UNITS: &str = "$(basename -s .env /opt/coxswain/current/*.env)";
 /// Pod, Service, DNS, the kubelet's certificate and the stream to it, all in one.
 pub const SERVES: &str = "kubectl exec deployment/kept -- timeout 5 wget -q -O - http://kept.default:8080";
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, join, well};
+use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, UNITS, join, well};
 use super::machines::{Hosts, NAMES, address};
 use super::{load, walk};
 use crate::cluster::contains;
@@ -83,6 +83,12 @@ pub fn a_release_that_does_not_start_is_rolled_back(h: &Hosts) -> anyhow::Result
     contains(&h.sh("cp-2", "kubeadm upgrade plan; ls /var/lib/kubeadm/snapshots")?, &["up to date", "upgrade-"])
 }
 
+pub fn all_are_restarted_under_load(h: &Hosts) -> anyhow::Result<()> {
+    let each = format!("for unit in {UNITS}; do systemctl restart $unit; done");
+    load::unnoticed(h, || NAMES.into_iter().try_for_each(|host| h.sh(host, &each).map(drop)))?;
+    well(h)
+}
+
 /// The new release's certificates are short-lived, for the cases that follow.
 pub fn all_are_upgraded_under_load(h: &Hosts) -> anyhow::Result<()> {
     h.package("2")?;
@@ -91,7 +97,7 @@ pub fn all_are_upgraded_under_load(h: &Hosts) -> anyhow::Result<()> {
         format!("{CONFIGURATION}certificateValidityPeriod: {LIFE_SECONDS}s"),
     )?;
     NAMES.into_iter().try_for_each(|host| h.install(host, "2"))?;
-    load::unharmed(&h.kubeconfig("cp-1"), || {
+    load::unnoticed(h, || {
         h.sh("cp-1", "kubeadm upgrade apply --config /mnt/shared/short.yaml")?;
         NAMES[1..].iter().try_for_each(|host| h.sh(host, "kubeadm upgrade node").map(drop))
     })?;
@@ -154,6 +160,8 @@ pub fn all_are_rolled_back_under_load(h: &Hosts) -> anyhow::Result<()> {
         NAMES.into_iter().try_for_each(|host| h.sh(host, "kubeadm upgrade rollback; kubeadm certs renew all").map(drop))
     })?;
     ensure!(h.sh("node-2", "readlink /opt/coxswain/previous")? == newer);
+    let kept = h.sh("cp-2", "kubectl -n kube-system get configmap kubeadm-config -o yaml")?;
+    ensure!(!kept.contains(&format!("\"{LIFE_SECONDS}s\"")), "hosts that join would get what was rolled back: {kept}");
     runs(h, "1")
 }
 

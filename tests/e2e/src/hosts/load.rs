@@ -9,6 +9,7 @@ use anyhow::ensure;
 use kubeadm::rest::{Api, TIMEOUT};
 use serde_json::json;
 
+use super::Hosts;
 use crate::cluster::{PATIENCE, eventually};
 
 const MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
@@ -61,6 +62,20 @@ pub fn unharmed(kubeconfig: &Path, work: impl FnOnce() -> anyhow::Result<()>) ->
     ensure!(refusals.is_empty(), "refused: {refusals:#?}");
     ensure!(broken.len() <= MOST_BROKEN && longest < TIMEOUT, "no write for {longest:.1?}; broken: {broken:#?}");
     Ok(())
+}
+
+/// The same at `cp-1`; and a pod, which tries nothing twice, finds a Service by its name and is answered each time.
+pub fn unnoticed(h: &Hosts, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let asks = "while :; do wget -q -O /dev/null http://kept.default:8080 && echo answered; sleep 0.1; done";
+    h.sh("cp-1", &format!("kubectl run asker --image=coxswain/web:v1 --command -- sh -c '{asks}'"))?;
+    let before = h.awaits("cp-1", "kubectl logs asker | grep answered >/dev/null; kubectl logs asker")?;
+    unharmed(&h.kubeconfig("cp-1"), work)?;
+    let said = h.awaits("cp-1", "kubectl logs asker")?;
+    let (answered, failed): (Vec<_>, Vec<_>) =
+        said.lines().skip(before.lines().count()).partition(|it| *it == "answered");
+    println!("  {} requests of a pod, {} failed", answered.len() + failed.len(), failed.len());
+    ensure!(failed.is_empty() && !answered.is_empty(), "{failed:#?}");
+    h.sh("cp-1", "kubectl delete pod asker --now").map(drop)
 }
 
 fn write(kubeconfig: &Path, mut text: Vec<u8>, mut api: Api, is_done: &AtomicBool) -> anyhow::Result<Outcome> {

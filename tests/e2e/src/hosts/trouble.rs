@@ -27,9 +27,14 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
         "cp-2",
         "cd /etc/kubernetes/pki; mv ca.key /root; cp sa.key ca.key; mv sa.pub /root; cp ca.crt sa.pub
         chmod 777 . /var/lib/kube-store; systemctl disable kubelet
-        systemctl stop kube-proxy kube-podnet; iptables -t nat -F OUTPUT; iptables -t nat -F COX-PODNET-MASQ",
+        systemctl stop kube-proxy kube-podnet; iptables -t nat -F OUTPUT; iptables -t nat -F COX-PODNET-MASQ
+        iptables -F FORWARD; mv ../encryption.yaml /root",
     )?;
+    h.sh("node-1", "iptables -I INPUT -p tcp --dport 10250 -j DROP")?;
     let words = [
+        "/etc/kubernetes/encryption.yaml is missing",
+        "node-1 is not reached at",
+        "no rule forwards to Services; no rule forwards to pods",
         "kubelet would not start at a boot",
         "ca.key is not the key of ca.crt",
         "sa.key is not the key of sa.pub",
@@ -41,8 +46,9 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
     h.sh(
         "cp-2",
         "cd /etc/kubernetes/pki; mv /root/{ca.key,sa.pub} .; chmod 755 .; chmod 700 /var/lib/kube-store
-        systemctl enable --now kubelet kube-proxy kube-podnet",
+        mv /root/encryption.yaml ..; systemctl enable --now kubelet kube-proxy kube-podnet",
     )?;
+    h.sh("node-1", "iptables -D INPUT -p tcp --dport 10250 -j DROP")?;
     well(h)
 }
 
@@ -144,4 +150,35 @@ pub fn three_hosts_are_restored_after_a_workers_certificates_have_expired(h: &Ho
     h.power_off("cp-2")?;
     h.sh("cp-1", "sleep 41; kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
     well(h)
+}
+
+pub fn three_hosts_believe_no_other_proxy_and_no_right_that_has_ended(h: &Hosts) -> anyhow::Result<()> {
+    let code = "curl -sk -o /dev/null -w '%{http_code}'";
+    let metrics = format!("https://{}:4443/apis/metrics.k8s.io/v1beta1", address("cp-1"));
+    let as_proxy = format!(
+        "cd /etc/kubernetes/pki; openssl req -x509 -newkey rsa:2048 -noenc -keyout /root/o.key -out /root/o.crt -subj /CN=other \
+            -addext basicConstraints=CA:FALSE -CA front-proxy-ca.crt -CAkey front-proxy-ca.key 2>/dev/null
+        {code} --cert front-proxy-client.crt --key front-proxy-client.key {metrics}; {code} --cert /root/o.crt --key /root/o.key {metrics}"
+    );
+    contains(&h.sh("cp-1", &as_proxy)?, &["200401"])?;
+    let ask = format!("$({code} -H \"authorization: Bearer $token\" https://{}:10250/pods)", address("node-1"));
+    let script = format!(
+        "kubectl create serviceaccount reader; token=$(kubectl create token reader)
+        becomes() {{ for _ in $(seq 50); do test {ask} != $1 || return 0; sleep 0.2; done; false; }}
+        kubectl create clusterrolebinding reader --clusterrole system:kubelet-api-admin --serviceaccount default:reader; becomes 200
+        kubectl delete clusterrolebinding reader; becomes 403
+        kubectl delete serviceaccount reader; becomes 401"
+    );
+    h.sh("cp-1", &script).map(drop)
+}
+
+/// Its routes would choose the first. It leaves again: the cases that follow have two.
+pub fn three_hosts_take_a_control_plane_at_its_second_address(h: &Hosts) -> anyhow::Result<()> {
+    h.provision("cp-3")?;
+    let key = "--certificate-key $(kubeadm init phase upload-certs --upload-certs | tail -n 1)";
+    let command = h.sh("cp-1", &format!("kubeadm token create --print-join-command {key}"))?;
+    h.sh("cp-3", &format!("ip address add 172.31.0.113/24 dev eth0; {} --node-ip 172.31.0.113", command.trim()))?;
+    well(h)?;
+    h.sh("cp-3", "kubeadm reset --force")?;
+    h.power_off("cp-3")
 }

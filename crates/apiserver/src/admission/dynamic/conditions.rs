@@ -1,11 +1,23 @@
 //! `matchConditions`: expressions that must all hold for anybody to be asked.
 
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
-use schema::cel::{Expression, Scope, Variables};
+use schema::Schemas;
+use schema::cel::{Expression, Misfit, Models, Scope, Variables, Wanted};
 
 pub fn compile(list: &Option<Vec<MatchCondition>>, scope: Scope) -> Result<Vec<Expression>, String> {
     let made = list.iter().flatten().map(|condition| Expression::compile(&condition.expression, scope));
     made.collect::<Result<_, _>>().map_err(|e| e.to_string())
+}
+
+/// An expression of a configuration file, which has one name. With the definition of what that names, a misspelt field is refused
+/// here; else it would fail each request.
+pub fn about(name: &'static str, definition: Option<&str>, text: &str, wanted: Wanted) -> Result<Expression, Misfit> {
+    let (mut models, scope) = (Models::default(), Scope { only: Some(name), ..Scope::default() });
+    if let Some(definition) = definition {
+        models.name(name, Schemas::builtin().definition(definition).expect("it is built in").node());
+    }
+    models.admit(text, scope, wanted)?;
+    Ok(Expression::compile(text, scope)?)
 }
 
 /// One that does not hold settles it, whatever the others come to.

@@ -118,13 +118,21 @@ impl Kms {
         // A plugin does not tell when it has another key, and no request is to wait for the question.
         tokio::spawn(async move {
             while let Some(kms) = weak.upgrade() {
-                let tried = kms.ask().await.inspect_err(|error| tracing::warn!(error, "nothing can be encrypted"));
-                *kms.trouble.lock() = tried.err();
+                if let Err(error) = kms.check().await {
+                    tracing::warn!(error, "the KMS plugin cannot encrypt");
+                }
                 drop(kms);
                 tokio::time::sleep(RETRY).await;
             }
         });
         this
+    }
+
+    /// Asks the plugin if that is due; [`Kms::health`] says the same afterwards.
+    pub async fn check(&self) -> Result<(), String> {
+        let tried = self.ask().await.map(drop);
+        *self.trouble.lock() = tried.clone().err();
+        tried
     }
 
     pub fn health(&self) -> Result<(), String> {

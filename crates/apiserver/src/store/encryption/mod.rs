@@ -10,9 +10,12 @@ mod kms;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use daemon::metrics::Metrics;
+
 use super::{Config, Error, Stored};
 use crate::catalog::Catalog;
-use crate::followed::Followed;
+use crate::followed::{Configuration, Followed};
+use crate::metrics::Transformations;
 use cipher::Cipher;
 use kms::Kms;
 
@@ -23,6 +26,7 @@ pub struct Encryption {
     /// (group, plural) of built-in kinds, by their storage paths.
     builtin: HashMap<String, (String, String)>,
     rules: Option<Followed<Vec<Rule>>>,
+    done: Transformations,
 }
 
 struct Rule {
@@ -38,8 +42,26 @@ enum Provider {
     Kms(Arc<Kms>),
 }
 
+impl Configuration for Vec<Rule> {
+    const SUBJECT: &str = "encryption";
+
+    async fn works(&self) -> Result<(), String> {
+        for plugin in Vec::from_iter(plugins(self)) {
+            plugin.check().await?;
+        }
+        Ok(())
+    }
+}
+
+fn plugins(rules: &[Rule]) -> impl Iterator<Item = &Kms> {
+    rules.iter().flat_map(|rule| &rule.providers).filter_map(|(_, provider)| match provider {
+        Provider::Kms(kms) => Some(&**kms),
+        Provider::Identity | Provider::Local(_) => None,
+    })
+}
+
 impl Encryption {
-    pub fn new(config: &Config, prefix: &str, catalog: &Catalog) -> anyhow::Result<Self> {
+    pub fn new(config: &Config, prefix: &str, catalog: &Catalog, metrics: &Metrics) -> anyhow::Result<Self> {
         let named = catalog
             .stored()
             .map(|kind| (kind.storage_path.clone(), (kind.row.group.to_string(), kind.row.plural.to_string())));
@@ -47,21 +69,17 @@ impl Encryption {
         let known: Vec<_> = builtin.values().cloned().collect();
         let rules = match &config.encryption {
             Some(path) if config.follows_encryption => {
-                Some(Followed::file(path, move |path| file::read(path, &known))?)
+                Some(Followed::file(path, metrics, move |path| file::read(path, &known))?)
             }
             Some(path) => Some(Followed::fixed(file::read(path, &known)?)),
             None => None,
         };
-        Ok(Self { prefix: format!("{prefix}/"), builtin, rules })
+        Ok(Self { prefix: format!("{prefix}/"), builtin, rules, done: metrics.register(Transformations::register) })
     }
 
     /// Of the KMS plugins.
     pub fn health(&self) -> Result<(), String> {
-        let rules = self.rules.as_ref().map(Followed::get).unwrap_or_default();
-        rules.iter().flat_map(|rule| &rule.providers).try_for_each(|(_, provider)| match provider {
-            Provider::Kms(kms) => kms.health(),
-            Provider::Identity | Provider::Local(_) => Ok(()),
-        })
+        plugins(&self.rules.as_ref().map(Followed::get).unwrap_or_default()).try_for_each(Kms::health)
     }
 
     /// Group and plural; none of a key that is no object's.
@@ -92,14 +110,15 @@ impl Encryption {
     /// `None`: it is stored as it is.
     pub async fn seal(&self, key: &str, plain: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let Some(rules) = self.rules.as_ref().map(Followed::get) else { return Ok(None) };
-        let first = self.providers(&rules, key).first().copied();
-        let (prefix, sealed) = match first {
-            None | Some((_, Provider::Identity)) => return Ok(None),
-            Some((prefix, Provider::Local(cipher))) => (prefix, cipher.seal(key, plain)),
-            Some((prefix, Provider::Kms(kms))) => (prefix, Box::pin(kms.seal(key, plain)).await),
+        let Some((prefix, provider)) = self.providers(&rules, key).first().copied() else { return Ok(None) };
+        let sealed = match provider {
+            Provider::Identity => Ok(None),
+            Provider::Local(cipher) => cipher.seal(key, plain).map(Some),
+            Provider::Kms(kms) => Box::pin(kms.seal(key, plain)).await.map(Some),
         };
+        self.done.note(self.resource(key).unwrap_or_default(), "to_storage", prefix, sealed.is_ok());
         let sealed = sealed.map_err(|why| Error::Seal { key: key.to_owned(), why })?;
-        Ok(Some([prefix.as_bytes(), &sealed].concat()))
+        Ok(sealed.map(|sealed| [prefix.as_bytes(), &sealed].concat()))
     }
 
     pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
@@ -114,6 +133,7 @@ impl Encryption {
                 (Provider::Kms(kms), Some(sealed)) => kms.open(&stored.key, sealed).await,
                 _ => continue,
             };
+            self.done.note(self.resource(&stored.key).unwrap_or_default(), "from_storage", prefix, opened.is_ok());
             match opened {
                 Ok((plain, is_stale)) => {
                     (stored.value, stored.is_stale) = (plain, is_stale || nth > 0);
@@ -136,7 +156,8 @@ mod tests {
             resources: vec![("a.io".to_owned(), plural.to_owned())],
             providers: vec![(prefix.to_owned(), Provider::Identity)],
         });
-        let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None };
+        let done = Metrics::default().register(Transformations::register);
+        let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None, done };
         let found = encryption.providers(&rules, "/a.io/things/x");
         assert_eq!(Vec::from_iter(found.iter().map(|(prefix, _)| prefix.as_str())), ["first", "second"]);
     }
