@@ -77,6 +77,8 @@ impl<T: Configuration> Follower<T> {
             }
             let Some(next) = waiting.take() else { continue };
             match next.works().await {
+                // It has been withdrawn meanwhile.
+                Ok(()) if digest(&self.path) != now => waiting = Some(next),
                 Ok(()) => {
                     current.store(Arc::new(next));
                     self.reloads.succeeded(&now);

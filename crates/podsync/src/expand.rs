@@ -1,6 +1,8 @@
 //! `$(NAME)` in commands, arguments and values: replaced when known, left alone when not, `$$`
 //! for a single dollar.
 
+use k8s_openapi::api::core::v1::Container;
+
 /// More than the kernel takes of arguments and environment together. Forty variables that each name the last twice are a terabyte.
 pub const MAX_BYTES: usize = 8 << 20;
 
@@ -52,9 +54,27 @@ pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
     out
 }
 
+/// runc quotes a program that it cannot start. One that is made of variables, and so perhaps of a Secret, is told as the pod has it.
+pub fn unexpanded(container: &Container, said: &str) -> String {
+    const CAUSES: [&str; 4] =
+        ["no such file or directory", "executable file not found in $PATH", "permission denied", "is a directory"];
+    let program = container.command.iter().chain(&container.args).flatten().next().filter(|word| word.contains("$("));
+    let Some((program, (before, rest))) = program.zip(said.split_once("exec: \"")) else { return said.to_owned() };
+    let cause = CAUSES.into_iter().find(|cause| rest.contains(cause)).unwrap_or("it cannot be run");
+    format!("{before}exec: {program:?}: {cause}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_that_is_made_of_variables_is_not_quoted() {
+        let said = r#"runc: exec: "/sesame\n": stat /sesame: no such file or directory: unknown"#;
+        let with = |program: &str| Container { args: Some(vec![program.to_owned()]), ..Container::default() };
+        assert_eq!(unexpanded(&with("/$(A)"), said), r#"runc: exec: "/$(A)": no such file or directory"#);
+        assert_eq!(unexpanded(&with("/sesame"), said), said);
+    }
 
     #[test]
     fn as_upstream_expands() {

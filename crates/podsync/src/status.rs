@@ -228,7 +228,7 @@ impl View<'_> {
         let id = id_of(container);
         let before = |skip: &str| {
             let previous = self.input.runtime.containers.iter().filter(|c| c.name == spec.name && c.id != skip);
-            previous.filter_map(|c| Some(terminated(c, c.exit()?))).next()
+            previous.filter_map(|c| Some(terminated(spec, c, c.exit()?))).next()
         };
         // What was collected meanwhile lives on in the last report.
         let launching = self.input.memory.launching.contains(&spec.name);
@@ -242,7 +242,7 @@ impl View<'_> {
             State::Exited(exit) if self.begins_again(spec, container) => {
                 let reason =
                     self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
-                (waiting(reason), Some(terminated(container, exit)))
+                (waiting(reason), Some(terminated(spec, container, exit)))
             }
             // The API server lets nothing run again that has ended for good.
             State::Exited(exit)
@@ -250,11 +250,13 @@ impl View<'_> {
                     && (exit.code == 0 || !restart::follows(self.input.pod, spec, exit.code))
                     && is_recalled(self.input, spec, container) =>
             {
-                (self.waiting(spec), Some(terminated(container, exit)))
+                (self.waiting(spec), Some(terminated(spec, container, exit)))
             }
             State::Exited(exit) => match self.wait_reason(spec, false) {
-                Some(reason) if self.will_restart(spec, exit) => (waiting(reason), Some(terminated(container, exit))),
-                _ => (terminated(container, exit), before(&container.id).or_else(remembered)),
+                Some(reason) if self.will_restart(spec, exit) => {
+                    (waiting(reason), Some(terminated(spec, container, exit)))
+                }
+                _ => (terminated(spec, container, exit), before(&container.id).or_else(remembered)),
             },
             // In its hook: what has failed before is over.
             State::Running { .. } => (waiting(self.default_reason(spec)), before(&container.id).or_else(remembered)),
@@ -381,13 +383,15 @@ fn waiting(reason: Reason) -> ContainerState {
     }
 }
 
-fn terminated(container: &Container, exit: &Exit) -> ContainerState {
+fn terminated(spec: &Spec, container: &Container, exit: &Exit) -> ContainerState {
+    let message =
+        if exit.reason == "StartError" { crate::expand::unexpanded(spec, &exit.message) } else { exit.message.clone() };
     ContainerState {
         terminated: Some(ContainerStateTerminated {
             container_id: id_of(container),
             exit_code: exit.code,
             reason: Some(exit.reason.clone()).filter(|r| !r.is_empty()),
-            message: Some(exit.message.clone()).filter(|m| !m.is_empty()),
+            message: Some(message).filter(|m| !m.is_empty()),
             started_at: exit.started_at.map(Time),
             finished_at: exit.finished_at.map(Time),
             signal: None,

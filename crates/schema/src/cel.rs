@@ -204,6 +204,13 @@ impl Variables {
         self.bind_value(name, values::from_json(value));
     }
 
+    /// The same of a value whose keys, at any depth, may be written with `__dot__`, `__dash__` and the like.
+    pub fn bind_object(&mut self, name: &str, value: &Json) {
+        let value = values::from_json(value);
+        self.shapes.mark_all(&value);
+        self.bind_value(name, value);
+    }
+
     pub(crate) fn bind_value(&mut self, name: &str, value: Value) {
         self.names.insert(name.to_owned(), value);
     }

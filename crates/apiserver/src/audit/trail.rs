@@ -34,6 +34,8 @@ pub struct Trail {
     event: Value,
     /// Bodies of anything else are not written down.
     has_objects: bool,
+    /// Nobody has authenticated: as upstream, there is one event, of the stage `ResponseStarted`.
+    is_turned_away: bool,
     is_complete: bool,
 }
 
@@ -87,8 +89,15 @@ impl Trail {
             event["objectRef"][key] = cut(value).into();
         }
         let has_objects = info.is_resource && !info.is_long_running();
-        let mut trail = Self { auditor: auditor.clone(), extent, event, has_objects, is_complete: false };
-        let receipt = trail.write(Stage::RequestReceived);
+        let mut trail = Self {
+            auditor: auditor.clone(),
+            extent,
+            event,
+            has_objects,
+            is_turned_away: user.is_none(),
+            is_complete: false,
+        };
+        let receipt = if trail.is_turned_away { Receipt::default() } else { trail.write(Stage::RequestReceived) };
         Some((trail, receipt))
     }
 
@@ -176,7 +185,7 @@ impl Trail {
     /// Of any other answer.
     pub fn complete(mut self) -> Receipt {
         self.is_complete = true;
-        self.write(Stage::ResponseComplete)
+        self.write(if self.is_turned_away { Stage::ResponseStarted } else { Stage::ResponseComplete })
     }
 
     fn shown(&self, mut object: Value) -> Value {
@@ -186,6 +195,8 @@ impl Trail {
             };
             forget(&mut object);
             object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten().for_each(forget);
+            let rows = object.get_mut("rows").and_then(Value::as_array_mut).into_iter().flatten();
+            rows.filter_map(|row| row.get_mut("object")).for_each(forget);
         }
         object
     }

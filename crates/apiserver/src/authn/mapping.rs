@@ -70,6 +70,16 @@ fn compile(text: &str, name: &'static str, wanted: Wanted) -> anyhow::Result<Exp
     Ok(conditions::about(name, definition, text, wanted)?)
 }
 
+/// Upstream's expressions have every number of a token as a double.
+fn with_doubles(claims: &Value) -> Value {
+    match claims {
+        Value::Number(number) => number.as_f64().into(),
+        Value::Array(items) => items.iter().map(with_doubles).collect(),
+        Value::Object(all) => all.iter().map(|(name, claim)| (name.clone(), with_doubles(claim))).collect(),
+        other => other.clone(),
+    }
+}
+
 /// At many issuers anybody can enter any address.
 fn check_email(given: &Claims, rules: &[Rule]) -> anyhow::Result<()> {
     let Some(name) = given.username.expression.as_ref().filter(|text| selects(text, "email")) else { return Ok(()) };
@@ -90,7 +100,7 @@ fn selects(expression: &str, claim: &str) -> bool {
 
 impl Source {
     /// Without a prefix, an issuer could name anybody; that must be said.
-    fn new(given: Given, needs_prefix: bool) -> anyhow::Result<Self> {
+    fn new(given: Given, needs_prefix: bool, wanted: Wanted) -> anyhow::Result<Self> {
         match given {
             Given { claim: Some(name), prefix, expression: None } => {
                 ensure!(
@@ -100,7 +110,7 @@ impl Source {
                 Ok(Self::Claim { name, prefix: prefix.unwrap_or_default() })
             }
             Given { claim: None, prefix: None, expression: Some(text) } => {
-                Ok(Self::Computed(compile(&text, CLAIMS, Wanted::Any)?))
+                Ok(Self::Computed(compile(&text, CLAIMS, wanted)?))
             }
             _ => bail!("give either a claim or an expression"),
         }
@@ -172,9 +182,13 @@ impl Mapping {
         }
         Ok(Self {
             of_claims: checks(of_claims, CLAIMS).context("claimValidationRules")?,
-            name: Source::new(given.username, true).context("claimMappings.username")?,
-            groups: given.groups.map(|of| Source::new(of, true)).transpose().context("claimMappings.groups")?,
-            uid: given.uid.map(|of| Source::new(of, false)).transpose().context("claimMappings.uid")?,
+            name: Source::new(given.username, true, Wanted::String).context("claimMappings.username")?,
+            groups: given
+                .groups
+                .map(|of| Source::new(of, true, Wanted::Any))
+                .transpose()
+                .context("claimMappings.groups")?,
+            uid: given.uid.map(|of| Source::new(of, false, Wanted::String)).transpose().context("claimMappings.uid")?,
             extra,
             of_user: checks(of_user, "user").context("userValidationRules")?,
         })
@@ -182,7 +196,7 @@ impl Mapping {
 
     pub fn user(&self, claims: &Value) -> Result<User, String> {
         let mut with = Variables::default();
-        with.bind(CLAIMS, claims);
+        with.bind_object(CLAIMS, &with_doubles(claims));
         self.of_claims.iter().try_for_each(|check| check.pass(claims, &with))?;
         let is_email = matches!(&self.name, Source::Claim { name, .. } if name == "email");
         if is_email && claims.get("email_verified").is_some_and(|verified| verified != true) {
@@ -198,7 +212,10 @@ impl Mapping {
             user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={id}")]);
         }
         user.extra.retain(|_, values| !values.is_empty());
-        with.bind("user", &json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra}));
+        with.bind_object(
+            "user",
+            &json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra}),
+        );
         self.of_user.iter().try_for_each(|check| check.pass(claims, &with))?;
         Ok(user)
     }
@@ -228,6 +245,14 @@ mod tests {
         let computed =
             json!({"username": {"expression": "claims.sub + '!'"}, "groups": {"expression": "claims.r.split(',')"}});
         check(computed, &json!({"sub": "a", "r": "x,y"}), r#"a! ["x", "y"]"#);
+        let by = |text: &str| json!({"username": {"expression": text}});
+        check(by("claims.a__dot__b[0].c__dash__d"), &json!({"a.b": [{"c-d": "deep"}]}), "deep []");
+        check(
+            by("claims.n / 2.0 == 1.5 && claims.n == 3 && claims.n < 4 ? 'double' : ''"),
+            &json!({"n": 3}),
+            "double []",
+        );
+        check(by("1"), &json!({}), "must evaluate to string");
         check(json!({"username": {"claim": "sub"}}), &json!({}), "need a prefix");
         check(json!({"username": {"expression": "claims.email"}}), &json!({}), "email_verified must be used");
         check(json!({"username": {"expression": "object.x"}}), &json!({}), "undeclared reference");

@@ -132,7 +132,7 @@ impl Webhook {
 
     fn matches(&self, spec: &Value) -> Result<bool, String> {
         let mut variables = Variables::default();
-        variables.bind("request", spec);
+        variables.bind_object("request", spec);
         conditions::hold(&self.conditions, &variables)
     }
 }

@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use super::accept::{Accept, Encoding, Offer, takes_gzip};
 use super::body;
 use super::callers::Caller;
+use super::currency;
 use super::info::RequestInfo;
 use super::query::Query;
 use super::reply::{Reply, Sent, respond};
@@ -234,7 +235,14 @@ impl Chain {
             api.caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
         }
         websocket::authorize(&mut request.headers)?;
-        let user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
+        let mut user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
+        // Strangers do not get to trouble the store.
+        if user.as_ref().is_ok_and(|user| user.in_group(authn::AUTHENTICATED))
+            && currency::catch_up(api, request).await
+            && user.as_ref().is_ok_and(|user| user.in_group("system:serviceaccounts"))
+        {
+            user = Box::pin(api.authenticator.request(certificate, &request.headers, &request.info.path)).await;
+        }
         let receipt = request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
         let user = user?;
         if user.in_group(authn::AUTHENTICATED) {

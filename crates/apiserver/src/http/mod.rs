@@ -5,6 +5,7 @@ mod batch;
 pub mod body;
 pub mod callers;
 pub mod chain;
+mod currency;
 mod framing;
 pub mod gzip;
 mod indent;

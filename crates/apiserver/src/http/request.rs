@@ -44,6 +44,8 @@ pub struct Request {
     pub now: Timestamp,
     /// By when its answer has to begin, once that is known.
     pub deadline: Option<Instant>,
+    /// The store's revision, if that has been asked for since the request began.
+    pub latest: Option<u64>,
     pub audit_id: HeaderValue,
     /// What flow control takes it for.
     pub classified: Option<Classified>,
@@ -74,6 +76,7 @@ impl Request {
         Self {
             caller,
             deadline: None,
+            latest: None,
             trail: Mutex::default(),
             is_heavy: false.into(),
             method: parts.method,

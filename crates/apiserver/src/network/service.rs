@@ -76,6 +76,10 @@ impl Services {
         self.is_shared.fetch_or(running > 1, Ordering::Relaxed);
     }
 
+    pub fn is_shared(&self) -> bool {
+        self.is_shared.load(Ordering::Relaxed)
+    }
+
     /// Learns what has been given out, and keeps others from giving out more.
     async fn turn(
         &self,
@@ -85,7 +89,7 @@ impl Services {
         api.cached("services/specs").intact(|_| true, || ())?;
         let servers = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
         self.note_servers(servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0));
-        let turn = if self.is_shared.load(Ordering::Relaxed) { Some(Turn::take(&api.store).await?) } else { None };
+        let turn = if self.is_shared() { Some(Turn::take(&api.store).await?) } else { None };
         // First: a write that has ended by now is in the cache afterwards.
         pending.retain(|ports| ports.strong_count() > 0);
         let under_way = Vec::from_iter(pending.iter().filter_map(Weak::upgrade));

@@ -39,7 +39,7 @@ async fn find(call: &Call<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
     match revision(&request.query)? {
         Some(0) => {}
         Some(revision) => api.caches.wait_for(revision).await?,
-        None if api.caches.reach_soon(api.caches.latest().await?).await.is_ok() => {}
+        None if api.caches.reach_soon(newest_revision(call).await?).await.is_ok() => {}
         None => {
             let (stored, _) = Box::pin(api.store.get(&(store_base(call) + &key))).await?;
             return stored.map(|stored| decoded(call, &key, &stored).ok_or_else(|| kind.unreadable(&key))).transpose();
@@ -47,6 +47,13 @@ async fn find(call: &Call<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
     }
     // Not before: a custom resource may have got another cache meanwhile.
     api.cache(kind).ok_or_else(ApiError::no_such_path)?.find(&key)
+}
+
+async fn newest_revision(Call { api, request, .. }: &Call<'_>) -> Result<u64, ApiError> {
+    match request.latest {
+        Some(revision) => Ok(revision),
+        None => api.caches.latest().await,
+    }
 }
 
 /// What the keys of the kind begin with in the store.
@@ -200,7 +207,7 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
 /// From the store if the cache does not get there, unless that would take much memory: a busy server's cache lags, too.
 async fn latest(call: &Call<'_>, selection: &Selection, limit: usize) -> Result<Listed, ApiError> {
     let Call { api, kind, .. } = call;
-    let revision = api.caches.latest().await?;
+    let revision = newest_revision(call).await?;
     let reached = api.caches.reach_soon(revision).await;
     let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
     let is_short = || (1..=SHORT_LIST).contains(&limit) || cache.len() <= SHORT_LIST;

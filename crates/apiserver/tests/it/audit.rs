@@ -33,6 +33,7 @@ async fn each_stage_is_written_at_its_level() {
     c.exchange(Method::GET, MAPS, &[("impersonate-user", "eve")], Vec::new()).await;
     h.bearer("sesame").get(MAPS).await;
     c.get(&format!("{MAPS}?timeout=soon")).await;
+    c.exchange(Method::GET, MAPS, &[("accept", "application/json;as=Table;g=meta.k8s.io;v=v1")], Vec::new()).await;
     c.get(&format!("{MAPS}?watch=true&timeoutSeconds=1")).await;
     c.patch("/api/v1/namespaces/default/secrets/s", "merge", &json!({"data": {"x": "no base64!"}})).await;
     h.drain().await;
@@ -59,8 +60,9 @@ async fn each_stage_is_written_at_its_level() {
         "ResponseComplete create admin s 201 allow",
         "ResponseComplete list admin 200 allow",
         "ResponseComplete list admin eve 403 forbid",
-        "ResponseComplete list 401",
-        "ResponseComplete list 400",
+        "ResponseStarted list 401",
+        "ResponseStarted list 400",
+        "ResponseComplete list admin 200 allow",
         "ResponseStarted watch admin 200 allow",
         "ResponseComplete watch admin 200 allow",
         "RequestReceived patch admin s",

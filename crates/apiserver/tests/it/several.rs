@@ -1,6 +1,8 @@
 //! Two API servers on one store.
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::harness::{Harness, until};
 
@@ -55,4 +57,44 @@ async fn one_server_gives_no_node_port_twice_either() {
     let named =
         service(json!({"type": "ExternalName", "externalName": "a.b", "ports": [{"port": 80, "nodePort": 30_000}]}));
     assert_eq!(c.post(SERVICES, &named).await.0, 422);
+}
+
+/// What the store tells the second server of that binding comes late.
+#[tokio::test]
+async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+    let (mut a, listener) = (Harness::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
+    let flag = format!("--etcd-servers=http://{}", listener.local_addr().expect("an address"));
+    let store = a.store_url.trim_start_matches("http://").to_owned();
+    tokio::spawn(async move {
+        while let Ok((server, _)) = listener.accept().await {
+            tokio::spawn(late(server, store.clone()));
+        }
+    });
+    a.forget("--etcd-servers");
+    let b = a.beside(&[&flag, "--advertise-address=10.77.0.2"]).await;
+    b.wait_ready().await;
+    let (role, subject) =
+        (json!({"kind": "ClusterRole", "name": "cluster-admin"}), json!({"kind": "User", "name": "ann"}));
+    let binding = json!({"metadata": {"name": "revoked"}, "roleRef": role, "subjects": [subject]});
+    assert_eq!(a.admin().post(BINDINGS, &binding).await.0, 201);
+    let (ann, map) = (b.user("ann", None), json!({"metadata": {"generateName": "m-"}}));
+    assert_eq!(ann.post(MAPS, &map).await.0, 201);
+    assert_eq!(a.admin().delete(&format!("{BINDINGS}/revoked"), &json!({})).await.0, 200);
+    assert_eq!(ann.post(MAPS, &map).await.0, 403);
+}
+
+async fn late(server: TcpStream, store: String) -> std::io::Result<()> {
+    let ((mut asked, mut server), (mut answered, mut store)) =
+        (server.into_split(), TcpStream::connect(store).await?.into_split());
+    tokio::spawn(async move { tokio::io::copy(&mut asked, &mut store).await });
+    let mut said = vec![0; 1 << 16];
+    while let count @ 1.. = answered.read(&mut said).await? {
+        if String::from_utf8_lossy(&said[..count]).contains("/revoked") {
+            tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        }
+        server.write_all(&said[..count]).await?;
+    }
+    Ok(())
 }

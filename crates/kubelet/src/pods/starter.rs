@@ -279,7 +279,8 @@ impl Launch<'_> {
         let id = created.map_err(|e| self.fail("CreateContainerError", e.message()))?.container_id;
         self.event(Type::Normal, "Created", &format!("Created container: {}", self.container.name));
         let started = ctx.cri.start_container(StartContainerRequest { container_id: id.clone() }).await;
-        started.map_err(|e| self.fail("RunContainerError", e.message()))?;
+        started
+            .map_err(|e| self.fail("RunContainerError", podsync::expand::unexpanded(self.container, &e.message())))?;
         log_links::ensure(ctx, pod, &self.container.name, &id, self.start.restart_count);
         self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
         if self.container.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some()) {

@@ -36,6 +36,17 @@ impl Shapes {
         self.objects.insert(Arc::as_ptr(&fields.map).addr(), Arc::downgrade(&fields.map));
     }
 
+    pub fn mark_all(&mut self, value: &Value) {
+        match value {
+            Value::Map(fields) => {
+                self.mark_object(fields);
+                fields.map.values().for_each(|value| self.mark_all(value));
+            }
+            Value::List(items) => items.iter().for_each(|item| self.mark_all(item)),
+            _ => {}
+        }
+    }
+
     pub fn is_object(&self, members: &Map) -> bool {
         self.objects.contains_key(&Arc::as_ptr(&members.map).addr())
     }

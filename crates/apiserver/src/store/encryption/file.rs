@@ -69,7 +69,8 @@ pub(super) fn read(path: &Path, builtin: &[(String, String)]) -> anyhow::Result<
 }
 
 fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> {
-    let file: File = daemon::config::yaml(text).map_err(|error| anyhow!(daemon::config::yaml_fault(&error)))?;
+    let file: File =
+        daemon::config::yaml(text).map_err(|error| anyhow!(without_keys(&daemon::config::yaml_fault(&error))))?;
     ensure!(
         file.api_version == "apiserver.config.k8s.io/v1" && file.kind == "EncryptionConfiguration",
         "expected apiVersion apiserver.config.k8s.io/v1 and kind EncryptionConfiguration"
@@ -81,6 +82,13 @@ fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> 
         rules.push(next.with_context(|| format!("resources[{nth}]"))?);
     }
     Ok(rules)
+}
+
+/// A slip may make a key part of the name of a field. The shortest has 22 signs before its padding.
+fn without_keys(said: &str) -> String {
+    let is_between = |sign: char| !sign.is_ascii_alphanumeric() && !"+/".contains(sign);
+    let words = said.split(is_between).filter(|word| word.len() >= 22);
+    words.fold(said.to_owned(), |said, word| said.replace(word, "..."))
 }
 
 /// Behind a wildcard a rule would never count, and what it is to encrypt might stay in the clear.
@@ -175,6 +183,7 @@ mod tests {
             "resources[0]: providers[0]: a: a key must have 32",
         );
         check("secrets", "{aesgcm: {keys: [{name: a, sekret: c2Vj}]}}", "sekret");
+        check("secrets", "{aesgcm: {keys: [{name: a, secret:c2VjcmV0IGlzIHNlY3VyZQ==}]}}", "secret:...");
         check("secrets", "{kms: {name: a, endpoint: 'unix:///x'}}", "must be v2");
     }
 
