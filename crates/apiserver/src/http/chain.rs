@@ -235,14 +235,7 @@ impl Chain {
             api.caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
         }
         websocket::authorize(&mut request.headers)?;
-        let mut user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
-        // Strangers do not get to trouble the store.
-        if user.as_ref().is_ok_and(|user| user.in_group(authn::AUTHENTICATED))
-            && currency::catch_up(api, request).await
-            && user.as_ref().is_ok_and(|user| user.in_group("system:serviceaccounts"))
-        {
-            user = Box::pin(api.authenticator.request(certificate, &request.headers, &request.info.path)).await;
-        }
+        let user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
         let receipt = request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
         let user = user?;
         if user.in_group(authn::AUTHENTICATED) {
@@ -251,6 +244,11 @@ impl Chain {
         request.user = user;
         if !receipt.wait().await {
             return Err(ApiError::internal("failed to store audit event"));
+        }
+        // Strangers do not get to trouble the store.
+        let has_moved = request.user.in_group(authn::AUTHENTICATED) && currency::catch_up(api, request).await?;
+        if has_moved && request.user.in_group("system:serviceaccounts") {
+            Box::pin(api.authenticator.request(certificate, &request.headers, &request.info.path)).await?;
         }
         if let Some((user, constraint)) = impersonation::apply(api, request).await? {
             request.audit(|trail| trail.impersonates(&user, constraint));

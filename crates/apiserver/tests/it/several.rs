@@ -1,5 +1,6 @@
 //! Two API servers on one store.
 
+use http::Method;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -78,11 +79,18 @@ async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {
     let (role, subject) =
         (json!({"kind": "ClusterRole", "name": "cluster-admin"}), json!({"kind": "User", "name": "ann"}));
     let binding = json!({"metadata": {"name": "revoked"}, "roleRef": role, "subjects": [subject]});
-    assert_eq!(a.admin().post(BINDINGS, &binding).await.0, 201);
-    let (ann, map) = (b.user("ann", None), json!({"metadata": {"generateName": "m-"}}));
-    assert_eq!(ann.post(MAPS, &map).await.0, 201);
-    assert_eq!(a.admin().delete(&format!("{BINDINGS}/revoked"), &json!({})).await.0, 200);
-    assert_eq!(ann.post(MAPS, &map).await.0, 403);
+    let ann = b.user("ann", None);
+    for (method, path) in [
+        (Method::POST, MAPS.to_owned()),
+        (Method::GET, format!("{MAPS}?resourceVersion=0&continue=x")),
+        (Method::GET, "/api/v1/namespaces/default/pods/p/log?resourceVersion=0".to_owned()),
+    ] {
+        let code = async || ann.exchange(method.clone(), &path, &[], Vec::new()).await.0;
+        assert_eq!(a.admin().post(BINDINGS, &binding).await.0, 201);
+        assert_ne!(code().await, 403, "{path}");
+        assert_eq!(a.admin().delete(&format!("{BINDINGS}/revoked"), &json!({})).await.0, 200);
+        assert_eq!(code().await, 403, "{path}");
+    }
 }
 
 async fn late(server: TcpStream, store: String) -> std::io::Result<()> {
