@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::ApiError;
@@ -22,6 +22,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 const LONGEST_STALL: Duration = Duration::from_secs(15);
 /// Readers waiting for one read of the store's revision.
 const MAX_WAITERS: usize = 10_000;
+/// Kinds of which a write may end a right or a token, and those of which only a removal may.
+const DECISIVE: [&str; 7] =
+    ["roles", "clusterroles", "rolebindings", "clusterrolebindings", "serviceaccounts", "secrets", "persistentvolumes"];
+const DECISIVE_WHEN_GONE: [&str; 4] = ["pods", "minions", "volumeattachments", "resourceslices"];
 
 pub struct Caches {
     by_path: HashMap<String, Arc<Cache>>,
@@ -29,6 +33,7 @@ pub struct Caches {
     pub(super) customs: Customs,
     progress: watch::Sender<u64>,
     pub(super) progress_wanted: Notify,
+    decisive: AtomicU64,
     /// By an object that cannot be decrypted, or one of a vital kind that cannot be read.
     held_up: AtomicBool,
     /// Since when they are known to be behind the store, and have not moved.
@@ -46,6 +51,7 @@ impl Caches {
             customs: Customs::default(),
             progress: watch::Sender::new(0),
             progress_wanted: Notify::new(),
+            decisive: AtomicU64::new(0),
             held_up: AtomicBool::new(false),
             stalled: watch::Sender::new(None),
             ask,
@@ -128,6 +134,21 @@ impl Caches {
         if let Some(cache) = self.get(&kind.storage_path).cloned().or_else(custom) {
             cache.written.fetch_max(revision, Ordering::AcqRel);
         }
+        if DECISIVE.contains(&&*kind.storage_path) {
+            self.decisive.fetch_max(revision, Ordering::AcqRel);
+        }
+    }
+
+    pub fn note_removed(&self, kind: &Kind, revision: u64) {
+        self.note_written(kind, revision);
+        if DECISIVE_WHEN_GONE.contains(&&*kind.storage_path) {
+            self.decisive.fetch_max(revision, Ordering::AcqRel);
+        }
+    }
+
+    /// This server's last write that may have ended a right or a token.
+    pub fn decisive(&self) -> u64 {
+        self.decisive.load(Ordering::Acquire)
     }
 
     /// Waits until a cache holds what this server itself has written of its resource: a client that was told of a
@@ -238,6 +259,19 @@ mod tests {
 
     use super::*;
     use crate::catalog::Catalog;
+
+    #[tokio::test]
+    async fn a_pod_decides_on_rights_when_it_goes_and_a_secret_whenever_it_changes() {
+        let catalog = Catalog::builtin();
+        let caches = caches_of(catalog.stored().collect()).await;
+        assert!(DECISIVE.iter().chain(&DECISIVE_WHEN_GONE).all(|path| caches.get(path).is_some()));
+        let [pods, secrets] = ["pods", "secrets"].map(|plural| catalog.find("", "v1", plural).expect("built in"));
+        caches.note_written(secrets, 1);
+        caches.note_written(pods, 2);
+        assert_eq!(caches.decisive(), 1);
+        caches.note_removed(pods, 3);
+        assert_eq!(caches.decisive(), 3);
+    }
 
     async fn caches_of(kinds: Vec<Arc<Kind>>) -> Arc<Caches> {
         let config = store::Config {

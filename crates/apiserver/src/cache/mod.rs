@@ -105,7 +105,7 @@ impl Cache {
         state.objects.is_empty() && state.holes.is_empty()
     }
 
-    pub fn written(&self) -> u64 {
+    pub(super) fn written(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
 

@@ -164,6 +164,9 @@ impl Chain {
         match tokio::time::timeout(timeout, handled).await {
             Ok(result) => result,
             Err(_) => {
+                if !request.user.in_group(authn::AUTHENTICATED) && !request.is_audited() {
+                    drop(request.begin_audit(self.api.auditor.as_ref(), None));
+                }
                 Err(self.shed(request, ApiError::timeout("request did not complete within the allotted timeout", 0)))
             }
         }
@@ -245,9 +248,7 @@ impl Chain {
         if !receipt.wait().await {
             return Err(ApiError::internal("failed to store audit event"));
         }
-        // Strangers do not get to trouble the store.
-        let has_moved = request.user.in_group(authn::AUTHENTICATED) && currency::catch_up(api, request).await?;
-        if has_moved && request.user.in_group("system:serviceaccounts") {
+        if currency::catch_up(api, request).await? && request.user.in_group("system:serviceaccounts") {
             Box::pin(api.authenticator.request(certificate, &request.headers, &request.info.path)).await?;
         }
         if let Some((user, constraint)) = impersonation::apply(api, request).await? {

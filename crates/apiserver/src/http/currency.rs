@@ -4,32 +4,32 @@
 use api::ApiError;
 
 use super::request::Request;
+use crate::authn::AUTHENTICATED;
 use crate::state::Api;
-
-const SOURCES: [&str; 5] = ["roles", "clusterroles", "rolebindings", "clusterrolebindings", "serviceaccounts"];
 
 /// Whether the caches have moved meanwhile.
 pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError> {
-    if !request.info.is_resource {
+    if matches!(request.info.path.split('/').nth(1), Some("livez" | "readyz" | "healthz")) {
         return Ok(false);
     }
     let (caches, before) = (&api.caches, api.caches.revision());
-    if api.services.is_shared() && !reads_caches_only(api, request) {
+    if api.services.is_shared() && asks_store(api, request) {
         request.latest = Some(Box::pin(caches.latest()).await?);
     }
-    let written = || SOURCES.iter().map(|path| api.cached(path).written()).max().unwrap_or_default();
-    let wanted = request.latest.unwrap_or_else(written);
+    let wanted = request.latest.unwrap_or_else(|| caches.decisive());
     while caches.revision() < wanted && Box::pin(caches.reach(wanted)).await.is_err() {
         caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
     }
     Ok(caches.revision() != before)
 }
 
-/// What such a one gets is no newer than the rights by which it gets it.
-fn reads_caches_only(api: &Api, Request { info, query, .. }: &Request) -> bool {
-    matches!(&*info.verb, "get" | "list")
+/// Strangers do not get to trouble it, metrics are needed most when it is away, and what is read from the caches as they stand is no
+/// newer than the rights by which it is read.
+fn asks_store(api: &Api, Request { info, query, user, .. }: &Request) -> bool {
+    let takes_any = matches!(&*info.verb, "get" | "list")
         && info.subresource.is_empty()
         && query.get("resourceVersion") == Some("0")
         && query.filled("continue").is_none()
-        && api.aggregated.find(info).is_none()
+        && api.aggregated.find(info).is_none();
+    info.is_resource && user.in_group(AUTHENTICATED) && !takes_any
 }

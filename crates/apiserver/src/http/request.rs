@@ -127,6 +127,10 @@ impl Request {
         }
     }
 
+    pub fn is_audited(&self) -> bool {
+        self.trail.lock().is_some()
+    }
+
     pub fn take_trail(&self) -> Option<Box<Trail>> {
         self.trail.lock().take()
     }

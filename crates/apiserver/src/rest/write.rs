@@ -256,7 +256,7 @@ pub async fn swap_away(api: &Api, kind: &Kind, object: &Value, at: u64, dry_run:
     api.metrics.stored("delete", &kind.row, begun);
     match written? {
         Written::At(revision) => {
-            api.caches.note_written(kind, revision);
+            api.caches.note_removed(kind, revision);
             Ok(Swapped::Done(served(revision)))
         }
         Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),

@@ -227,3 +227,24 @@ async fn long_events_lose_their_objects_and_batches_keep_their_size_and_pace() {
     );
     assert!(std::fs::read_to_string(&log).expect("the log").contains(&"v".repeat(5000)));
 }
+
+#[tokio::test]
+async fn a_request_whose_time_ends_before_it_is_known_whose_it_is_leaves_an_event() {
+    let (hook, silent) =
+        (Outsider::start(|_, _, _| json!({})).await, std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let url = format!("https://{}", silent.local_addr().expect("an address"));
+    let nowhere = std::fs::read_to_string(&hook.kubeconfig).expect("a kubeconfig").replace(&hook.url, &url);
+    let [policy, log, nowhere] = [("policy.yaml", POLICY), ("audit.log", ""), ("nowhere.conf", &nowhere)]
+        .map(|(name, text)| file(&hook.dir, name, text));
+    let flags = [
+        "--audit-policy-file",
+        &policy,
+        "--audit-log-path",
+        &log,
+        "--authentication-token-webhook-config-file",
+        &nowhere,
+    ];
+    let h = Harness::with_flags(&flags).await;
+    assert_eq!(h.bearer("sesame").get("/api/v1/secrets?timeout=100ms").await.0, 504);
+    assert!(std::fs::read_to_string(&log).expect("the log").contains(r#""code":504"#));
+}
