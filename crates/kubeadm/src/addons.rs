@@ -49,9 +49,8 @@ pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Resu
     objects(host, bundle).into_iter().filter(is_wanted).try_for_each(|object| api.apply(&object).map(drop))
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    #[default]
     Ready,
     /// It still answers, and is asked where there is no other.
     Leaving,
@@ -66,7 +65,7 @@ impl Readiness {
 
 /// DNS and metrics run on every control plane, and count as there for as long as its API server does. Whether its DNS is ready,
 /// each says itself.
-pub fn follow_servers(api: &Api, host: &Host, dns: Readiness) -> anyhow::Result<()> {
+pub fn follow_servers(api: &Api, host: &Host, dns: Option<Readiness>) -> anyhow::Result<()> {
     let servers = api.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes")?;
     for mut slice in objects(host, "").into_iter().filter(|object| object["kind"] == "EndpointSlice") {
         slice["endpoints"] = servers["endpoints"].clone();
@@ -80,16 +79,13 @@ pub fn follow_servers(api: &Api, host: &Host, dns: Readiness) -> anyhow::Result<
     Ok(())
 }
 
-fn set_readiness(slice: &mut Value, before: &Value, host: &Host, dns: Readiness) {
+fn set_readiness(slice: &mut Value, before: &Value, host: &Host, dns: Option<Readiness>) {
     let own = json!([host.address().ip()]);
     for endpoint in slice["endpoints"].as_array_mut().into_iter().flatten() {
         let mut known = before["endpoints"].as_array().into_iter().flatten();
         let said = known.find(|one| one["addresses"] == endpoint["addresses"]).and_then(|one| one.get("conditions"));
-        endpoint["conditions"] = match said {
-            _ if endpoint["addresses"] == own => dns.conditions(),
-            Some(said) => said.clone(),
-            None => Readiness::Ready.conditions(),
-        };
+        let own = dns.filter(|_| endpoint["addresses"] == own).map(Readiness::conditions);
+        endpoint["conditions"] = own.or(said.cloned()).unwrap_or_else(|| Readiness::Down.conditions());
     }
 }
 
@@ -115,10 +111,15 @@ mod tests {
         for is_ready in [true, false] {
             let before = json!({"endpoints": [one(&own, !is_ready), one("192.0.2.201", false)]});
             let mut slice = json!({"endpoints": [one(&own, true), one("192.0.2.201", true), one("192.0.2.202", true)]});
-            set_readiness(&mut slice, &before, &host, if is_ready { Readiness::Ready } else { Readiness::Leaving });
+            set_readiness(
+                &mut slice,
+                &before,
+                &host,
+                Some(if is_ready { Readiness::Ready } else { Readiness::Leaving }),
+            );
             assert_eq!(
                 [0, 1, 2].map(|at| slice["endpoints"][at]["conditions"]["ready"] == true),
-                [is_ready, false, true]
+                [is_ready, false, false]
             );
         }
     }

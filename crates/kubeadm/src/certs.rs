@@ -93,7 +93,9 @@ impl Wanted {
         }));
         outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
-            let old = read_pair(&base)?;
+            // Without its key it is issued anew, with the names that it had.
+            let key_pem = files::read(&suffixed(&base, "key"))?.unwrap_or_default();
+            let old = files::read(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
                 let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
                 write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("certificate {path}"))?)?;
@@ -350,13 +352,15 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_its_key_is_refused() {
+    fn a_certificate_without_its_key_is_issued_anew_and_an_authority_is_not() {
         let dir = tempfile::tempdir().expect("temp dir");
         let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);
         std::fs::remove_file(dirs.certs.join("apiserver.key")).expect("written above");
+        assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["apiserver.crt"]);
+        std::fs::remove_file(dirs.certs.join("ca.key")).expect("written above");
         let error = ensure_certificates(&dirs, &cluster(), Renew::Due, Timestamp::UNIX_EPOCH).expect_err("refused");
-        assert!(error.to_string().contains("apiserver.key is missing"), "{error}");
+        assert!(error.to_string().contains("ca.key is missing"), "{error}");
     }
 
     #[test]

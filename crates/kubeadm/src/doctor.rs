@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::config::{self, Host};
 use crate::health::Health;
+use crate::keeper::readiness;
 use crate::members::Members;
 use crate::rest::{Api, each, has_condition};
 use crate::shared::Shared;
@@ -381,7 +382,11 @@ fn reach(host: &Host) -> anyhow::Result<String> {
     if host.is_control_plane {
         all.extend(Api::own(host)?.list("/api/v1/nodes")?.iter().filter_map(kubelet_of));
     }
-    let fault = |(name, at): &(String, SocketAddr)| (!is_served(at)).then(|| format!("{name} is not reached at {at}"));
+    let fault = |(name, at): &(String, SocketAddr)| {
+        let ask = |_| readiness::ask(host.address().ip(), *at, &host.cluster.networking.dns_domain).is_ok();
+        let by_udp = || (at.port() == 53 && !(0..2).any(ask)).then(|| format!("{name} answers no DNS at {at}, by UDP"));
+        if is_served(at) { by_udp() } else { Some(format!("{name} is not reached at {at}")) }
+    };
     let faults = all.chunks(AT_ONCE).flat_map(|some| {
         std::thread::scope(|scope| {
             let asked = Vec::from_iter(some.iter().map(|one| scope.spawn(|| fault(one))));

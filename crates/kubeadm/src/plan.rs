@@ -176,8 +176,8 @@ impl Plan {
         plan.then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
-    pub fn take_back(left: Host) -> Self {
-        Self::default().then("upload-config", left.is_control_plane.then(|| Step::TakeBackConfig(left.into())))
+    pub fn take_back(host: &Host, left: &str) -> Self {
+        Self::default().then("upload-config", host.is_control_plane.then(|| Step::TakeBackConfig(left.to_owned())))
     }
 
     pub fn upgraded(host: &Host, uploads: bool) -> Self {

@@ -2,7 +2,7 @@
 //! when no API server answers.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,8 @@ use crate::paths;
 use crate::rest::Api;
 
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
-const UPLOADED_BY: &str = "coxswain.io/uploaded-by";
+const KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
+const REPLACED: &str = "replaced.json";
 const SERVER: &str = "server.";
 /// Each may cost a worker that has no API server the wait for a connection.
 const MAX_FORMER: usize = 6;
@@ -99,30 +100,37 @@ pub fn configured(host: &Host, map: &Value) -> anyhow::Result<Host> {
 }
 
 fn configuration(host: &Host) -> Value {
-    let all = [
-        ("ClusterConfiguration", &json!(host.cluster)),
-        ("KubeletConfiguration", &host.kubelet),
-        ("KubeProxyConfiguration", &host.proxy),
-    ];
-    all.into_iter()
+    KINDS
+        .into_iter()
+        .zip([&json!(host.cluster), &host.kubelet, &host.proxy])
         .filter(|(_, document)| !document.is_null())
         .map(|(kind, document)| (kind, format!("{document:#}")))
         .collect()
 }
 
-pub fn upload(api: &Api, host: &Host) -> anyhow::Result<()> {
-    let mut data = configuration(host);
-    // Null removes it.
-    data["KubeProxyConfiguration"] = data["KubeProxyConfiguration"].take();
-    api.merge(PATH, &json!({"metadata": {"annotations": {UPLOADED_BY: host.name()}}, "data": data})).map(drop)
+/// Of a ConfigMap's data; null for one that it lacks, which is how a patch removes it.
+fn documents(data: &Value) -> Value {
+    KINDS.into_iter().map(|kind| (kind, data[kind].clone())).collect()
 }
 
-/// A rollback undoes what the upgrade of this host has uploaded, and nothing that another has.
-pub fn take_back(api: &Api, left: &Host, host: &Host) -> anyhow::Result<()> {
-    let map = api.get(PATH)?;
-    let is_own = map["metadata"]["annotations"][UPLOADED_BY] == host.name()
-        && configuration(&configured(left, &map)?) == configuration(left);
-    if is_own { upload(api, host) } else { Ok(()) }
+/// Notes in the current release what it replaces.
+pub fn upload(api: &Api, host: &Host) -> anyhow::Result<()> {
+    let (before, after) = (documents(&api.get(PATH)?["data"]), documents(&configuration(host)));
+    if before != after {
+        files::write(&Path::new(paths::CURRENT).join(REPLACED), &json!([before, after]).to_string(), PRIVATE)?;
+    }
+    api.merge(PATH, &json!({"data": after})).map(drop)
+}
+
+/// Undoes what was uploaded with that release, unless it has been changed since.
+pub fn take_back(api: &Api, release: &str) -> anyhow::Result<()> {
+    let path = Path::new(paths::RELEASES).join(release).join(REPLACED);
+    let Some(noted) = files::read(&path)? else { return Ok(()) };
+    let [before, after]: [Value; 2] = serde_json::from_str(&noted)?;
+    if documents(&api.get(PATH)?["data"]) == after {
+        api.merge(PATH, &json!({"data": before}))?;
+    }
+    files::remove(path)
 }
 
 /// Of a cluster whose one control plane is this host.

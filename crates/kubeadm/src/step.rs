@@ -57,8 +57,8 @@ pub enum Step {
     /// With whether to do so over what there is.
     FoundCluster(bool),
     UploadConfig,
-    /// With the host as it was before the rollback.
-    TakeBackConfig(Box<Host>),
+    /// With the release that is left.
+    TakeBackConfig(String),
     /// With whether the cluster is new.
     Addons(bool),
     Announce,
@@ -171,7 +171,7 @@ impl Step {
                 asked(&|api| if *anew || api.find(shared::PATH)?.is_none() { shared::found(api, host) } else { Ok(()) })
             }
             Self::UploadConfig => asked(&|api| shared::upload(api, host)),
-            Self::TakeBackConfig(left) => asked(&|api| shared::take_back(api, left, host)),
+            Self::TakeBackConfig(left) => asked(&|api| shared::take_back(api, left)),
             Self::Addons(is_new) => asked(&|api| addons::apply(api, host, &files::text(paths::CA)?, *is_new)),
             Self::Announce => asked(&|api| shared::set_server(api, host.name(), Some(host.address()))),
             Self::MarkNode => asked(&|api| mark(api, host)),

@@ -97,6 +97,7 @@ pub struct Grant {
 
 impl Grant {
     pub fn new(asked: &BootstrapToken, now: Timestamp) -> anyhow::Result<Self> {
+        ensure!(!asked.ttl.is_negative(), "a token's ttl must not be negative; 0 is for ever");
         let given = asked.token.as_deref().filter(|text| !text.is_empty());
         let token: Token = given.map_or_else(|| Ok(Token::generate()), str::parse).map_err(anyhow::Error::msg)?;
         let mut data = json!({"token-id": token.id, "token-secret": token.secret, "description": asked.description});

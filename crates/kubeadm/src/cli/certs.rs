@@ -178,6 +178,8 @@ pub enum Kubeconfig {
 impl Kubeconfig {
     pub fn run(self) -> anyhow::Result<()> {
         let (Self::User { client_name, org, config, validity_period }, mut host) = (self, Host::control_plane()?);
+        anyhow::ensure!(!client_name.is_empty(), "--client-name must not be empty");
+        anyhow::ensure!(validity_period.is_positive(), "--validity-period must be above 0");
         let (own, now) = (host.local.clone(), Timestamp::now());
         host.overlay(config.as_deref(), Purpose::Init)?;
         host.local = own;

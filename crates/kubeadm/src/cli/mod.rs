@@ -43,6 +43,9 @@ enum Command {
     RemoveNode {
         #[arg(value_parser = node_name)]
         name: String,
+        /// Print the steps, and do none
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Handle bootstrap tokens
     Token(token::Tokens),
@@ -56,7 +59,12 @@ enum Command {
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
     /// Save the whole cluster, with its keys, in one file
-    Backup { file: PathBuf },
+    Backup {
+        file: PathBuf,
+        /// Print the steps, and do none
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Make this host the one control plane of the cluster in a backup
     Restore(init::Restore),
     /// Print and check configuration
@@ -262,17 +270,17 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Init(args) => args.run(),
         Command::Join(args) => args.run(),
         Command::Reset(args) => args.run(),
-        Command::RemoveNode { name } => {
+        Command::RemoveNode { name, dry_run } => {
             let host = Host::control_plane()?;
             ensure!(name != host.name(), "that is this host: `kubeadm reset` takes it out");
-            Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, false)
+            Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, dry_run)
         }
         Command::Token(args) => args.run(),
         Command::Certs(args) => args.run(),
         Command::Kubeconfig(args) => args.run(),
         Command::Upgrade(args) => args.run(),
-        Command::Backup { file } => {
-            Plan::default().then("backup", [Step::Backup(file)]).run(&Host::control_plane()?, false)
+        Command::Backup { file, dry_run } => {
+            Plan::default().then("backup", [Step::Backup(file)]).run(&Host::control_plane()?, dry_run)
         }
         Command::Restore(args) => args.run(),
         Command::Config(args) => args.run(),

@@ -39,7 +39,11 @@ pub enum Upgrade {
         force: bool,
     },
     /// Go back to what ran before the last upgrade
-    Rollback,
+    Rollback {
+        /// Print the steps, and do none
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -90,6 +94,9 @@ impl Target {
             added.iter().all(|arg| arg.name != "node-ip" || is_kept(arg)),
             "node-ip changes by `reset` and `join` only"
         );
+        if new.cluster.control_plane_endpoint.is_empty() && !now.cluster.control_plane_endpoint.is_empty() {
+            eprintln!("warning: the controlPlaneEndpoint {} is given up", now.cluster.control_plane_endpoint);
+        }
         new.validate()?;
         new.complete_endpoint();
         Ok(new)
@@ -140,25 +147,30 @@ impl Upgrade {
                 switch(&last_whole, (&new, &name), dry_run)?;
                 last.run(&new, dry_run)
             }
-            Self::Rollback => roll_back(running),
+            Self::Rollback { dry_run } => roll_back(running, dry_run),
         }
     }
 }
 
 /// Not checked first: that the host does not serve may be why it is rolled back. Nor is it taken back: the other hosts may have to
 /// follow before there is a quorum.
-fn roll_back(running: String) -> anyhow::Result<()> {
+fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
     let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
     let old = release::host(&name)?;
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
+    let plans = [Plan::switch(&old, None, &name), Plan::take_back(&old, &left), Plan::upgraded(&old, false)];
+    if dry_run {
+        return plans.iter().try_for_each(|plan| plan.run(&old, true));
+    }
+    let [switch, take_back, last] = plans;
     release::point(LEFT, &left)?;
-    Plan::switch(&old, None, &name).run(&old, false).with_context(|| {
+    switch.run(&old, false).with_context(|| {
         format!("some daemons still run {left}: roll back the other control planes, then run this again")
     })?;
-    Plan::take_back(release::host(&left)?).run(&old, false)?;
+    take_back.run(&old, false)?;
     release::point(PREVIOUS, &left)?;
     files::remove(LEFT)?;
-    Plan::upgraded(&old, false).run(&old, false)
+    last.run(&old, false)
 }
 
 fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@
 //! It looks when a watch brings something, when its files change, when a certificate is due, and every few minutes, since clocks are set.
 
 mod approve;
-mod readiness;
+pub(crate) mod readiness;
 pub mod renew;
 
 use std::path::{Path, PathBuf};
@@ -39,7 +39,8 @@ struct Keeper {
     ends: Family<[(&'static str, String); 1], Gauge>,
     /// What was last said to be wrong.
     complaint: String,
-    dns: Arc<Mutex<addons::Readiness>>,
+    /// `None` until it is known.
+    dns: Arc<Mutex<Option<addons::Readiness>>>,
 }
 
 /// Ends with the process only; a file is replaced whole or not at all.

@@ -1,6 +1,6 @@
 //! Whether this host's kube-dns answers: what a readiness probe is to a pod of a Deployment.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,18 +19,18 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const FAILURE_THRESHOLD: u32 = 3;
 
 /// Keeps `known` true to what it finds, and tells of each change.
-pub fn probe(host: &Host, known: Arc<Mutex<Readiness>>, changed: impl Fn() + Send + 'static) {
-    let (server, name) = (host.at(53), format!("kubernetes.default.svc.{}", host.cluster.networking.dns_domain));
+pub fn probe(host: &Host, known: Arc<Mutex<Option<Readiness>>>, changed: impl Fn() + Send + 'static) {
+    let (server, domain) = (host.at(53), host.cluster.networking.dns_domain.clone());
     let side_port = side_port(host);
     std::thread::spawn(move || {
-        let (mut failures, mut last) = (0_u32, Readiness::Ready);
+        let (mut failures, mut last) = (0_u32, None);
         loop {
-            let asked = ask(server, &name);
+            let asked = ask(server.ip(), server, &domain);
             failures = if asked.is_ok() { 0 } else { failures.saturating_add(1) };
             let now = match failures {
-                0 if side_port.as_ref().is_some_and(|it| it.refuses("/readyz")) => Readiness::Leaving,
-                0 => Readiness::Ready,
-                FAILURE_THRESHOLD.. => Readiness::Down,
+                0 if side_port.as_ref().is_some_and(|it| it.refuses("/readyz")) => Some(Readiness::Leaving),
+                0 => Some(Readiness::Ready),
+                FAILURE_THRESHOLD.. => Some(Readiness::Down),
                 _ => last,
             };
             if std::mem::replace(&mut last, now) != now {
@@ -48,10 +48,11 @@ fn side_port(host: &Host) -> Option<Api> {
     Api::stranger(&health.url(health.usual)).ok()
 }
 
-fn ask(server: SocketAddr, name: &str) -> anyhow::Result<()> {
+pub fn ask(from: IpAddr, server: SocketAddr, domain: &str) -> anyhow::Result<()> {
+    let name = format!("kubernetes.default.svc.{domain}");
     let mut question = Message::new(rand::random(), MessageType::Query, OpCode::Query);
-    question.add_query(Query::query(Name::from_ascii(name)?, RecordType::A));
-    let (socket, mut answer) = (UdpSocket::bind((server.ip(), 0))?, [0; 512]);
+    question.add_query(Query::query(Name::from_ascii(&name)?, RecordType::A));
+    let (socket, mut answer) = (UdpSocket::bind((from, 0))?, [0; 512]);
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect(server)?;
     socket.send(&question.to_vec()?)?;

@@ -132,14 +132,19 @@ pub fn certificates_outlive_themselves(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.sh("cp-1", "kubectl get events --field-selector involvedObject.name=node-2")?, &["CertificatesUpdated"])
 }
 
-/// One whose key is gone is not renewed; one that is gone itself is made anew.
+/// One whose key cannot be read is not renewed; one whose key is gone is made anew.
 pub fn a_certificate_that_cannot_be_renewed_is_an_event(h: &Hosts) -> anyhow::Result<()> {
     let pair = "/etc/kubernetes/pki/scheduler";
     let events = "kubectl get events --field-selector involvedObject.name=cp-2";
     // Each time, for a renewal that is under way brings a key.
-    h.awaits("cp-2", &format!("rm -f {pair}.key; {events} | grep 'Warning.*CertificateExpiring.*scheduler expires'"))?;
-    h.sh("cp-2", &format!("rm {pair}.crt"))?;
-    h.awaits("cp-2", &format!("test -e {pair}.crt; kubeadm doctor")).map(drop)
+    h.awaits(
+        "cp-2",
+        &format!(
+            "rm -rf {pair}.key; mkdir {pair}.key; {events} | grep 'Warning.*CertificateExpiring.*scheduler expires'"
+        ),
+    )?;
+    h.sh("cp-2", &format!("rmdir {pair}.key"))?;
+    h.awaits("cp-2", &format!("test -e {pair}.key; kubeadm doctor")).map(drop)
 }
 
 pub fn hosts_that_were_off_for_too_long_come_back(h: &Hosts) -> anyhow::Result<()> {

@@ -51,6 +51,7 @@ pub const ALL: &[Case] = cases![
     trouble::three_hosts_roll_back_daemons_that_only_run,
     trouble::three_hosts_let_a_daemon_rest_that_ends_again_and_again,
     trouble::three_hosts_remember_an_upgrade_that_was_interrupted,
+    trouble::three_hosts_take_back_their_own_configuration_only,
     trouble::three_hosts_take_a_control_plane_at_its_second_address,
     trouble::three_hosts_are_reset_and_restored,
     trouble::three_hosts_tell_a_control_plane_from_before_a_restore,

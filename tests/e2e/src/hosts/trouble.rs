@@ -1,6 +1,6 @@
 //! What looks well and is not. A story by itself, on two control planes and a worker.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 
 use super::founding::{CONFIGURATION, INIT, join, well};
 use super::machines::{Hosts, address};
@@ -31,7 +31,9 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
         iptables -F FORWARD; mv ../encryption.yaml /root",
     )?;
     h.sh("node-1", "iptables -I INPUT -p tcp --dport 10250 -j DROP")?;
+    h.sh("cp-1", "iptables -I INPUT -i eth0 -p udp --dport 53 -j DROP")?;
     let words = [
+        "cp-1 answers no DNS",
         "/etc/kubernetes/encryption.yaml is missing",
         "node-1 is not reached at",
         "no rule forwards to Services; no rule forwards to pods",
@@ -48,6 +50,7 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
         "cd /etc/kubernetes/pki; mv /root/{ca.key,sa.pub} .; chmod 755 .; chmod 700 /var/lib/kube-store
         mv /root/encryption.yaml ..; systemctl enable --now kubelet kube-proxy kube-podnet",
     )?;
+    h.sh("cp-1", "iptables -D INPUT -i eth0 -p udp --dport 53 -j DROP")?;
     h.sh("node-1", "iptables -D INPUT -p tcp --dport 10250 -j DROP")?;
     well(h)
 }
@@ -181,4 +184,22 @@ pub fn three_hosts_take_a_control_plane_at_its_second_address(h: &Hosts) -> anyh
     well(h)?;
     h.sh("cp-3", "kubeadm reset --force")?;
     h.power_off("cp-3")
+}
+
+/// What was there before is another host's, and this one has never run it.
+pub fn three_hosts_take_back_their_own_configuration_only(h: &Hosts) -> anyhow::Result<()> {
+    let kept = "kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data}";
+    let apply = |host: &str, hours: u8| {
+        let ttl = format!("apiServer: {{extraArgs: [{{name: event-ttl, value: {hours}h}}]}}");
+        std::fs::write(h.shared().join("events.yaml"), format!("{CONFIGURATION}{ttl}"))?;
+        h.sh(host, "kubeadm upgrade apply --config /mnt/shared/events.yaml").and_then(|_| h.sh(host, kept))
+    };
+    let (first, second) = (h.sh("cp-1", kept)?, apply("cp-1", 2)?);
+    let third = apply("cp-2", 3)?;
+    contains(&h.sh("cp-2", &format!("kubeadm upgrade rollback --dry-run; {kept}"))?, &["would take the conf", &third])?;
+    for (host, expected) in [("cp-2", second), ("cp-1", first)] {
+        h.sh(host, "kubeadm upgrade rollback")?;
+        ensure!(h.sh(host, kept)? == expected && expected != third, "after the rollback of {host}");
+    }
+    well(h)
 }
