@@ -209,7 +209,7 @@ impl Tokens {
         }
         let verify = || self.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
         let claims = self.known.get_or(token, verify)?;
-        if claims.exp + LEEWAY_SECONDS.cast_signed() < Timestamp::now().as_second() {
+        if claims.exp.saturating_add(LEEWAY_SECONDS.cast_signed()) < Timestamp::now().as_second() {
             return Err(Error::Expired);
         }
         if claims.iat.saturating_sub(LEEWAY_SECONDS.cast_signed()) > Timestamp::now().as_second() {

@@ -13,7 +13,10 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
         return Ok(false);
     }
     let (caches, before) = (&api.caches, api.caches.revision());
-    if api.services.is_shared() && asks_store(api, request) {
+    if !depends_on_store(api, request) {
+        return Ok(before < caches.decisive() && Box::pin(caches.reach_soon(caches.decisive())).await.is_ok());
+    }
+    if api.services.is_shared() {
         request.latest = Some(Box::pin(caches.latest()).await?);
     }
     let wanted = request.latest.unwrap_or_else(|| caches.decisive());
@@ -25,7 +28,7 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
 
 /// Strangers do not get to trouble it, metrics are needed most when it is away, and what is read from the caches as they stand is no
 /// newer than the rights by which it is read.
-fn asks_store(api: &Api, Request { info, query, user, .. }: &Request) -> bool {
+fn depends_on_store(api: &Api, Request { info, query, user, .. }: &Request) -> bool {
     let takes_any = matches!(&*info.verb, "get" | "list")
         && info.subresource.is_empty()
         && query.get("resourceVersion") == Some("0")

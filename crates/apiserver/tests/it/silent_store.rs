@@ -63,3 +63,11 @@ async fn nothing_is_made_in_a_namespace_that_has_gone_unheard() {
     let maps = format!("/api/v1/namespaces/{MARK}/configmaps");
     assert_eq!(h.admin().post(&maps, &config_map("a", json!({}))).await.0, 504);
 }
+
+#[tokio::test]
+async fn metrics_do_not_wait_for_a_secret_that_has_gone_unheard() {
+    let h = behind(|server, store| relay(server, store, Arc::default())).await;
+    let secret = json!({"metadata": {"name": MARK}});
+    assert_eq!(h.admin().post("/api/v1/namespaces/default/secrets", &secret).await.0, 201);
+    assert_eq!(h.admin().get("/metrics").await.0, 200);
+}
