@@ -258,7 +258,12 @@ fn good(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool)
         && !facts.renewal_due(now)
         && (!is_signer || facts.not_before <= now)
         && facts.is_signed_by(bundle)
-        && pair.is_matched()
+        && has_its_key(pair)
+}
+
+/// One that cannot be read here is of no use to the daemons either.
+pub(crate) fn has_its_key(pair: &Pair) -> bool {
+    pki::key::pkcs8(pair.key_pem.as_bytes()).is_ok() && pair.is_matched()
 }
 
 pub(crate) fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
@@ -358,7 +363,12 @@ mod tests {
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);
         std::fs::remove_file(dirs.certs.join("apiserver.key")).expect("written above");
         assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["apiserver.crt"]);
-        std::fs::remove_file(dirs.certs.join("ca.key")).expect("written above");
+        std::fs::write(dirs.certs.join("metrics.key"), "junk").expect("written above");
+        assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["metrics.crt"]);
+        ["ca.key", "metrics.key"]
+            .iter()
+            .try_for_each(|name| std::fs::remove_file(dirs.certs.join(name)))
+            .expect("there");
         let error = ensure_certificates(&dirs, &cluster(), Renew::Due, Timestamp::UNIX_EPOCH).expect_err("refused");
         assert!(error.to_string().contains("ca.key is missing"), "{error}");
     }

@@ -296,7 +296,7 @@ fn keys(host: &Host) -> anyhow::Result<String> {
     let authorities = host.authorities().into_iter().filter(|_| host.is_control_plane).map(|ca| ca.path().to_owned());
     let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().map(|one| one.path);
     let fault = |name: String| match certs::read_pair(&Path::new(paths::PKI).join(&name)) {
-        Ok(Some(pair)) => (!pair.is_matched()).then(|| format!("{name}.key is not the key of {name}.crt")),
+        Ok(Some(pair)) => (!certs::has_its_key(&pair)).then(|| format!("{name}.key is not the key of {name}.crt")),
         Ok(None) => Some(format!("{name}.crt is missing")),
         Err(error) => Some(format!("{error:#}")),
     };
@@ -380,7 +380,8 @@ fn reach(host: &Host) -> anyhow::Result<String> {
         all.extend(used.iter().filter(|(_, is)| *is).map(|(port, _)| (name.clone(), (server.ip(), *port).into())));
     }
     if host.is_control_plane {
-        all.extend(Api::own(host)?.list("/api/v1/nodes")?.iter().filter_map(kubelet_of));
+        // That the API does not answer is another check's to say.
+        all.extend(Api::own(host)?.list("/api/v1/nodes").unwrap_or_default().iter().filter_map(kubelet_of));
     }
     let fault = |(name, at): &(String, SocketAddr)| {
         let ask = |_| readiness::ask(host.address().ip(), *at, &host.cluster.networking.dns_domain).is_ok();

@@ -15,7 +15,6 @@ use crate::rest::Api;
 
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 const KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
-const REPLACED: &str = "replaced.json";
 const SERVER: &str = "server.";
 /// Each may cost a worker that has no API server the wait for a connection.
 const MAX_FORMER: usize = 6;
@@ -113,24 +112,28 @@ fn documents(data: &Value) -> Value {
     KINDS.into_iter().map(|kind| (kind, data[kind].clone())).collect()
 }
 
-/// Notes in the current release what it replaces.
+/// Where a host notes what it has replaced when it came to run a release, and by what.
+pub fn note(release: &str) -> PathBuf {
+    Path::new(paths::RELEASES).join(release).join("replaced.json")
+}
+
 pub fn upload(api: &Api, host: &Host) -> anyhow::Result<()> {
-    let (before, after) = (documents(&api.get(PATH)?["data"]), documents(&configuration(host)));
-    if before != after {
-        files::write(&Path::new(paths::CURRENT).join(REPLACED), &json!([before, after]).to_string(), PRIVATE)?;
+    replace(api, &documents(&api.get(PATH)?["data"]), &documents(&configuration(host)))
+}
+
+fn replace(api: &Api, before: &Value, after: &Value) -> anyhow::Result<()> {
+    if before == after {
+        return Ok(());
     }
+    files::write(&note("current"), &json!([before, after]).to_string(), PRIVATE)?;
     api.merge(PATH, &json!({"data": after})).map(drop)
 }
 
 /// Undoes what was uploaded with that release, unless it has been changed since.
 pub fn take_back(api: &Api, release: &str) -> anyhow::Result<()> {
-    let path = Path::new(paths::RELEASES).join(release).join(REPLACED);
-    let Some(noted) = files::read(&path)? else { return Ok(()) };
+    let Some(noted) = files::read(&note(release))? else { return Ok(()) };
     let [before, after]: [Value; 2] = serde_json::from_str(&noted)?;
-    if documents(&api.get(PATH)?["data"]) == after {
-        api.merge(PATH, &json!({"data": before}))?;
-    }
-    files::remove(path)
+    if documents(&api.get(PATH)?["data"]) == after { replace(api, &after, &before) } else { Ok(()) }
 }
 
 /// Of a cluster whose one control plane is this host.

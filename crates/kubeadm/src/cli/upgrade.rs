@@ -163,6 +163,9 @@ fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
         return plans.iter().try_for_each(|plan| plan.run(&old, true));
     }
     let [switch, take_back, last] = plans;
+    if release::left().is_none() {
+        files::remove(shared::note(&name))?;
+    }
     release::point(LEFT, &left)?;
     switch.run(&old, false).with_context(|| {
         format!("some daemons still run {left}: roll back the other control planes, then run this again")
@@ -181,6 +184,8 @@ fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result
         return plan.run(new, true);
     }
     let (old, before) = (release::host(from)?, release::behind(PREVIOUS).filter(|before| before != from));
+    // The host may have run that release once before.
+    left.iter().try_for_each(|_| files::remove(shared::note(to)))?;
     release::point(LEFT, from)?;
     if let Err(error) = plan.run(new, false) {
         ensure!(left.is_some(), "{error:#}\n`kubeadm upgrade rollback` leads to the release before this one");

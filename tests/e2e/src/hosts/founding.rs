@@ -107,6 +107,10 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         &h.sh("node-1", "curl -s 127.0.0.1:10245/metrics")?,
         &["expiration_timestamp_seconds{name=\"kubelet.conf\"}"],
     )?;
+    for (host, key) in [("node-1", "kubelet.key"), ("cp-1", "metrics.key")] {
+        h.sh(host, &format!("rm /etc/kubernetes/pki/{key}"))?;
+        h.awaits(host, &format!("test -s /etc/kubernetes/pki/{key}; kubeadm doctor"))?;
+    }
     dry_runs_change_no_certificate(h)?;
     well(h)
 }

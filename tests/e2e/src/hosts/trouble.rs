@@ -197,9 +197,14 @@ pub fn three_hosts_take_back_their_own_configuration_only(h: &Hosts) -> anyhow::
     let (first, second) = (h.sh("cp-1", kept)?, apply("cp-1", 2)?);
     let third = apply("cp-2", 3)?;
     contains(&h.sh("cp-2", &format!("kubeadm upgrade rollback --dry-run; {kept}"))?, &["would take the conf", &third])?;
-    for (host, expected) in [("cp-2", second), ("cp-1", first)] {
+    for (host, expected) in [("cp-2", &second), ("cp-1", &first)] {
         h.sh(host, "kubeadm upgrade rollback")?;
-        ensure!(h.sh(host, kept)? == expected && expected != third, "after the rollback of {host}");
+        ensure!(h.sh(host, kept)? == *expected && *expected != third, "after the rollback of {host}");
     }
+    // It runs again what it has once uploaded, and this time by another's word.
+    apply("cp-2", 2)?;
+    h.sh("cp-1", "kubeadm upgrade apply; kubeadm upgrade rollback")?;
+    ensure!(h.sh("cp-1", kept)? == second);
+    h.sh("cp-2", "kubeadm upgrade rollback")?;
     well(h)
 }
