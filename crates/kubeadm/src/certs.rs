@@ -76,7 +76,7 @@ impl Wanted {
         // One that cannot be renewed does not let the others expire.
         let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
             let (path, bundle) = (self.dirs.kubeconfigs.join(file), bundle(Ca::Cluster)?);
-            let pair = match kept(files::read(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
+            let pair = match kept(files::salvage(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
                 Some(pair) => pair,
                 None => issue(Ca::Cluster, leaf).with_context(|| format!("kubeconfig {file}"))?,
             };
@@ -94,8 +94,8 @@ impl Wanted {
         outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
             // Without its key it is issued anew, with the names that it had.
-            let key_pem = files::read(&suffixed(&base, "key"))?.unwrap_or_default();
-            let old = files::read(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
+            let key_pem = files::salvage(&suffixed(&base, "key"))?.unwrap_or_default();
+            let old = files::salvage(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
                 let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
                 write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("certificate {path}"))?)?;
@@ -363,7 +363,7 @@ mod tests {
         ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH);
         std::fs::remove_file(dirs.certs.join("apiserver.key")).expect("written above");
         assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["apiserver.crt"]);
-        std::fs::write(dirs.certs.join("metrics.key"), "junk").expect("written above");
+        std::fs::write(dirs.certs.join("metrics.key"), b"junk\xff").expect("written above");
         assert_eq!(ensure(&dirs, &cluster(), Timestamp::UNIX_EPOCH), ["metrics.crt"]);
         ["ca.key", "metrics.key"]
             .iter()

@@ -85,6 +85,11 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
+/// The same of a file that is replaced if it is damaged.
+pub fn salvage(path: &Path) -> anyhow::Result<Option<String>> {
+    read(path).or_else(|error| fs::read(path).map(|bytes| Some(String::from_utf8_lossy(&bytes).into())).or(Err(error)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
     if !depends_on_store(api, request) {
         return Ok(before < caches.decisive() && Box::pin(caches.reach_soon(caches.decisive())).await.is_ok());
     }
-    if api.services.is_shared() {
+    if api.services.is_shared() && may_trouble_store(api, request).await {
         request.latest = Some(Box::pin(caches.latest()).await?);
     }
     let wanted = request.latest.unwrap_or_else(|| caches.decisive());
@@ -26,13 +26,18 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
     Ok(caches.revision() != before)
 }
 
-/// Strangers do not get to trouble it, metrics are needed most when it is away, and what is read from the caches as they stand is no
+/// A stranger only with what it would be allowed.
+async fn may_trouble_store(api: &Api, Request { info, user, .. }: &Request) -> bool {
+    user.in_group(AUTHENTICATED) || Box::pin(api.authorizer.ask(user, &info.into())).await.allowed
+}
+
+/// Metrics are needed most when it is away, and what is read from the caches as they stand is no
 /// newer than the rights by which it is read.
-fn depends_on_store(api: &Api, Request { info, query, user, .. }: &Request) -> bool {
+fn depends_on_store(api: &Api, Request { info, query, .. }: &Request) -> bool {
     let takes_any = matches!(&*info.verb, "get" | "list")
         && info.subresource.is_empty()
         && query.get("resourceVersion") == Some("0")
         && query.filled("continue").is_none()
         && api.aggregated.find(info).is_none();
-    info.is_resource && user.in_group(AUTHENTICATED) && !takes_any
+    info.is_resource && !takes_any
 }

@@ -78,16 +78,17 @@ async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {
     b.wait_ready().await;
     let (role, subject) =
         (json!({"kind": "ClusterRole", "name": "cluster-admin"}), json!({"kind": "User", "name": "ann"}));
-    let binding = json!({"metadata": {"name": "revoked"}, "roleRef": role, "subjects": [subject]});
-    let ann = b.user("ann", None);
-    for (method, path) in [
-        (Method::POST, MAPS.to_owned()),
-        (Method::GET, format!("{MAPS}?resourceVersion=0&continue=x")),
-        (Method::GET, "/api/v1/namespaces/default/pods/p/log?resourceVersion=0".to_owned()),
+    let binding = json!({"metadata": {"name": "revoked"}, "roleRef": role, "subjects": [subject, {"kind": "User", "name": "system:anonymous"}]});
+    let (ann, nobody) = (b.user("ann", None), b.nobody());
+    for (who, method, path) in [
+        (&ann, Method::POST, MAPS.to_owned()),
+        (&nobody, Method::POST, MAPS.to_owned()),
+        (&ann, Method::GET, format!("{MAPS}?resourceVersion=0&continue=x")),
+        (&ann, Method::GET, "/api/v1/namespaces/default/pods/p/log?resourceVersion=0".to_owned()),
     ] {
-        let code = async || ann.exchange(method.clone(), &path, &[], Vec::new()).await.0;
+        let code = async || who.exchange(method.clone(), &path, &[], Vec::new()).await.0;
         assert_eq!(a.admin().post(BINDINGS, &binding).await.0, 201);
-        assert_ne!(code().await, 403, "{path}");
+        until("it is allowed", async || code().await != 403).await;
         assert_eq!(a.admin().delete(&format!("{BINDINGS}/revoked"), &json!({})).await.0, 200);
         assert_eq!(code().await, 403, "{path}");
     }

@@ -185,7 +185,9 @@ fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result
     }
     let (old, before) = (release::host(from)?, release::behind(PREVIOUS).filter(|before| before != from));
     // The host may have run that release once before.
-    left.iter().try_for_each(|_| files::remove(shared::note(to)))?;
+    if left.is_some() && release::left().is_none() {
+        files::remove(shared::note(to))?;
+    }
     release::point(LEFT, from)?;
     if let Err(error) = plan.run(new, false) {
         ensure!(left.is_some(), "{error:#}\n`kubeadm upgrade rollback` leads to the release before this one");
