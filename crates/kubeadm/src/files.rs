@@ -41,7 +41,7 @@ pub fn write_with(
 
 /// Whether it had to be written.
 pub fn ensure(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
-    let differs = read(path)?.as_deref() != Some(contents);
+    let differs = salvage(path)?.as_deref() != Some(contents);
     if differs {
         write(path, contents, mode)?;
     }
@@ -85,9 +85,9 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// The same of a file that is replaced if it is damaged.
+/// The same of a file that is replaced if it is damaged: one that is no text is empty.
 pub fn salvage(path: &Path) -> anyhow::Result<Option<String>> {
-    read(path).or_else(|error| fs::read(path).map(|bytes| Some(String::from_utf8_lossy(&bytes).into())).or(Err(error)))
+    read(path).or_else(|error| fs::read(path).map(|_| Some(String::new())).or(Err(error)))
 }
 
 #[cfg(test)]

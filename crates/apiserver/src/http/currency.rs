@@ -4,7 +4,7 @@
 use api::ApiError;
 
 use super::request::Request;
-use crate::authn::AUTHENTICATED;
+use crate::authn::{AUTHENTICATED, impersonation};
 use crate::state::Api;
 
 /// Whether the caches have moved meanwhile.
@@ -26,9 +26,12 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
     Ok(caches.revision() != before)
 }
 
-/// A stranger only with what it would be allowed.
-async fn may_trouble_store(api: &Api, Request { info, user, .. }: &Request) -> bool {
-    user.in_group(AUTHENTICATED) || Box::pin(api.authorizer.ask(user, &info.into())).await.allowed
+/// A stranger only with what it would be allowed, as itself or as another.
+async fn may_trouble_store(api: &Api, request: &Request) -> bool {
+    let Request { info, user, .. } = request;
+    user.in_group(AUTHENTICATED)
+        || Box::pin(api.authorizer.ask(user, &info.into())).await.allowed
+        || matches!(Box::pin(impersonation::apply(api, request)).await, Ok(Some(_)))
 }
 
 /// Metrics are needed most when it is away, and what is read from the caches as they stand is no

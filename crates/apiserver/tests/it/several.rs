@@ -78,7 +78,7 @@ async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {
     b.wait_ready().await;
     let (role, subject) =
         (json!({"kind": "ClusterRole", "name": "cluster-admin"}), json!({"kind": "User", "name": "ann"}));
-    let binding = json!({"metadata": {"name": "revoked"}, "roleRef": role, "subjects": [subject, {"kind": "User", "name": "system:anonymous"}]});
+    let mut binding = json!({"metadata": {"name": "revoked"}, "roleRef": role, "subjects": [subject, {"kind": "User", "name": "system:anonymous"}]});
     let (ann, nobody) = (b.user("ann", None), b.nobody());
     for (who, method, path) in [
         (&ann, Method::POST, MAPS.to_owned()),
@@ -92,6 +92,16 @@ async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {
         assert_eq!(a.admin().delete(&format!("{BINDINGS}/revoked"), &json!({})).await.0, 200);
         assert_eq!(code().await, 403, "{path}");
     }
+    let rule = json!({"apiGroups": [""], "resources": ["users", "groups"], "verbs": ["impersonate"]});
+    let role = json!({"metadata": {"name": "actor"}, "rules": [rule]});
+    assert_eq!(a.admin().post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).await.0, 201);
+    binding["roleRef"]["name"] = "actor".into();
+    assert_eq!(a.admin().post(BINDINGS, &binding).await.0, 201);
+    let as_another = [("impersonate-user", "x"), ("impersonate-group", "system:masters")];
+    let code = async || nobody.exchange(Method::GET, MAPS, &as_another, Vec::new()).await.0;
+    until("it is allowed", async || code().await == 200).await;
+    assert_eq!(a.admin().delete(&format!("{BINDINGS}/revoked"), &json!({})).await.0, 200);
+    assert_eq!(code().await, 403);
 }
 
 async fn late(server: TcpStream, store: String) -> std::io::Result<()> {
