@@ -28,6 +28,12 @@ fn scratch() -> PathBuf {
 }
 
 pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
+    let damaged = crate::doctor::damaged_keys(host);
+    anyhow::ensure!(
+        damaged.is_empty(),
+        "such a backup could not be restored: {}; see kubeadm doctor",
+        damaged.join("; ")
+    );
     Members::of(host)?.snapshot(&scratch())?;
     let saved = pack(host, to, Some(&scratch()));
     files::remove(scratch()).and(saved)

@@ -17,7 +17,7 @@ use crate::keeper::readiness;
 use crate::members::Members;
 use crate::rest::{Api, each, has_condition};
 use crate::shared::Shared;
-use crate::{certs, daemons, files, paths, release, system};
+use crate::{certs, daemons, files, paths, release, sealed, system};
 
 /// Certificates are dated back by five minutes, tokens forgive ten seconds.
 const MAX_SKEW_SECONDS: i64 = 5;
@@ -85,7 +85,7 @@ const CHECKS: [Check; 26] = [
         "Keys",
         When::Running,
         keys,
-        "an authority's or `sa`: copy it from a control plane or a backup; else kubeadm certs renew all",
+        "an authority's, `sa` or encryption.yaml: copy it from a control plane or a backup; else kubeadm certs renew all",
     ),
     check(
         "FileModes",
@@ -293,15 +293,38 @@ fn certificates(_: &Host) -> anyhow::Result<String> {
 }
 
 fn keys(host: &Host) -> anyhow::Result<String> {
-    let authorities = host.authorities().into_iter().filter(|_| host.is_control_plane).map(|ca| ca.path().to_owned());
-    let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().map(|one| one.path);
-    let fault = |name: String| match certs::read_pair(&Path::new(paths::PKI).join(&name)) {
+    let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().filter_map(|one| unpaired(&one.path));
+    let of_cluster = if host.is_control_plane { damaged_keys(host) } else { Vec::new() };
+    none_of(of_cluster.into_iter().chain(leaves), "each certificate has its key")
+}
+
+/// Among those that cannot be made anew.
+pub fn damaged_keys(host: &Host) -> Vec<String> {
+    let others =
+        [account_keys(), encryption(host)].into_iter().filter_map(Result::err).map(|error| format!("{error:#}"));
+    host.authorities().into_iter().filter_map(|ca| unpaired(ca.path())).chain(others).collect()
+}
+
+fn unpaired(name: &str) -> Option<String> {
+    match certs::read_pair(&Path::new(paths::PKI).join(name)) {
         Ok(Some(pair)) => (!certs::has_its_key(&pair)).then(|| format!("{name}.key is not the key of {name}.crt")),
         Ok(None) => Some(format!("{name}.crt is missing")),
         Err(error) => Some(format!("{error:#}")),
-    };
-    let of_accounts = host.is_control_plane.then(account_keys).and_then(Result::err).map(|error| format!("{error:#}"));
-    none_of(authorities.chain(leaves).filter_map(fault).chain(of_accounts), "each certificate has its key")
+    }
+}
+
+/// A server that has refused the file goes on with keys that may be in its memory only.
+fn encryption(host: &Host) -> anyhow::Result<()> {
+    const IN_FORCE: &str = "apiserver_encryption_config_controller_last_config_info{";
+    let path = host.api_flag("encryption-provider-config").unwrap_or(paths::ENCRYPTION);
+    let text = files::text(path)?;
+    let has_providers = |all: Value| all["resources"][0]["providers"][0].is_object();
+    ensure!(daemon::config::yaml(&text).is_ok_and(has_providers), "{path} is no EncryptionConfiguration");
+    let digest = sealed::hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
+    let metrics = Api::at(host, host.address()).and_then(|api| api.get("/metrics")).unwrap_or_default();
+    let in_force = metrics.as_str().unwrap_or_default().lines().find(|line| line.starts_with(IN_FORCE));
+    ensure!(in_force.is_none_or(|line| line.contains(&digest)), "kube-apiserver has not taken {path}: see its journal");
+    Ok(())
 }
 
 /// `sa.pub` may have others besides, whose tokens are still believed.

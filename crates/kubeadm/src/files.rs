@@ -85,9 +85,9 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// The same of a file that is replaced if it is damaged: one that is no text is empty.
+/// The same of a file that is replaced if it is damaged.
 pub fn salvage(path: &Path) -> anyhow::Result<Option<String>> {
-    read(path).or_else(|error| fs::read(path).map(|_| Some(String::new())).or(Err(error)))
+    read(path).or_else(|error| fs::read(path).map(|bytes| Some(String::from_utf8_lossy(&bytes).into())).or(Err(error)))
 }
 
 #[cfg(test)]

@@ -56,9 +56,9 @@ impl Shared {
         Self::of(&api.get(PATH)?)
     }
 
-    /// Empty on a host that has heard of no cluster.
+    /// Empty on a host that has heard of no cluster, or whose copy is damaged.
     pub fn known() -> anyhow::Result<Self> {
-        files::read(&copy())?.map_or_else(|| Ok(Self::default()), |text| Ok(serde_json::from_str(&text)?))
+        Ok(files::salvage(&copy())?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
     }
 
     /// What a host knows that has known `before`, and hears this.

@@ -111,6 +111,14 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         h.sh(host, &format!("rm /etc/kubernetes/pki/{key}"))?;
         h.awaits(host, &format!("test -s /etc/kubernetes/pki/{key}; kubeadm doctor"))?;
     }
+    h.sh("cp-1", "cp /etc/kubernetes/encryption.yaml /root")?;
+    for (damage, said) in [("s/secret: .*/secret: c2Vj/", "has not taken"), ("d", "is no EncryptionConfiguration")] {
+        h.sh("cp-1", &format!("sed -i '{damage}' /etc/kubernetes/encryption.yaml"))?;
+        for command in ["kubeadm doctor", "kubeadm backup /root/useless.tar"] {
+            contains(&h.refused("cp-1", command)?, &[said])?;
+        }
+    }
+    h.sh("cp-1", "cp /root/encryption.yaml /etc/kubernetes")?;
     dry_runs_change_no_certificate(h)?;
     well(h)
 }
