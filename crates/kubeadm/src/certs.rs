@@ -259,6 +259,7 @@ fn good(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool)
         && (!is_signer || facts.not_before <= now)
         && facts.is_signed_by(bundle)
         && has_its_key(pair)
+        && ![&pair.cert_pem, &pair.key_pem].iter().any(|salvaged| salvaged.contains(char::REPLACEMENT_CHARACTER))
 }
 
 /// One that cannot be read here is of no use to the daemons either.

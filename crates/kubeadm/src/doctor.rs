@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -318,8 +319,15 @@ fn encryption(host: &Host) -> anyhow::Result<()> {
     const IN_FORCE: &str = "apiserver_encryption_config_controller_last_config_info{";
     let path = host.api_flag("encryption-provider-config").unwrap_or(paths::ENCRYPTION);
     let text = files::text(path)?;
-    let has_providers = |all: Value| all["resources"][0]["providers"][0].is_object();
-    ensure!(daemon::config::yaml(&text).is_ok_and(has_providers), "{path} is no EncryptionConfiguration");
+    let all: Value = daemon::config::yaml(&text).unwrap_or_default();
+    ensure!(all["resources"][0]["providers"][0].is_object(), "{path} is no EncryptionConfiguration");
+    for provider in each(&all["resources"]).flat_map(|rule| each(&rule["providers"])) {
+        for (kind, lengths) in [("secretbox", &[32][..]), ("aesgcm", &[16, 24, 32]), ("aescbc", &[16, 24, 32])] {
+            let decoded = |key: &Value| BASE64_STANDARD.decode(key["secret"].as_str().unwrap_or_default());
+            let is_whole = |key: &Value| decoded(key).is_ok_and(|bytes| lengths.contains(&bytes.len()));
+            ensure!(each(&provider[kind]["keys"]).all(is_whole), "a key of {kind} in {path} is damaged");
+        }
+    }
     let digest = sealed::hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
     let metrics = Api::at(host, host.address()).and_then(|api| api.get("/metrics")).unwrap_or_default();
     let in_force = metrics.as_str().unwrap_or_default().lines().find(|line| line.starts_with(IN_FORCE));

@@ -112,7 +112,11 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         h.awaits(host, &format!("test -s /etc/kubernetes/pki/{key}; kubeadm doctor"))?;
     }
     h.sh("cp-1", "cp /etc/kubernetes/encryption.yaml /root")?;
-    for (damage, said) in [("s/secret: .*/secret: c2Vj/", "has not taken"), ("d", "is no EncryptionConfiguration")] {
+    for (damage, said) in [
+        ("s/^kind: .*/kind: Other/", "has not taken"),
+        ("s/secret: .*/secret: c2Vj/", "is damaged"),
+        ("d", "is no EncryptionConfiguration"),
+    ] {
         h.sh("cp-1", &format!("sed -i '{damage}' /etc/kubernetes/encryption.yaml"))?;
         for command in ["kubeadm doctor", "kubeadm backup /root/useless.tar"] {
             contains(&h.refused("cp-1", command)?, &[said])?;
