@@ -322,10 +322,11 @@ fn encryption(host: &Host) -> anyhow::Result<()> {
     let all: Value = daemon::config::yaml(&text).unwrap_or_default();
     ensure!(all["resources"][0]["providers"][0].is_object(), "{path} is no EncryptionConfiguration");
     for provider in each(&all["resources"]).flat_map(|rule| each(&rule["providers"])) {
-        for (kind, lengths) in [("secretbox", &[32][..]), ("aesgcm", &[16, 24, 32]), ("aescbc", &[16, 24, 32])] {
+        for (kind, lengths) in [("secretbox", &[32][..]), ("aesgcm", &[16, 32]), ("aescbc", &[16, 24, 32])] {
             let decoded = |key: &Value| BASE64_STANDARD.decode(key["secret"].as_str().unwrap_or_default());
             let is_whole = |key: &Value| decoded(key).is_ok_and(|bytes| lengths.contains(&bytes.len()));
-            ensure!(each(&provider[kind]["keys"]).all(is_whole), "a key of {kind} in {path} is damaged");
+            let Some(keys) = provider.get(kind).map(|given| &given["keys"]) else { continue };
+            ensure!(keys[0].is_object() && each(keys).all(is_whole), "a key of {kind} in {path} is damaged");
         }
     }
     let digest = sealed::hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());

@@ -115,6 +115,7 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
     for (damage, said) in [
         ("s/^kind: .*/kind: Other/", "has not taken"),
         ("s/secret: .*/secret: c2Vj/", "is damaged"),
+        ("/keys:/q", "is damaged"),
         ("d", "is no EncryptionConfiguration"),
     ] {
         h.sh("cp-1", &format!("sed -i '{damage}' /etc/kubernetes/encryption.yaml"))?;
