@@ -56,9 +56,20 @@ impl Shared {
         Self::of(&api.get(PATH)?)
     }
 
-    /// Empty on a host that has heard of no cluster, or whose copy is damaged.
+    /// Empty on a host that has heard of no cluster.
     pub fn known() -> anyhow::Result<Self> {
-        Ok(files::salvage(&copy())?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+        let read = |text: String| {
+            serde_json::from_str(&text)
+                .with_context(|| format!("{} is damaged; kube-certs makes it anew", copy().display()))
+        };
+        files::salvage(&copy())?.map_or_else(|| Ok(Self::default()), read)
+    }
+
+    /// For the keeper alone, which asks the cluster again. Others would act as if there were no servers.
+    pub fn known_or_none() -> Self {
+        Self::known()
+            .inspect_err(|error| tracing::warn!(error = format!("{error:#}"), "beginning anew"))
+            .unwrap_or_default()
     }
 
     /// What a host knows that has known `before`, and hears this.

@@ -54,7 +54,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         .register(|all| all.register("coxswain_certificate_expiration_timestamp_seconds", help, keeper.ends.clone()));
     // Those that start after this unit find what has expired meanwhile renewed.
     if keeper.host.is_control_plane {
-        renew::ensure(&keeper.host, &Shared::known()?.servers, Renew::Due, None, &mut Vec::new())
+        renew::ensure(&keeper.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
             .unwrap_or_else(|error| tracing::warn!(error = format!("{error:#}"), "will try again"));
     }
     let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], KEEPER_PORT).into()))?;
@@ -134,7 +134,7 @@ impl Keeper {
     /// No part waits for another to succeed: a certificate that has expired keeps a host from hearing of the cluster, and a
     /// cluster that has changed keeps it from renewing.
     fn look(&self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-        let (host, known) = (&self.host, Shared::known()?);
+        let (host, known) = (&self.host, Shared::known_or_none());
         let heard = self.hear(&known);
         let shared = heard.as_ref().unwrap_or(&known);
         let renewed = renew::ensure(host, &shared.servers, Renew::Due, None, written);

@@ -111,6 +111,10 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         h.sh(host, &format!("rm /etc/kubernetes/pki/{key}"))?;
         h.awaits(host, &format!("test -s /etc/kubernetes/pki/{key}; kubeadm doctor"))?;
     }
+    h.sh("cp-1", "systemctl stop kube-certs; echo junk >/etc/kubernetes/cluster.json")?;
+    contains(&h.refused("cp-1", "kubeadm doctor")?, &["cluster.json is damaged"])?;
+    h.sh("cp-1", "systemctl start kube-certs")?;
+    h.awaits("cp-1", "kubeadm doctor")?;
     h.sh("cp-1", "cp /etc/kubernetes/encryption.yaml /root")?;
     for (damage, said) in [
         ("s/^kind: .*/kind: Other/", "has not taken"),
