@@ -62,6 +62,11 @@ impl ApiError {
         self.0.reason.as_deref().unwrap_or_default()
     }
 
+    /// The message, where it is fit for a log. Other refusals may quote the object, or what a patch has made of it.
+    pub fn discreet_message(&self) -> Option<&str> {
+        self.0.message.as_deref().filter(|_| matches!(self.code(), 401 | 403 | 404))
+    }
+
     pub fn status(&self) -> &Status {
         &self.0
     }

@@ -349,7 +349,12 @@ where
             request.extensions_mut().insert(shown);
         }
         let health = health.clone();
-        async move { Ok::<_, Infallible>(health.answer(&request, trusted).await) }
+        async move {
+            Ok::<_, Infallible>(match crate::framing::refusal(&request) {
+                Some(refusal) => refusal.map(Full::new),
+                None => health.answer(&request, trusted).await,
+            })
+        }
     });
     if let Err(error) = builder.serve_connection(io, service).await {
         tracing::debug!(%error, "side port connection");

@@ -8,6 +8,7 @@ pub mod config;
 pub mod core_dump;
 mod direct;
 pub mod flags;
+pub mod framing;
 pub mod gates;
 pub mod health;
 pub mod join;

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use crate::backoff::Backoff;
 use crate::plan::{Plan, Reason, Start};
 use crate::resize::Group;
-use crate::runtime::PodRuntime;
+use crate::runtime::{PodRuntime, State};
 use crate::{pod, vanished};
 
 /// The pause after a failure with no back-off of its own; sources that change wake the worker sooner.
@@ -75,6 +75,11 @@ impl Memory {
         );
         self.seen.extend(news.iter().map(|one| (one.name.clone(), one.clone())));
         news.retain(|one| one.exit().is_some() || one.round.is_some());
+        for one in &mut news {
+            if let (State::Exited(exit), Some(spec)) = (&mut one.state, pod::container(of, &one.name)) {
+                exit.message = exit.told(&spec);
+            }
+        }
         news
     }
 

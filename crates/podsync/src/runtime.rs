@@ -62,6 +62,13 @@ pub struct Exit {
     pub finished_at: Option<Timestamp>,
 }
 
+impl Exit {
+    /// The message as it may be shown or written down: without what a variable has put into the name of the program.
+    pub fn told(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
+        if self.reason == "StartError" { crate::expand::unexpanded(spec, &self.message) } else { self.message.clone() }
+    }
+}
+
 impl Container {
     pub fn is_running(&self) -> bool {
         matches!(self.state, State::Running { .. })

@@ -384,8 +384,7 @@ fn waiting(reason: Reason) -> ContainerState {
 }
 
 fn terminated(spec: &Spec, container: &Container, exit: &Exit) -> ContainerState {
-    let message =
-        if exit.reason == "StartError" { crate::expand::unexpanded(spec, &exit.message) } else { exit.message.clone() };
+    let message = exit.told(spec);
     ContainerState {
         terminated: Some(ContainerStateTerminated {
             container_id: id_of(container),

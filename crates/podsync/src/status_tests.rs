@@ -243,6 +243,19 @@ fn an_end_that_could_not_be_written_down_is_known_from_the_status() {
 }
 
 #[test]
+fn a_program_that_is_made_of_variables_is_not_written_down() {
+    let pod = pod_of(json!({"containers": [{"name": "a", "image": "i", "command": ["$(KEY)"]}]}));
+    let mut failed = exited("a", 0, 128, 50);
+    let State::Exited(exit) = &mut failed.state else { unreachable!() };
+    (exit.reason, exit.message) = ("StartError".into(), r#"exec: "sesame": permission denied"#.into());
+    let runtime = PodRuntime { containers: vec![failed], sandboxes: vec![] };
+    let mut memory = Memory::default();
+    let news = memory.record_instances(&pod, &runtime, at(99));
+    assert_eq!(news[0].exit().map(|exit| exit.message.as_str()), Some(r#"exec: "$(KEY)": permission denied"#));
+    assert_eq!(memory.record_instances(&pod, &runtime, at(100)), [], "once is enough");
+}
+
+#[test]
 fn after_a_reboot_the_order_of_ends_does_not_count() {
     let mut spec = one("Never");
     spec["initContainers"] = json!([ruled("s", "Always", "RestartAllContainers")]);

@@ -160,9 +160,9 @@ impl Trail {
                 let status = error.status();
                 self.event["responseStatus"] =
                     json!({"metadata": {}, "status": "Failure", "reason": status.reason, "code": status.code});
-                // Other refusals may quote the object, or what a patch has made of it.
-                if self.extent.level >= Level::Request || matches!(error.code(), 401 | 403 | 404) {
-                    self.event["responseStatus"]["message"] = cut(status.message.as_deref().unwrap_or_default()).into();
+                let whole = status.message.as_deref().filter(|_| self.extent.level >= Level::Request);
+                if let Some(message) = whole.or(error.discreet_message()) {
+                    self.event["responseStatus"]["message"] = cut(message).into();
                 }
                 return;
             }

@@ -72,6 +72,13 @@ fn holding(body: Sent, held: impl Send + 'static) -> Sent {
     body.map_err(carry).boxed_unsync()
 }
 
+fn log_refusal(request: &Request, error: &ApiError) {
+    let (info, user) = (&request.info, &request.user.name);
+    // A webhook or a policy may quote a Secret in any refusal.
+    let why = error.discreet_message().filter(|_| info.resource != "secrets").unwrap_or(error.reason());
+    tracing::debug!(path = info.path, verb = info.verb, user, code = error.code(), why, "refused");
+}
+
 /// Writes the event of an answer. The last event of one that goes on is written when it ends.
 fn audited(response: Response<Sent>, trail: Option<Box<Trail>>, goes_on: bool) -> (Response<Sent>, Receipt) {
     match trail {
@@ -102,7 +109,7 @@ impl Chain {
         // Anybody can have a long refusal, and must not keep others out by not reading it.
         let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
         if let Err(error) = &result {
-            tracing::debug!(path = request.info.path, verb = request.info.verb, user = request.user.name, %error, "refused");
+            log_refusal(&request, error);
         }
         let is_refused = !result.as_ref().is_ok_and(|reply| !reply.code.is_client_error());
         if is_refused && let Some(body) = request.take_body() {

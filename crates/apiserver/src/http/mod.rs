@@ -6,7 +6,6 @@ pub mod body;
 pub mod callers;
 pub mod chain;
 mod currency;
-mod framing;
 pub mod gzip;
 mod indent;
 pub mod info;

@@ -196,11 +196,15 @@ fn body(payload: Payload, gzip: bool) -> (Sent, bool) {
         Payload::Bytes(bytes) if gzip && bytes.len() as u64 > GZIP_FROM => {
             (sent(GzipBody::new(std::iter::once(bytes))), true)
         }
-        Payload::Bytes(bytes) => (Full::new(Rope::from(bytes)).map_err(|never| match never {}).boxed_unsync(), false),
+        Payload::Bytes(bytes) => (at_once(bytes), false),
         Payload::Parts(parts) if gzip && parts.is_longer_than(GZIP_FROM) => (sent(GzipBody::new(parts)), true),
         Payload::Parts(parts) => (parts.boxed_unsync(), false),
         Payload::Stream(body) => (sent(body), false),
     }
+}
+
+pub fn at_once(bytes: Bytes) -> Sent {
+    Full::new(Rope::from(bytes)).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// A body whose frames are single pieces, and whose length nobody knows.

@@ -167,8 +167,8 @@ async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<C
         }
         async move {
             porch::let_in().await;
-            if let Some(refusal) = super::framing::refusal(&request) {
-                return Ok(refusal);
+            if let Some(refusal) = daemon::framing::refusal(&request) {
+                return Ok(refusal.map(super::reply::at_once));
             }
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));

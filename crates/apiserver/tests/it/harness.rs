@@ -37,14 +37,15 @@ pub struct Harness {
     stop: CancellationToken,
     server: JoinHandle<()>,
     // Last: the server drains before its store goes.
-    store: Arc<Store>,
+    store: Arc<Process>,
     /// Where the store takes requests, past the API server.
     pub store_url: String,
 }
 
-struct Store(Child);
+/// Ends when it is dropped.
+pub struct Process(Child);
 
-impl Drop for Store {
+impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -74,7 +75,7 @@ fn port() -> u16 {
     panic!("loopback has no free port");
 }
 
-fn store(dir: &Path) -> (Store, String) {
+fn store(dir: &Path) -> (Process, String) {
     let client = format!("http://127.0.0.1:{}", port());
     let ours = std::env::var("COXSWAIN_TEST_STORE").ok();
     let mut command = Command::new(ours.as_deref().unwrap_or("etcd"));
@@ -91,7 +92,7 @@ fn store(dir: &Path) -> (Store, String) {
         .stderr(log)
         .spawn()
         .expect("the store starts; is etcd-server installed?");
-    (Store(child), client)
+    (Process(child), client)
 }
 
 impl Harness {
@@ -142,12 +143,24 @@ impl Harness {
         Self::serve(shared, self.ca.clone(), self.flags.clone(), extra).await
     }
 
+    /// The program itself, for what it writes to `log`. Clients that are made from now on ask it.
+    pub async fn run_program(&mut self, extra: &[&str], log: &Path) -> Process {
+        let (port, log) = (port(), fs::File::create(log).expect("a file"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_kube-apiserver"));
+        command.args(&self.flags).args(extra).arg(format!("--secure-port={port}")).arg("--bind-address=127.0.0.1");
+        let process = Process(command.stderr(log).spawn().expect("it starts"));
+        until("it listens", async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
+        self.url = format!("https://127.0.0.1:{port}");
+        self.wait_ready().await;
+        process
+    }
+
     /// Servers beside this one lack the flags that begin so.
     pub fn forget(&mut self, beginning: &str) {
         self.flags.retain(|flag| !flag.starts_with(beginning));
     }
 
-    async fn serve(shared: (Arc<TempDir>, Arc<Store>, String), ca: Pair, flags: Vec<String>, extra: &[&str]) -> Self {
+    async fn serve(shared: (Arc<TempDir>, Arc<Process>, String), ca: Pair, flags: Vec<String>, extra: &[&str]) -> Self {
         let all = ["kube-apiserver"].into_iter().chain(flags.iter().map(String::as_str)).chain(extra.iter().copied());
         let config = Flags::read(all).validate().expect("a valid configuration");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

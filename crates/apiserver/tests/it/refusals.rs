@@ -264,3 +264,24 @@ async fn no_key_makes_an_object_read_as_another() {
         odd
     );
 }
+
+#[tokio::test]
+async fn the_most_verbose_log_quotes_no_secret() {
+    const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+    let mut harness = Harness::start().await;
+    let log = harness.dir.path().join("log");
+    let _program = harness.run_program(&["-v=10"], &log).await;
+    let (client, one) = (harness.admin(), format!("{SECRETS}/a"));
+    let secret = |data| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}, "stringData": data});
+    assert_eq!(client.post(SECRETS, &secret(json!({"word": "sesame"}))).await.0, 201);
+
+    let slip = json!({"metadata": {"labels": {"version": 2}}});
+    let (_, refusal) = client.send(Method::PATCH, &one, "application/merge-patch+json", slip.to_string().into()).await;
+    assert!(refusal.to_string().contains("c2VzYW1l"), "who asks is told all: {refusal}");
+    let slip = secret(json!({"word": "sesame", "port": 5432})).to_string();
+    assert_eq!(client.send(Method::POST, SECRETS, "application/json", slip.into()).await.0, 400);
+
+    let log = std::fs::read_to_string(log).expect("a log");
+    assert!(log.lines().any(|line| line.contains("refused") && line.contains(&one)), "{log}");
+    assert_eq!(log.lines().find(|line| line.contains("sesame") || line.contains("c2VzYW1l")), None);
+}

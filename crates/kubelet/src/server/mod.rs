@@ -110,6 +110,9 @@ impl Server {
         shown: Option<&Shown>,
         known: &CancellationToken,
     ) -> Response<Body> {
+        if let Some(refusal) = daemon::framing::refusal(&request) {
+            return refusal.map(Body::from);
+        }
         let identity = match self.authenticator.authenticate(Certified::of(shown), request.headers()).await {
             Ok(identity) => identity,
             Err(response) => return response,

@@ -149,6 +149,10 @@ async fn strangers_are_bounded(env: &Env) {
     let mut answer = [0; 12];
     early.write_all(b"GET /pods HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("sent");
     early.read_exact(&mut answer).await.expect("it has kept its place");
+    let mut odd = nobody.connect().await.expect("a connection");
+    let coded = b"GET /pods HTTP/1.1\r\nhost: a\r\ntransfer-encoding: x, chunked\r\n\r\n0\r\n\r\n";
+    odd.write_all(coded).await.expect("sent");
+    assert!(odd.read_exact(&mut answer).await.is_ok() && answer == *b"HTTP/1.1 501", "{answer:?}");
     let mut long = nobody.connect().await.expect("a connection");
     let _refused = long.write_all(head.as_bytes()).await;
     assert!(long.read_exact(&mut answer).await.is_err() || answer == *b"HTTP/1.1 431", "{answer:?}");

@@ -1,14 +1,11 @@
 //! Requests of HTTP/1 that hyper takes, and that a proxy in front might read otherwise (RFC 9112, sections 3.2 and 6.1).
 
+use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, TRANSFER_ENCODING};
 use http::{HeaderValue, Request, Response, StatusCode, Version};
-use http_body_util::{BodyExt as _, Full};
-
-use super::reply::Sent;
-use super::rope::Rope;
 
 /// The answer to such a one, in plain text as upstream's. It ends the connection.
-pub fn refusal<B>(request: &Request<B>) -> Option<Response<Sent>> {
+pub fn refusal<B>(request: &Request<B>) -> Option<Response<Bytes>> {
     if request.version() > Version::HTTP_11 {
         return None;
     }
@@ -25,8 +22,7 @@ pub fn refusal<B>(request: &Request<B>) -> Option<Response<Sent>> {
         0 | 1 => return None,
         _ => (StatusCode::BAD_REQUEST, "400 Bad Request"),
     };
-    let body = Full::new(Rope::from(bytes::Bytes::from(text)));
-    let mut response = Response::new(body.map_err(|never| match never {}).boxed_unsync());
+    let mut response = Response::new(Bytes::from(text));
     *response.status_mut() = code;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
