@@ -266,11 +266,15 @@ pub fn health(host: &Host) -> anyhow::Result<String> {
         let health = Health::of(daemon, host)?;
         let url = health.url(health.address(&system::arguments(daemon.name)?)?);
         let error = Api::stranger(&url).and_then(|server| server.get(health.path)).err()?;
-        let said = format!("{error:#}");
-        let failed = said.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
-        Some(format!("{}: {}", daemon.name, if failed.is_empty() { said.replace('\n', " ") } else { failed }))
+        Some(format!("{}: {}", daemon.name, one_line(&format!("{error:#}"))))
     };
     none_of(daemons::of(host).filter_map(fault), "all do their work")
+}
+
+/// Of a page of health checks, those that have failed.
+fn one_line(said: &str) -> String {
+    let failed = said.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
+    if failed.is_empty() { said.replace('\n', " ") } else { failed }
 }
 
 fn listening(host: &Host) -> anyhow::Result<String> {
@@ -400,7 +404,9 @@ fn servers(host: &Host) -> anyhow::Result<String> {
         ensure!(said.epoch == known.epoch, FOREIGN);
         Ok(())
     };
-    let fault = |(name, at): (&String, &_)| check(*at).err().map(|error| format!("{name}: {}", error.root_cause()));
+    let fault = |(name, at): (&String, &_)| {
+        check(*at).err().map(|error| format!("{name}: {}", one_line(&error.root_cause().to_string())))
+    };
     none_of(known.servers.iter().filter_map(fault), format!("{} ready", known.servers.len()))
 }
 
@@ -489,6 +495,12 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
     none_of(off.map(|key| format!("{key} is not 1")), "packets are forwarded and filtered")
 }
 
+fn has_cni() -> bool {
+    let args = system::arguments("kube-podnet").unwrap_or_default();
+    let is_moved = args.iter().any(|arg| arg.starts_with("--cni-conf-dir"));
+    is_moved || Path::new("/etc/cni/net.d/10-coxswain.conflist").exists()
+}
+
 fn rules(host: &Host) -> anyhow::Result<String> {
     let (tool, family) = if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") };
     let is_in = |table: &str, chain: &str, words: &str| {
@@ -506,6 +518,7 @@ fn rules(host: &Host) -> anyhow::Result<String> {
         (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("no rule leads to the Service kubernetes"),
         (!host.cluster.podnet.is_off() && !masquerades()).then_some("what pods send out is not masqueraded"),
         (has("KUBE-SERVICES", &api) && !forwards("KUBE-FORWARD")).then_some("no rule forwards to Services"),
+        (!host.cluster.podnet.is_off() && !has_cni()).then_some("the configuration for CNI is gone"),
         (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("no rule forwards to pods"),
     ];
     none_of(faults.into_iter().flatten().map(str::to_owned), "those of the daemons that run here are in place")

@@ -18,6 +18,7 @@ mod members;
 mod paths;
 mod plan;
 mod release;
+mod removal;
 pub mod rest;
 mod rotation;
 mod sealed;

@@ -27,6 +27,10 @@ fn within<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> an
     }
 }
 
+pub fn is_at(member: &Member, host: &Host) -> bool {
+    member.peer_urls().contains(&peer_url(host))
+}
+
 impl Members {
     pub fn at(address: IpAddr) -> anyhow::Result<Self> {
         let [ca_file, cert_file, key_file] =
@@ -100,7 +104,7 @@ impl Members {
     /// Returns the members as `--initial-cluster` names them. One at this address that has lost its data is replaced.
     pub fn add(&mut self, host: &Host) -> anyhow::Result<String> {
         let (url, name) = (peer_url(host), host.name());
-        let is_here = |member: &Member| member.peer_urls().contains(&url);
+        let is_here = |member: &Member| is_at(member, host);
         let mut all = self.list()?;
         let is_elsewhere = all.iter().any(|member| member.name() == name && !is_here(member));
         ensure!(
@@ -121,7 +125,7 @@ impl Members {
     }
 
     pub fn promote(&mut self, host: &Host) -> anyhow::Result<()> {
-        let own = self.list()?.into_iter().find(|member| member.peer_urls().contains(&peer_url(host)));
+        let own = self.list()?.into_iter().find(|member| is_at(member, host));
         match own.context("this host is no member of the store: `kubeadm reset`, and join again")? {
             learner if learner.is_learner() => within(self.0.member_promote(learner.id())).map(drop),
             _ => Ok(()),
@@ -130,8 +134,17 @@ impl Members {
 
     /// Whether it was a member. One that has never come up has no name, and would keep all others from joining.
     pub fn remove(&mut self, name: &str) -> anyhow::Result<bool> {
+        self.remove_all(|member| member.name() == name || member.is_learner() && member.name().is_empty())
+    }
+
+    /// The member at this host's address, if there is one: its name may be another host's by now.
+    pub fn leave(&mut self, host: &Host) -> anyhow::Result<()> {
+        self.remove_all(|member| is_at(member, host)).map(drop)
+    }
+
+    fn remove_all(&mut self, is_meant: impl Fn(&Member) -> bool) -> anyhow::Result<bool> {
         let mut all = self.list()?;
-        all.retain(|member| member.name() == name || member.is_learner() && member.name().is_empty());
+        all.retain(is_meant);
         all.iter().try_for_each(|member| within(self.0.member_remove(member.id())).map(drop))?;
         Ok(!all.is_empty())
     }

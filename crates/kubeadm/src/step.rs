@@ -1,6 +1,5 @@
 //! One thing that is done to a host or its cluster. Done a second time, a step finds its work done.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use crate::rest::Api;
 use crate::shared::{self, Shared};
 use crate::system::{self, systemctl, until};
 use crate::token::{self, Grant};
-use crate::{addons, backup, daemons, sealed};
+use crate::{addons, backup, daemons, removal, sealed};
 
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -179,8 +178,8 @@ impl Step {
             Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
             Self::SaveKeys(to) => backup::pack(host, to, None),
             Self::Backup(to) => backup::save(host, to),
-            Self::RemoveNode(name) if name == host.name() => remove_node(host, name).context(STAYS),
-            Self::RemoveNode(name) => remove_node(host, name),
+            Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
+            Self::RemoveNode(name) => removal::remove(host, name),
             Self::RemovePods => system::remove_pods(&host.local.node_registration.cri_socket),
             Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")),
             Self::Remove(all) => {
@@ -275,24 +274,6 @@ fn works(host: &Host) -> anyhow::Result<()> {
 fn mark(api: &Api, host: &Host) -> anyhow::Result<()> {
     let labels = json!({"node-role.kubernetes.io/control-plane": "", "node.kubernetes.io/exclude-from-external-load-balancers": ""});
     api.merge(&format!("/api/v1/nodes/{}", host.name()), &json!({"metadata": {"labels": labels}})).map(drop)
-}
-
-/// By another control plane's hand: this one's store may be the one that goes.
-fn remove_node(host: &Host, name: &str) -> anyhow::Result<()> {
-    let servers = Shared::known()?.servers;
-    let stays = |(other, at): (&String, &SocketAddr)| {
-        Api::at(host, *at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| (api, *at))
-    };
-    let (api, at) = servers.iter().find_map(stays).context("no other control plane answers")?;
-    let was_member = host.has_store() && until(PATIENCE / 4, || others(name)?.remove(name))?;
-    if servers.contains_key(name) && host.cluster.control_plane_endpoint.is_empty() {
-        let server = format!("https://{at}");
-        until(PATIENCE / 4, || api.apply(&addons::cluster_info(&server, &Shared::fetch(&api)?.bundle)))?;
-    }
-    until(PATIENCE / 4, || shared::set_server(&api, name, None))?;
-    let was_node = api.delete(&format!("/api/v1/nodes/{name}"))?;
-    ensure!(was_member || was_node || name == host.name() || servers.contains_key(name), "there is no node {name}");
-    Ok(())
 }
 
 /// By the package's program: the daemon may have been switched off since.

@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::{Steps, carry_out, phase, set};
 use crate::config::{Host, Purpose};
-use crate::members::Members;
+use crate::members::{self, Members};
 use crate::plan::Plan;
 use crate::shared::Shared;
 use crate::{backup, files, paths, step};
@@ -81,7 +81,7 @@ fn is_last(host: &Host) -> bool {
 fn has_left(host: &Host) -> bool {
     step::others(host.name())
         .and_then(|mut store| store.list())
-        .is_ok_and(|all| all.iter().all(|member| member.name() != host.name()))
+        .is_ok_and(|all| all.iter().all(|member| !members::is_at(member, host)))
 }
 
 fn confirm(loss: &str) -> anyhow::Result<()> {

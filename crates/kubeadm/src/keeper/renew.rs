@@ -42,19 +42,22 @@ pub fn these(
     if host.is_control_plane {
         return wanted.ensure(&certs::signer(&wanted.dirs, host.validity(), now), renew, now, written);
     }
-    let ask = |_, leaf: &Leaf| match token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
-        Some(token) => ask(&Api::of(token.clone())?, leaf),
-        None => ask(&as_node(wanted, leaf)?, leaf),
+    let ask = |_, leaf: &Leaf| {
+        if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
+            return ask(&Api::of(token.clone())?, leaf, false);
+        }
+        let own =
+            certs::embedded(&files::text(paths::etc("kubelet.conf"))?).context("kubelet.conf has no certificate")?;
+        let has_expired = pki::inspect::facts(&own.cert_pem)?.expired(Timestamp::now());
+        ensure!(!has_expired || signer(leaf) == KUBELET_CLIENT, "kubelet.conf has expired, and must be renewed first");
+        ask(&as_node(wanted, &own, has_expired)?, leaf, has_expired)
     };
     wanted.ensure(&ask, renew, now, written)
 }
 
 /// With authorities and servers as they are known now, which its kubeconfig may not say yet. Last come the servers at which the cluster
 /// may have been restored: with an expired certificate it cannot ask them whether that is so.
-fn as_node(wanted: &certs::Wanted, leaf: &Leaf) -> anyhow::Result<Api> {
-    let own = certs::embedded(&files::text(paths::etc("kubelet.conf"))?).context("kubelet.conf has no certificate")?;
-    let has_expired = pki::inspect::facts(&own.cert_pem)?.expired(Timestamp::now());
-    ensure!(!has_expired || signer(leaf) == KUBELET_CLIENT, "kubelet.conf has expired, and must be renewed first");
+fn as_node(wanted: &certs::Wanted, own: &Pair, has_expired: bool) -> anyhow::Result<Api> {
     let former = if has_expired { Shared::known()?.former } else { Vec::new() };
     let (bundle, own) = (files::text(paths::CA)?, (own.cert_pem.as_bytes(), own.key_pem.as_bytes()));
     let config = Kubeconfig::of(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
@@ -69,7 +72,9 @@ fn signer(leaf: &Leaf) -> &'static str {
     }
 }
 
-fn ask(api: &Api, leaf: &Leaf) -> anyhow::Result<Pair> {
+/// The first of the host's authorities must sign, or the host would say that it has followed a rotation too early. Only one whose
+/// certificate `has_expired` takes any of them: it cannot hear which is the first now.
+fn ask(api: &Api, leaf: &Leaf, has_expired: bool) -> anyhow::Result<Pair> {
     let (request, key_pem) = pki::request::make(leaf)?;
     let usages = ["digital signature", if leaf.usage == Usage::Client { "client auth" } else { "server auth" }];
     let spec = json!({"request": BASE64_STANDARD.encode(request), "signerName": signer(leaf), "usages": usages});
@@ -87,9 +92,8 @@ fn ask(api: &Api, leaf: &Leaf) -> anyhow::Result<Pair> {
     })?;
     let Some(issued) = status["certificate"].as_str() else { bail!("{name} was refused: {}", status["conditions"]) };
     let cert_pem = String::from_utf8(BASE64_STANDARD.decode(issued)?)?;
-    ensure!(
-        pki::inspect::facts(&cert_pem)?.is_signed_by(&files::text(paths::CA)?),
-        "{name} is signed by another authority"
-    );
+    let (facts, bundle) = (pki::inspect::facts(&cert_pem)?, files::text(paths::CA)?);
+    let place = pki::inspect::each(&bundle).position(|authority| facts.is_signed_by(authority));
+    ensure!(place.is_some_and(|place| place == 0 || has_expired), "{name} is signed by another authority");
     Ok(Pair { cert_pem, key_pem })
 }

@@ -28,7 +28,7 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
         "cd /etc/kubernetes/pki; mv ca.key /root; cp sa.key ca.key; mv sa.pub /root; cp ca.crt sa.pub
         chmod 777 . /var/lib/kube-store; systemctl disable kubelet
         systemctl stop kube-proxy kube-podnet; iptables -t nat -F OUTPUT; iptables -t nat -F COX-PODNET-MASQ
-        iptables -F FORWARD; mv ../encryption.yaml /root",
+        iptables -F FORWARD; mv ../encryption.yaml /root; rm /etc/cni/net.d/10-coxswain.conflist",
     )?;
     h.sh("node-1", "iptables -I INPUT -p tcp --dport 10250 -j DROP")?;
     h.sh("cp-1", "iptables -I INPUT -i eth0 -p udp --dport 53 -j DROP")?;
@@ -36,7 +36,7 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
         "cp-1 answers no DNS",
         "/etc/kubernetes/encryption.yaml is missing",
         "node-1 is not reached at",
-        "no rule forwards to Services; no rule forwards to pods",
+        "no rule forwards to Services; the configuration for CNI is gone; no rule forwards to pods",
         "kubelet would not start at a boot",
         "ca.key is not the key of ca.crt",
         "sa.key is not the key of sa.pub",
@@ -155,6 +155,16 @@ pub fn three_hosts_are_restored_after_a_workers_certificates_have_expired(h: &Ho
     well(h)
 }
 
+/// With the short lives of the case before. It knows both authorities, and takes the old one for the one that signs.
+pub fn three_hosts_take_back_a_worker_that_expired_in_a_rotation(h: &Hosts) -> anyhow::Result<()> {
+    h.sh("cp-1", "kubeadm certs rotate-ca trust")?;
+    h.power_off("node-1")?;
+    h.sh("cp-1", "timeout 41 kubeadm certs rotate-ca sign || test $? = 124")?;
+    h.boot("node-1")?;
+    h.sh("cp-1", "kubeadm certs rotate-ca sign; kubeadm certs rotate-ca finish")?;
+    well(h)
+}
+
 pub fn three_hosts_believe_no_other_proxy_and_no_right_that_has_ended(h: &Hosts) -> anyhow::Result<()> {
     let code = "curl -sk -o /dev/null -w '%{http_code}'";
     let metrics = format!("https://{}:4443/apis/metrics.k8s.io/v1beta1", address("cp-1"));
@@ -184,6 +194,28 @@ pub fn three_hosts_take_a_control_plane_at_its_second_address(h: &Hosts) -> anyh
     well(h)?;
     h.sh("cp-3", "kubeadm reset --force")?;
     h.power_off("cp-3")
+}
+
+/// The old machine is switched on once more, to be cleaned.
+pub fn three_hosts_keep_the_control_plane_that_has_taken_a_name(h: &Hosts) -> anyhow::Result<()> {
+    h.boot("cp-3")?;
+    join(h, "cp-3", "cp-1")?;
+    h.power_off("cp-3")?;
+    h.awaits("cp-1", "kubeadm remove-node cp-3")?;
+    h.provision("node-2")?;
+    let key = "--certificate-key $(kubeadm init phase upload-certs --upload-certs | tail -n 1)";
+    let command = h.sh("cp-1", &format!("kubeadm token create --print-join-command {key}"))?;
+    h.sh("node-2", &format!("{} --node-name cp-3", command.trim()))?;
+    let node = || h.sh("cp-1", "kubectl get node cp-3 -o jsonpath={.metadata.uid}");
+    let before = node()?;
+    h.boot("cp-3")?;
+    contains(&h.sh("cp-3", "kubeadm reset --force 2>&1")?, &[&format!("is the host at {} now", address("node-2"))])?;
+    h.power_off("cp-3")?;
+    contains(&h.awaits("cp-1", "kubeadm doctor")?, &["3 members", "3 ready"])?;
+    ensure!(node()? == before, "its Node was deleted");
+    h.sh("node-2", "kubeadm reset --force")?;
+    h.power_off("node-2")?;
+    contains(&h.awaits("cp-1", "kubeadm doctor; kubectl get nodes -o name | grep -c .")?, &["2 members", "\n3"])
 }
 
 /// What was there before is another host's, and this one has never run it.

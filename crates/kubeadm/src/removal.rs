@@ -1,0 +1,106 @@
+//! A host is taken out of the store's members, the API servers and the Nodes. Always by another control plane's hand: this one's
+//! store may be the one that goes.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+use crate::addons;
+use crate::config::Host;
+use crate::rest::{Api, each};
+use crate::shared::{self, Shared};
+use crate::step::others;
+use crate::system::until;
+
+/// For the store to change its members.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A control plane that stays.
+struct Heir {
+    api: Api,
+    at: SocketAddr,
+}
+
+impl Heir {
+    fn of(host: &Host, name: &str) -> anyhow::Result<Self> {
+        let stays = |(other, at): (String, SocketAddr)| {
+            Api::at(host, at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| Self { api, at })
+        };
+        Shared::known()?.servers.into_iter().find_map(stays).context("no other control plane answers")
+    }
+
+    fn server(&self, name: &str) -> anyhow::Result<Option<SocketAddr>> {
+        Ok(until(PATIENCE, || Shared::fetch(&self.api))?.servers.remove(name))
+    }
+
+    fn succeed(&self, host: &Host, name: &str) -> anyhow::Result<()> {
+        if host.cluster.control_plane_endpoint.is_empty() {
+            let server = format!("https://{}", self.at);
+            until(PATIENCE, || self.api.apply(&addons::cluster_info(&server, &Shared::fetch(&self.api)?.bundle)))?;
+        }
+        until(PATIENCE, || shared::set_server(&self.api, name, None))
+    }
+}
+
+/// Whichever host has this name.
+pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
+    let heir = Heir::of(host, name)?;
+    let was_member = host.has_store() && until(PATIENCE, || others(name)?.remove(name))?;
+    let was_server = heir.server(name)?.is_some();
+    if was_server {
+        heir.succeed(host, name)?;
+    }
+    let was_node = heir.api.delete(&format!("/api/v1/nodes/{name}"))?;
+    ensure!(was_member || was_server || was_node, "there is no node {name}");
+    Ok(())
+}
+
+/// This host, by its address. It may have been taken for gone, and its name given to another, which stays.
+pub fn leave(host: &Host) -> anyhow::Result<()> {
+    let (name, path) = (host.name(), format!("/api/v1/nodes/{}", host.name()));
+    let heir = Heir::of(host, name)?;
+    if host.has_store() {
+        until(PATIENCE, || others(name)?.leave(host))?;
+    }
+    let server = heir.server(name)?;
+    if server == Some(host.address()) {
+        heir.succeed(host, name)?;
+    }
+    let node = until(PATIENCE, || heir.api.find(&path))?.unwrap_or_default();
+    if let Some(other) = namesake(host, server, &node) {
+        eprintln!("warning: {name} is the host at {other} now, and stays in the cluster");
+        return Ok(());
+    }
+    heir.api.delete(&path).map(drop)
+}
+
+/// The list of servers counts first: the kubelets of both write their addresses into the Node.
+fn namesake(host: &Host, server: Option<SocketAddr>, node: &Value) -> Option<IpAddr> {
+    if let Some(server) = server {
+        return (server != host.address()).then(|| server.ip());
+    }
+    let internal = each(&node["status"]["addresses"]).filter(|one| one["type"] == "InternalIP");
+    let theirs: Vec<IpAddr> = internal.filter_map(|one| one["address"].as_str()?.parse().ok()).collect();
+    theirs.first().copied().filter(|_| !host.addresses().any(|own| theirs.contains(&own)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_name_is_anothers_by_the_list_of_servers_or_else_by_the_node() {
+        let host = crate::config::tests::host(true);
+        let (own, other) = (host.address(), SocketAddr::from(([192, 0, 2, 201], 6443)));
+        let node = |at: SocketAddr| json!({"status": {"addresses": [{"type": "InternalIP", "address": at.ip()}]}});
+        assert_eq!(namesake(&host, Some(other), &node(own)), Some(other.ip()));
+        assert_eq!(namesake(&host, None, &node(other)), Some(other.ip()));
+        for (server, node) in [(Some(own), node(other)), (None, node(own)), (None, Value::Null)] {
+            assert_eq!(namesake(&host, server, &node), None, "{server:?}, {node}");
+        }
+    }
+}
