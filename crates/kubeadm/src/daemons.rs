@@ -207,8 +207,8 @@ fn apiserver(host: &Host) -> (String, &[Arg]) {
         audit-log-maxsize=100"
     );
     flags += &format!("\nbind-address={}", anywhere(host, port).ip());
-    // The API server takes either those flags or a file.
-    if !added.iter().any(|arg| arg.name.starts_with("oidc-") || arg.name == "anonymous-auth") {
+    // The API server takes either that flag or the file's part for it.
+    if added.iter().all(|arg| arg.name != "anonymous-auth") {
         flags += &format!("\nauthentication-config={CURRENT}/authentication.yaml");
     }
     (flags, added)
@@ -378,7 +378,8 @@ mod tests {
                 && !env.contains("audit.log")
                 && env.contains("authentication-config")
         );
-        assert!(!with("oidc-client-id", "x").expect("flags").contains("authentication-config"));
+        let has_file = |name| with(name, "x").expect("flags").contains("authentication-config");
+        assert!(has_file("oidc-client-id") && !has_file("anonymous-auth"));
         assert!(with("a", "b --c").is_err() && with("a", "'").is_err());
     }
 

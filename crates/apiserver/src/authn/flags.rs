@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Authenticator;
 use super::service_account::Tokens;
-use super::structured::Structured;
+use super::structured::{Beside, Structured};
 use super::webhook::Webhook;
 use crate::cache::Caches;
 use crate::config::duration;
@@ -23,7 +23,7 @@ pub struct Flags {
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     anonymous_auth: Option<bool>,
     /// An AuthenticationConfiguration: issuers of tokens, and what anybody may ask for; read again when it changes
-    #[arg(long, conflicts_with = "oidc_issuer_url")]
+    #[arg(long)]
     authentication_config: Option<PathBuf>,
     /// Take the bootstrap tokens that are in kube-system
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
@@ -73,10 +73,11 @@ impl Flags {
         caches: &Arc<Caches>,
         metrics: &daemon::metrics::Metrics,
     ) -> anyhow::Result<Authenticator> {
-        let (anonymous, own) = (self.anonymous_auth, tokens.issuers().to_vec());
+        let (algorithms, own) = (self.oidc_signing_algs.clone(), tokens.issuers().to_vec());
+        let flags = Beside { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own };
         let structured = match &self.authentication_config {
-            Some(path) => Followed::file(path, metrics, Structured::reader(anonymous, own))?,
-            None => Followed::fixed(Structured::of_flags(self.oidc()?, &self.oidc_signing_algs, anonymous, &own)?),
+            Some(path) => Followed::file(path, metrics, Structured::reader(flags))?,
+            None => Followed::fixed(Structured::of_flags(&flags)?),
         };
         let (version, life) = (&self.authentication_token_webhook_version, self.authentication_token_webhook_cache_ttl);
         let webhook =

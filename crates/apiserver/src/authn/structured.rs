@@ -47,29 +47,39 @@ impl Configuration for Structured {
     const SUBJECT: &str = "authentication";
 }
 
+/// What the flags say. A file may have the parts that they leave out.
+pub struct Beside {
+    /// `--oidc-*`, as an entry of `jwt`.
+    pub oidc: Option<Value>,
+    pub algorithms: Vec<String>,
+    pub anonymous: Option<bool>,
+    /// The issuers of service account tokens.
+    pub own: Vec<String>,
+}
+
 impl Structured {
-    /// `anonymous` is the flag, `own` the issuers of service account tokens. What anybody may ask for stays as it was first read:
-    /// a file that has lost that part would open the server.
-    pub fn reader(anonymous: Option<bool>, own: Vec<String>) -> impl Fn(&Path) -> anyhow::Result<Self> {
+    /// What anybody may ask for stays as it was first read: a file that has lost that part would open the server.
+    pub fn reader(flags: Beside) -> impl Fn(&Path) -> anyhow::Result<Self> {
         let first = OnceLock::new();
         move |path| {
-            let all = Self::read(path, anonymous, &own)?;
+            let all = Self::read(path, &flags)?;
             let is_same = *first.get_or_init(|| all.anonymous.clone()) == all.anonymous;
             ensure!(is_same, "anonymous: Forbidden: changed from initial configuration file");
             Ok(all)
         }
     }
 
-    fn read(path: &Path, anonymous: Option<bool>, own: &[String]) -> anyhow::Result<Self> {
+    fn read(path: &Path, flags: &Beside) -> anyhow::Result<Self> {
         let file: File = daemon::config::load_any(path, VERSIONS, "AuthenticationConfiguration")?;
-        let mut all = Self::of_flags(None, &[], anonymous, own)?;
+        ensure!(flags.oidc.is_none() || file.jwt.is_empty(), "jwt: --oidc-* must not be given, too");
+        let mut all = Self::of_flags(flags)?;
         if let Some(given) = file.anonymous {
-            ensure!(anonymous.is_none(), "anonymous: --anonymous-auth must not be given, too");
+            ensure!(flags.anonymous.is_none(), "anonymous: --anonymous-auth must not be given, too");
             ensure!(given.enabled || given.conditions.is_empty(), "anonymous: conditions need enabled: true");
             all.anonymous = given;
         }
         for (nth, given) in file.jwt.into_iter().enumerate() {
-            let issuer = Issuer::new(given, &[], own).with_context(|| format!("jwt[{nth}]"))?;
+            let issuer = Issuer::new(given, &[], &flags.own).with_context(|| format!("jwt[{nth}]"))?;
             ensure!(
                 all.issuers.iter().all(|other| other.url != issuer.url),
                 "jwt[{nth}]: {} is there twice",
@@ -80,13 +90,9 @@ impl Structured {
         Ok(all)
     }
 
-    pub fn of_flags(
-        oidc: Option<Value>,
-        algorithms: &[String],
-        anonymous: Option<bool>,
-        own: &[String],
-    ) -> anyhow::Result<Self> {
-        let issuer = oidc.map(|given| Issuer::new(serde_json::from_value(given)?, algorithms, own).context("--oidc-*"));
+    pub fn of_flags(Beside { oidc, algorithms, anonymous, own }: &Beside) -> anyhow::Result<Self> {
+        let issuer =
+            oidc.clone().map(|given| Issuer::new(serde_json::from_value(given)?, algorithms, own).context("--oidc-*"));
         let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };
         Ok(Self { issuers: Vec::from_iter(issuer.transpose()?), anonymous })
     }

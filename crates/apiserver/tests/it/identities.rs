@@ -134,12 +134,16 @@ async fn an_issuer_names_users_and_changes_its_keys() {
     let ca = file(&issuer.dir, "ca.crt", &issuer.ca);
     let flags =
         ["--oidc-issuer-url", &issuer.url, "--oidc-client-id=k8s", "--oidc-ca-file", &ca, "--oidc-signing-algs=ES256"];
-    let by_flags = h.beside(&flags).await;
-    by_flags.wait_ready().await;
-    assert_eq!(
-        who(&by_flags.bearer(&second.sign(&claims))).await,
-        format!("{}#ann [system:authenticated]", issuer.url)
-    );
+    let closed =
+        "{apiVersion: apiserver.config.k8s.io/v1, kind: AuthenticationConfiguration, anonymous: {enabled: false}}";
+    let closed = format!("--authentication-config={}", file(&issuer.dir, "closed.yaml", closed));
+    for (more, of_anybody) in [(None, 200), (Some(closed.as_str()), 401)] {
+        let by_flags = h.beside(&Vec::from_iter(flags.into_iter().chain(more))).await;
+        by_flags.wait_ready().await;
+        let user = who(&by_flags.bearer(&second.sign(&claims))).await;
+        assert_eq!(user, format!("{}#ann [system:authenticated]", issuer.url));
+        assert_eq!(by_flags.nobody().get("/version").await.0, of_anybody);
+    }
 }
 
 #[tokio::test]
