@@ -2,7 +2,7 @@
 //! host that it was taken on.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -97,14 +97,29 @@ pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
     Ok((host, secrets))
 }
 
-fn digest(backup: &Path) -> anyhow::Result<String> {
-    let (mut file, mut sum) = (BufReader::new(File::open(backup)?), digest::Context::new(&digest::SHA256));
-    while let part @ [_, ..] = file.fill_buf()? {
+fn sha256(all: impl Read) -> anyhow::Result<digest::Digest> {
+    let (mut all, mut sum) = (BufReader::new(all), digest::Context::new(&digest::SHA256));
+    while let part @ [_, ..] = all.fill_buf()? {
         let length = part.len();
         sum.update(part);
-        file.consume(length);
+        all.consume(length);
     }
-    Ok(sealed::hex(sum.finish().as_ref()))
+    Ok(sum.finish())
+}
+
+fn digest(backup: &Path) -> anyhow::Result<String> {
+    Ok(sealed::hex(sha256(File::open(backup)?)?.as_ref()))
+}
+
+/// Before anything is written. A snapshot ends with the SHA-256 of the rest.
+pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
+    entry(backup, SNAPSHOT, |entry| {
+        let (length, mut said) = (entry.size().saturating_sub(digest::SHA256_OUTPUT_LEN as u64), Vec::new());
+        let found = sha256(entry.by_ref().take(length))?;
+        entry.read_to_end(&mut said)?;
+        anyhow::ensure!(found.as_ref() == said, "it was cut short or damaged since it was saved");
+        Ok(())
+    })
 }
 
 pub fn begin_restore(backup: &Path) -> anyhow::Result<()> {

@@ -28,6 +28,8 @@ const MAX_SYNC: Duration = Duration::from_millis(50);
 const FOREIGN: &str =
     "it is of another cluster, as after a restore: `kubeadm reset` the control planes of the one that is given up";
 const BEHIND: &str = "it has been restored, and this host has not followed yet: systemctl restart kube-certs, here";
+const UNLISTED: &str =
+    "this host is not among them: `kubeadm reset` it if it was removed, or run its join again if that was interrupted";
 /// Connections, of which each may take a second to fail.
 const AT_ONCE: usize = 128;
 
@@ -54,7 +56,12 @@ const CHECKS: [Check; 26] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
-    check("CRI", When::Always, runtime, "systemctl start containerd, with its cri plugin on"),
+    check(
+        "CRI",
+        When::Always,
+        runtime,
+        "apt install containerd runc; systemctl start containerd, with its cri plugin on",
+    ),
     check("Swap", When::Always, swap, "swapoff -a, or give a KubeletConfiguration with failSwapOn: false"),
     check(
         "Address",
@@ -80,7 +87,7 @@ const CHECKS: [Check; 26] = [
         "Certificates",
         When::Running,
         certificates,
-        "see journalctl -u kube-certs; for `ca`: kubeadm certs rotate-ca",
+        "see journalctl -u kube-certs; a worker whose Node was deleted must join again; for `ca`: kubeadm certs rotate-ca",
     ),
     check(
         "Keys",
@@ -164,13 +171,15 @@ fn programs(_: &Host) -> anyhow::Result<String> {
 }
 
 fn runtime(host: &Host) -> anyhow::Result<String> {
-    let version = system::runtime_version(&host.local.node_registration.cri_socket)?;
+    let socket = &host.local.node_registration.cri_socket;
+    let version = system::runtime_version(socket)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
     if configuration.contains("SystemdCgroup = true") {
         system::run("busctl", &["status", "org.freedesktop.systemd1"])
             .context("cgroups are left to systemd: apt install dbus")?;
     }
-    Ok(version)
+    let missing = crate::runtime::missing_programs(socket)?;
+    none_of(missing.iter().map(|program| format!("containerd does not find {program}")), version)
 }
 
 fn swap(host: &Host) -> anyhow::Result<String> {
@@ -289,7 +298,12 @@ fn certificates(_: &Host) -> anyhow::Result<String> {
     let late = all.iter().filter(|one| is_late(&one.facts) || now < one.facts.not_before);
     let first = all.iter().min_by_key(|one| one.facts.not_after).context("there are none")?;
     let said = |one: &certs::Expiration| {
-        format!("{} is valid from {} to {}", one.name, one.facts.not_before, one.facts.not_after)
+        let (name, from, to) = (&one.name, one.facts.not_before, one.facts.not_after);
+        match (now < from, now < to) {
+            (true, _) => format!("{name} is not valid before {from}"),
+            (_, true) => format!("{name} is overdue, and expires at {to}"),
+            _ => format!("{name} has expired at {to}"),
+        }
     };
     none_of(
         late.map(said),
@@ -396,6 +410,8 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
 
 fn servers(host: &Host) -> anyhow::Result<String> {
     let known = Shared::known()?;
+    let is_listed = known.servers.get(host.name()) == Some(&host.address());
+    ensure!(is_listed || !host.is_control_plane, UNLISTED);
     let check = |at| {
         let api = Api::at(host, at)?;
         api.get("/readyz")?;

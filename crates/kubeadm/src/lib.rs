@@ -21,6 +21,7 @@ mod release;
 mod removal;
 pub mod rest;
 mod rotation;
+mod runtime;
 mod sealed;
 mod shared;
 mod step;

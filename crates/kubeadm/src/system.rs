@@ -44,9 +44,13 @@ pub(crate) fn forget_starts(units: &[&str]) {
 
 /// What a unit's program was started with; `None` if it does not run.
 pub(crate) fn arguments(unit: &str) -> Option<Vec<String>> {
-    let pid = systemctl("show --value --property=MainPID", &[unit]).ok()?;
-    let line = std::fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).ok()?;
+    let line = std::fs::read_to_string(process(unit)?.join("cmdline")).ok()?;
     Some(line.split_terminator('\0').map(str::to_owned).collect())
+}
+
+/// Its directory in `/proc`, which is there only while it runs.
+pub(crate) fn process(unit: &str) -> Option<PathBuf> {
+    Some(Path::new("/proc").join(systemctl("show --value --property=MainPID", &[unit]).ok()?.trim()))
 }
 
 /// Tries until it succeeds or the time is up; then the last error counts.

@@ -204,8 +204,11 @@ impl Restore {
         let is_new = files::is_empty(paths::STORE) && !paths::etc("cluster.json").exists();
         ensure!(
             is_new || backup::is_half_restored(&self.file)?,
-            "this host belongs to a cluster: `kubeadm reset` every control plane first"
+            "this host belongs to a cluster, or has begun to restore another backup: `kubeadm reset` every control plane first"
         );
+        if host.has_store() {
+            backup::check_snapshot(&self.file)?;
+        }
         // Who it is comes from this host, all else from the one that was saved.
         host.local.node_registration.name.clear();
         host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");

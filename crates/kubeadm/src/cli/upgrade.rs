@@ -109,7 +109,9 @@ impl Upgrade {
         match self {
             Self::Plan(target) => {
                 let release = Release::of(&target.host(&now)?)?;
-                println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {}", release.name, release.changes().join(", "));
+                let changes = release.changes().join(", ");
+                let changes = if changes.is_empty() { "none of flags or configuration" } else { &changes };
+                println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
                 match release::left() {
                     Some(left) => {
                         println!("Some daemons may still run {left}: run the command again that was interrupted.")

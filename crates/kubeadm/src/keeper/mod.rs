@@ -48,7 +48,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
     let keeper = Keeper { host, ends: Family::default(), complaint: String::new(), dns: Arc::default() };
     let health = Health::new();
-    let help = "When a certificate of this host expires, in seconds since 1970.";
+    let help = "When a certificate of this host expires, in seconds since 1970";
     health
         .metrics()
         .register(|all| all.register("coxswain_certificate_expiration_timestamp_seconds", help, keeper.ends.clone()));

@@ -111,6 +111,9 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         h.sh(host, &format!("rm /etc/kubernetes/pki/{key}"))?;
         h.awaits(host, &format!("test -s /etc/kubernetes/pki/{key}; kubeadm doctor"))?;
     }
+    h.sh("node-1", "mv /usr/sbin/runc /root")?;
+    contains(&h.refused("node-1", "kubeadm doctor")?, &["containerd does not find runc"])?;
+    h.sh("node-1", "mv /root/runc /usr/sbin")?;
     h.sh("cp-1", "systemctl stop kube-certs; echo junk >/etc/kubernetes/cluster.json")?;
     contains(&h.refused("cp-1", "kubeadm doctor")?, &["cluster.json is damaged"])?;
     h.sh("cp-1", "systemctl start kube-certs")?;

@@ -116,6 +116,9 @@ pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
     h.awaits("node-1", &format!("test $(grep -c {} /etc/kubernetes/kubelet.conf) = 0", address("cp-1")))?;
     h.sh("cp-2", "kubeadm reset --force")?;
     h.power_off("cp-2")?;
+    h.sh("cp-1", "head -c -20000 /mnt/shared/backup.tar >/root/short.tar")?;
+    contains(&h.refused("cp-1", "kubeadm restore /root/short.tar")?, &["cut short or damaged"])?;
+    h.sh("cp-1", "test ! -e /etc/kubernetes/pki")?;
     // As if it had been interrupted: before the store, and with the API server up.
     let restore = "kubeadm restore /mnt/shared/backup.tar";
     let late = "upload-config,addon,kubelet-start,mark-control-plane,cleanup";
@@ -209,6 +212,7 @@ pub fn three_hosts_keep_the_control_plane_that_has_taken_a_name(h: &Hosts) -> an
     let node = || h.sh("cp-1", "kubectl get node cp-3 -o jsonpath={.metadata.uid}");
     let before = node()?;
     h.boot("cp-3")?;
+    h.awaits("cp-3", "grep -q 'this host is not among them' <<<$(kubeadm doctor)")?;
     contains(&h.sh("cp-3", "kubeadm reset --force 2>&1")?, &[&format!("is the host at {} now", address("node-2"))])?;
     h.power_off("cp-3")?;
     contains(&h.awaits("cp-1", "kubeadm doctor")?, &["3 members", "3 ready"])?;

@@ -1,0 +1,54 @@
+//! The programs that containerd starts for every container. It answers CRI without them, and fails only at the first pod.
+
+use std::path::Path;
+
+use cri::v1::StatusRequest;
+use serde_json::Value;
+
+use crate::system::{self, RUNTIME};
+
+/// Those of its default runtime. None is missed of a containerd that is no unit, or does not tell its configuration.
+pub fn missing_programs(socket: &str) -> anyhow::Result<Vec<String>> {
+    let status = RUNTIME
+        .block_on(async { anyhow::Ok(cri::Client::new(socket)?.status(StatusRequest { verbose: true }).await?) })?;
+    let config = status.info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let Some(dirs) = search_path() else { return Ok(Vec::new()) };
+    let is_there = |program: &String| dirs.split(':').any(|dir| Path::new(dir).join(program).is_file());
+    Ok(Vec::from_iter(programs(&config).into_iter().filter(|program| !is_there(program))))
+}
+
+/// Its `PATH`, and its own directory, where it looks for shims, too.
+fn search_path() -> Option<String> {
+    let process = system::process("containerd")?;
+    let environment = std::fs::read_to_string(process.join("environ")).ok()?;
+    let path = environment.split('\0').find_map(|variable| variable.strip_prefix("PATH="))?;
+    Some(format!("{path}:{}", std::fs::read_link(process.join("exe")).ok()?.parent()?.display()))
+}
+
+fn programs(config: &Value) -> Vec<String> {
+    let all = &config["containerd"];
+    let runtime = &all["runtimes"][all["defaultRuntimeName"].as_str().unwrap_or_default()];
+    if runtime["runtimeType"] != "io.containerd.runc.v2" {
+        return Vec::new();
+    }
+    let named = [(&runtime["runtimePath"], "containerd-shim-runc-v2"), (&runtime["options"]["BinaryName"], "runc")];
+    named.map(|(given, usual)| given.as_str().filter(|given| !given.is_empty()).unwrap_or(usual).to_owned()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_default_runtime_counts_and_only_if_it_is_known() {
+        let with = |default: &str| {
+            let crun = json!({"runtimeType": "io.containerd.runc.v2", "runtimePath": "", "options": {"BinaryName": "/bin/crun"}});
+            let runtimes = json!({"crun": crun, "kata": {"runtimeType": "io.containerd.kata.v2"}});
+            programs(&json!({"containerd": {"defaultRuntimeName": default, "runtimes": runtimes}}))
+        };
+        assert_eq!(with("crun"), ["containerd-shim-runc-v2", "/bin/crun"]);
+        assert!(with("kata").is_empty() && programs(&Value::Null).is_empty());
+    }
+}
