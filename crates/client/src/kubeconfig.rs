@@ -184,7 +184,8 @@ pub fn read_users(path: &Path) -> Result<Vec<(String, Credentials)>, Error> {
 
 fn parse(path: &Path) -> Result<File, Error> {
     let text = std::fs::read_to_string(path).map_err(|e| Error::Read(path.to_owned(), e))?;
-    daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), e.to_string()))
+    // Without the lines around the fault, of which one may have a token.
+    daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), daemon::config::yaml_fault(&e)))
 }
 
 fn others(cluster: &Cluster) -> serde_json::Result<Vec<SocketAddr>> {
@@ -242,6 +243,15 @@ fn identity(cert: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slip_is_told_by_its_line_and_not_quoted() {
+        let path = std::env::temp_dir().join(format!("coxswain-slip-{}", std::process::id()));
+        std::fs::write(&path, "users:\n- user:\n    token: sesame\n   name: [\n").expect("writable");
+        let said = read(&path).err().map(|error| error.to_string()).unwrap_or_default();
+        std::fs::remove_file(&path).expect("written above");
+        assert!(said.contains("line 4") && !said.contains("sesame"), "{said}");
+    }
 
     #[test]
     fn a_webhook_needs_neither_a_user_nor_an_authority() {

@@ -28,7 +28,7 @@ pub struct Flags {
     /// Take the bootstrap tokens that are in kube-system
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     enable_bootstrap_token_auth: bool,
-    /// A node whose certificate has expired may ask for a new one, as coxswain:expired-node:NAME
+    /// A node whose certificate has expired while it was away may ask for a new one, as coxswain:expired-node:NAME
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub allow_expired_node_renewal: bool,
     /// A kubeconfig that names whom tokens are shown which nobody here knows

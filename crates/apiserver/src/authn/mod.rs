@@ -2,6 +2,7 @@
 //! then mostly refuses. Credentials that are there and wrong are a 401, never anonymous.
 
 mod bootstrap_token;
+pub mod expired;
 mod flags;
 pub mod impersonation;
 mod issuer;

@@ -30,15 +30,6 @@ pub fn user(certificate: &CertificateDer<'_>) -> Option<User> {
     Some(User { name, uid, groups, extra })
 }
 
-/// A node whose certificate has expired at this second is somebody else, who may ask for a new one (docs/decisions/0206).
-pub fn expired_node(user: &User, expired_at: u64) -> Option<User> {
-    let extra = [("coxswain.io/expired-at".to_owned(), vec![expired_at.to_string()])].into();
-    let name = format!("coxswain:expired-node:{}", user.node_name()?);
-    // In that group it has nothing of what all users have, be it by default or by somebody's binding.
-    let groups = vec!["coxswain:expired-nodes".to_owned(), super::UNAUTHENTICATED.to_owned()];
-    Some(User { name, groups, extra, ..User::default() })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -141,7 +141,7 @@ impl Peer {
 
     fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
         let may_ask = chain.api.config.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
-        x509::expired_node(self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?)
+        crate::authn::expired::node(&chain.api, self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?)
     }
 
     /// A connection may outlive the certificate it was opened with, and the authority that signed it.

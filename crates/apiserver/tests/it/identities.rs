@@ -265,6 +265,13 @@ async fn a_node_whose_certificate_has_expired_is_known_for_one_thing() {
         by.issue_for(&pki::Leaf::client(name, Some(group)), SignedDuration::from_mins(1), then).expect("a leaf")
     };
     let node = expired(&h.authority, "system:node:n", "system:nodes");
+    let (admin, leases) = (h.admin(), "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases");
+    let becomes = async |why, code| until(why, async || h.certified(&node).get(REQUESTS).await.0 == code).await;
+    let lease = |at: Timestamp| json!({"metadata": {"name": "n"}, "spec": {"renewTime": format!("{at:.6}")}});
+    until("it has a lease", async || admin.post(leases, &lease(then)).await.0 == 201).await;
+    assert_eq!(h.certified(&node).get(REQUESTS).await.0, 401, "there is no such node");
+    admin.post("/api/v1/nodes", &json!({"metadata": {"name": "n"}})).await;
+    becomes("it was away", 403).await;
     let (code, status) = h.certified(&node).get(REQUESTS).await;
     assert!(code == 403 && status["message"].to_string().contains("coxswain:expired-node:n"), "{status}");
     assert_eq!(
@@ -274,6 +281,9 @@ async fn a_node_whose_certificate_has_expired_is_known_for_one_thing() {
     for pair in [expired(&h.authority, "admin", "system:masters"), expired(&other, "system:node:n", "system:nodes")] {
         assert_eq!(h.certified(&pair).get(REQUESTS).await.0, 401);
     }
+    let heard = lease(Timestamp::now()).to_string().into();
+    admin.send(http::Method::PATCH, &format!("{leases}/n"), "application/merge-patch+json", heard).await;
+    becomes("it has been heard of since", 401).await;
 }
 
 #[tokio::test]

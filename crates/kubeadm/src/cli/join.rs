@@ -159,8 +159,8 @@ impl Join {
 /// A whole kubeconfig, or one as in `cluster-info`, which has a cluster and nothing else.
 fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
     ensure!(!path.starts_with("https:"), "fetch {} first, and name the file", path.display());
-    let file: serde_json::Value =
-        daemon::config::yaml(&files::text(path)?).with_context(|| path.display().to_string())?;
+    let file: serde_json::Value = daemon::config::yaml(&files::text(path)?)
+        .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_fault(&error)))?;
     if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
         return Ok(client::kubeconfig::read(path)?);
     }

@@ -93,7 +93,7 @@ impl Known<'_> {
         self.nodes.iter().any(|known| is_named(&known)) && heard.is_some_and(|heard| heard.as_second() <= expired)
     }
 
-    /// The authority is that of the API servers, too: nothing that a client may know one of them, or a Service, by.
+    /// The authority is that of the API servers, too: nothing that a client may know one of them by, or a Service within the cluster.
     fn may_serve(&self, node: &str, name: &str) -> bool {
         let networking = &self.host.cluster.networking;
         let fits = match name.parse::<IpAddr>() {
