@@ -1,5 +1,5 @@
-//! A whole cluster as one tar file: a snapshot of the store, the keys without which it is of no use, and the record of the
-//! host that it was taken on.
+//! A whole cluster as one tar file: a snapshot of the store, the keys without which it is of no use, the administrator's own
+//! files, and the record of the host that it was taken on.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read};
@@ -13,10 +13,12 @@ use crate::files::{self, PRIVATE};
 use crate::members::Members;
 use crate::paths::{self, CURRENT, SNAPSHOTS};
 use crate::shared::Shared;
-use crate::{daemons, sealed, system};
+use crate::{belongings, daemons, sealed, system};
 
 const SNAPSHOT: &str = "snapshot.db";
 const HOST: &str = "host.json";
+/// Before the absolute path of each of the [`belongings`].
+const BELONGINGS: &str = "files";
 /// Of those that upgrades take.
 const KEPT: usize = 5;
 /// Revisions are raised by so many for each second of the clock: beyond all that a client has seen since the backup, also
@@ -46,6 +48,10 @@ pub fn pack(host: &Host, to: &Path, snapshot: Option<&Path>) -> anyhow::Result<(
         archive.append_path_with_name(Path::new(CURRENT).join(HOST), HOST)?;
         for name in host.secrets().into_iter().filter(|name| snapshot.is_some() || paths::etc(name).exists()) {
             archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
+        }
+        for path in belongings::of(host) {
+            let name = Path::new(BELONGINGS).join(path.strip_prefix("/")?);
+            archive.append_path_with_name(&path, name).with_context(|| path.display().to_string())?;
         }
         snapshot.iter().try_for_each(|snapshot| archive.append_path_with_name(snapshot, SNAPSHOT))?;
         Ok(archive.finish()?)
@@ -124,6 +130,19 @@ pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
 
 pub fn begin_restore(backup: &Path) -> anyhow::Result<()> {
     files::write(paths::RESTORING.as_ref(), &digest(backup)?, PRIVATE)
+}
+
+/// One that is there stays as it is.
+pub fn restore_files(backup: &Path) -> anyhow::Result<()> {
+    for entry in tar::Archive::new(File::open(backup)?).entries()? {
+        let mut entry = entry?;
+        let path = entry.path()?.strip_prefix(BELONGINGS).map(|rest| Path::new("/").join(rest));
+        if let Some(path) = path.ok().filter(|path| !path.exists()) {
+            let mode = entry.header().mode()? & 0o777;
+            files::write_with(&path, mode, |file| Ok(std::io::copy(&mut entry, file).map(drop)?))?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether all that this host has of a cluster is what a restore of this very backup has left.

@@ -469,7 +469,7 @@ fn clock(host: &Host) -> anyhow::Result<String> {
         .into_iter()
         .filter_map(skew)
         .max_by_key(|(_, skew)| *skew)
-        .context("no server tells the time")?;
+        .context("not known, for no API server answers: mend that first")?;
     none_of(
         (most > MAX_SKEW_SECONDS).then(|| format!("{most} s apart from {name}")),
         format!("within {} s of the API servers", most + 1),

@@ -5,6 +5,7 @@
 
 mod addons;
 mod backup;
+mod belongings;
 pub mod certs;
 pub mod cli;
 mod config;

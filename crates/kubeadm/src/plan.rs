@@ -136,18 +136,16 @@ impl Plan {
     }
 
     pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path) -> Self {
-        self.then(
-            "certs",
-            [Step::BeginRestore(backup.to_owned()), Step::TakeSecrets(secrets), Step::Certificates(None)],
-        )
-        .install(release)
-        .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
-        .api("control-plane", host)
-        .upload("upload-config", host, Step::FoundCluster(true))
-        .then("addon", [Step::Addons(false)])
-        .node(host)
-        .then("mark-control-plane", [Step::MarkNode])
-        .then("cleanup", [Step::Remove(vec![paths::RESTORING])])
+        self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])
+            .then("certs", [Step::TakeSecrets(secrets), Step::Certificates(None)])
+            .install(release)
+            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
+            .api("control-plane", host)
+            .upload("upload-config", host, Step::FoundCluster(true))
+            .then("addon", [Step::Addons(false)])
+            .node(host)
+            .then("mark-control-plane", [Step::MarkNode])
+            .then("cleanup", [Step::Remove(vec![paths::RESTORING])])
     }
 
     /// What comes before anything that runs is touched.

@@ -112,7 +112,14 @@ pub fn three_hosts_let_a_daemon_rest_that_ends_again_and_again(h: &Hosts) -> any
 
 /// The worker is left with the address of the control plane that was reset last.
 pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
-    h.sh("cp-1", "kubeadm backup /mnt/shared/backup.tar; kubeadm reset --force")?;
+    let own = "/etc/kubernetes/own/policy.yaml /srv/own.pub";
+    h.sh("cp-1", "install -D -m 600 /opt/coxswain/current/audit.yaml /etc/kubernetes/own/policy.yaml; cp /etc/kubernetes/pki/sa.pub /srv/own.pub")?;
+    let flags = "{name: audit-policy-file, value: /etc/kubernetes/own/policy.yaml}, {name: service-account-key-file, value: /srv/own.pub}";
+    std::fs::write(h.shared().join("own.yaml"), format!("{CONFIGURATION}apiServer: {{extraArgs: [{flags}]}}"))?;
+    h.sh("cp-1", "kubeadm upgrade apply --config /mnt/shared/own.yaml; kubeadm backup /mnt/shared/backup.tar")?;
+    let saved = h.sh("cp-1", "echo $(tar tf /mnt/shared/backup.tar | sed -n s/^files//p)")?;
+    ensure!(saved.trim() == own, "beside the cluster's keys it has {saved}");
+    h.sh("cp-1", "kubeadm reset --force; rm /srv/own.pub")?;
     h.awaits("node-1", &format!("test $(grep -c {} /etc/kubernetes/kubelet.conf) = 0", address("cp-1")))?;
     h.sh("cp-2", "kubeadm reset --force")?;
     h.power_off("cp-2")?;
@@ -125,6 +132,7 @@ pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-1", &format!("{restore} --skip-phases etcd,control-plane,wait-control-plane,{late}; mkdir /var/lib/kube-store; touch /var/lib/kube-store/half"))?;
     h.sh("cp-1", &format!("{restore} --skip-phases {late}; {restore}; kubeadm remove-node cp-2"))?;
     contains(&h.refused("cp-1", restore)?, &["belongs to a cluster"])?;
+    h.sh("cp-1", "kubeadm upgrade apply --config /mnt/shared/kubeadm.yaml")?;
     well(h)
 }
 

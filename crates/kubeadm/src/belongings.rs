@@ -1,0 +1,68 @@
+//! The administrator's own files that a control plane may need to start: what has been put into `/etc/kubernetes`, which `reset`
+//! removes, and what `extraArgs` name elsewhere.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::config::{Host, Servers};
+use crate::paths::{self, ETC, PKI};
+
+/// More is no configuration.
+const MAX_BYTES: u64 = 4 << 20;
+
+pub fn of(host: &Host) -> BTreeSet<PathBuf> {
+    let ours = ours(host);
+    // Those that end so are being written.
+    let is_theirs = |path: &PathBuf| !ours.contains(path) && path.extension().is_none_or(|end| end != "new");
+    below(ETC.as_ref()).into_iter().chain(named(host)).filter(is_theirs).filter(|path| fits(path)).collect()
+}
+
+fn fits(path: &Path) -> bool {
+    let length = path.metadata().ok().filter(|found| found.is_file()).map(|found| found.len());
+    if length > Some(MAX_BYTES) {
+        eprintln!("warning: {} is too long for the backup", path.display());
+    }
+    length.is_some_and(|length| length <= MAX_BYTES)
+}
+
+/// Static pods are one host's.
+fn below(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let within = |entry: std::fs::DirEntry| {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) { below(&entry.path()) } else { vec![entry.path()] }
+    };
+    entries.filter(|entry| entry.path() != paths::etc("manifests")).flat_map(within).collect()
+}
+
+fn named(host: &Host) -> Vec<PathBuf> {
+    let cluster = &host.cluster;
+    let all = [&cluster.api_server.extra_args, &cluster.controller_manager.extra_args, &cluster.scheduler.extra_args];
+    let read = all.into_iter().flatten().chain(&cluster.etcd.local.extra_args).filter(|arg| !arg.name.contains("log-"));
+    read.flat_map(|arg| arg.value.split([',', ':'])).filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
+}
+
+/// What a restore makes anew, or has from [`Host::secrets`].
+fn ours(host: &Host) -> BTreeSet<PathBuf> {
+    let wanted = host.wanted(&Servers::new());
+    let pairs =
+        wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
+    let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
+    let notes = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING].map(str::to_owned);
+    pairs.chain(kubeconfigs).chain(notes).chain(host.secrets()).map(|name| paths::etc(&name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Arg;
+
+    #[test]
+    fn flags_name_files_in_lists_and_no_logs() {
+        let mut host = crate::config::tests::host(true);
+        let given =
+            [("audit-log-path", "/a.log"), ("tls-sni-cert-key", "/b.crt,/b.key:b.example"), ("event-ttl", "1h")];
+        host.cluster.api_server.extra_args =
+            given.map(|(name, value)| Arg { name: name.into(), value: value.into() }).into();
+        assert_eq!(named(&host), ["/b.crt", "/b.key"].map(PathBuf::from));
+    }
+}
