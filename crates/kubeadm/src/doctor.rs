@@ -52,7 +52,7 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
     Check { name, when, run, mend }
 }
 
-const CHECKS: [Check; 26] = [
+const CHECKS: [Check; 27] = [
     check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
     check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
@@ -114,6 +114,7 @@ const CHECKS: [Check; 26] = [
         "modprobe br_netfilter; systemctl restart kube-podnet; see who resets them",
     ),
     check("Rules", When::Running, rules, "systemctl restart kube-proxy kube-podnet; see which firewall flushes them"),
+    check("Firewall", When::Running, firewall, "have it accept what comes from the pod subnet, and what goes there"),
 ];
 
 /// Prints a line for each check. Those that are `ignored`, or all by `all`, may fail.
@@ -511,6 +512,20 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
     none_of(off.map(|key| format!("{key} is not 1")), "packets are forwarded and filtered")
 }
 
+/// Its iptables, and its family for nft.
+fn filters(host: &Host) -> (&'static str, &'static str) {
+    if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") }
+}
+
+fn firewall(host: &Host) -> anyhow::Result<String> {
+    let (tool, family) = filters(host);
+    let closed = crate::firewall::closed_chains(tool, family);
+    none_of(
+        closed.iter().map(|chain| format!("the chain {chain} drops all that pods send")),
+        "no chain stops all forwarding",
+    )
+}
+
 fn has_cni() -> bool {
     let args = system::arguments("kube-podnet").unwrap_or_default();
     let is_moved = args.iter().any(|arg| arg.starts_with("--cni-conf-dir"));
@@ -518,7 +533,7 @@ fn has_cni() -> bool {
 }
 
 fn rules(host: &Host) -> anyhow::Result<String> {
-    let (tool, family) = if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") };
+    let (tool, family) = filters(host);
     let is_in = |table: &str, chain: &str, words: &str| {
         system::run(tool, &["-w", "5", "-t", table, "-S", chain]).is_ok_and(|rules| rules.contains(words))
     };

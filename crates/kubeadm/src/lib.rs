@@ -13,6 +13,7 @@ mod daemons;
 mod doctor;
 mod explain;
 pub mod files;
+mod firewall;
 mod health;
 mod keeper;
 mod members;

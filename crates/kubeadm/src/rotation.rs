@@ -25,6 +25,8 @@ pub const FOLLOWED: &str = "coxswain.io/authorities";
 const BUNDLE: &str = "pki/ca.crt";
 const KEY: &str = "pki/ca.key";
 const NEXT_KEY: &str = "next.key";
+/// For all hosts to follow.
+const USUAL: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -115,7 +117,10 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         addons::apply(&api, host, &after[BUNDLE], false)?;
         api.merge(shared::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
     })?;
-    system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))?;
+    if let Err(late) = system::until(USUAL, || all_follow(host, &after[BUNDLE])) {
+        println!("[rotate-ca] still waiting: {}", late.root_cause());
+        system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))?;
+    }
     if matches!(stage, Stage::Finish) {
         println!("[rotate-ca] take a new backup: workers would not trust a cluster that is restored from an older one");
     }

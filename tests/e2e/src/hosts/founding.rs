@@ -111,9 +111,12 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
         h.sh(host, &format!("rm /etc/kubernetes/pki/{key}"))?;
         h.awaits(host, &format!("test -s /etc/kubernetes/pki/{key}; kubeadm doctor"))?;
     }
-    h.sh("node-1", "mv /usr/sbin/runc /root")?;
-    contains(&h.refused("node-1", "kubeadm doctor")?, &["containerd does not find runc"])?;
-    h.sh("node-1", "mv /root/runc /usr/sbin")?;
+    let wall =
+        "nft 'add table inet wall; add chain inet wall through { type filter hook forward priority 0; policy drop; }'";
+    h.sh("node-1", &format!("mv /usr/sbin/runc /root; iptables -I FORWARD -j DROP; {wall}"))?;
+    let words = ["containerd does not find runc", "inet wall through drops all", "FORWARD of iptables drops all"];
+    contains(&h.refused("node-1", "kubeadm doctor")?, &words)?;
+    h.sh("node-1", "mv /root/runc /usr/sbin; iptables -D FORWARD -j DROP; nft delete table inet wall")?;
     h.sh("cp-1", "systemctl stop kube-certs; echo junk >/etc/kubernetes/cluster.json")?;
     contains(&h.refused("cp-1", "kubeadm doctor")?, &["cluster.json is damaged"])?;
     h.sh("cp-1", "systemctl start kube-certs")?;
