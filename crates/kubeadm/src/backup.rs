@@ -49,7 +49,7 @@ pub fn pack(host: &Host, to: &Path, snapshot: Option<&Path>) -> anyhow::Result<(
         for name in host.secrets().into_iter().filter(|name| snapshot.is_some() || paths::etc(name).exists()) {
             archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
         }
-        for path in belongings::of(host) {
+        for path in belongings::of(host)? {
             let name = Path::new(BELONGINGS).join(path.strip_prefix("/")?);
             archive.append_path_with_name(&path, name).with_context(|| path.display().to_string())?;
         }

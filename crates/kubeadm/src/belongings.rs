@@ -4,17 +4,19 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
+
 use crate::config::{Host, Servers};
 use crate::paths::{self, ETC, PKI};
 
 /// More is no configuration.
 const MAX_BYTES: u64 = 4 << 20;
 
-pub fn of(host: &Host) -> BTreeSet<PathBuf> {
+pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
     let ours = ours(host);
     // Those that end so are being written.
     let is_theirs = |path: &PathBuf| !ours.contains(path) && path.extension().is_none_or(|end| end != "new");
-    below(ETC.as_ref()).into_iter().chain(named(host)).filter(is_theirs).filter(|path| fits(path)).collect()
+    Ok(below(ETC.as_ref())?.into_iter().chain(named(host)).filter(is_theirs).filter(|path| fits(path)).collect())
 }
 
 fn fits(path: &Path) -> bool {
@@ -26,12 +28,17 @@ fn fits(path: &Path) -> bool {
 }
 
 /// Static pods are one host's.
-fn below(dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let within = |entry: std::fs::DirEntry| {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) { below(&entry.path()) } else { vec![entry.path()] }
-    };
-    entries.filter(|entry| entry.path() != paths::etc("manifests")).flat_map(within).collect()
+fn below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut all = Vec::new();
+    for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+        let entry = entry?;
+        if !entry.file_type()?.is_dir() {
+            all.push(entry.path());
+        } else if entry.path() != paths::etc("manifests") {
+            all.extend(below(&entry.path())?);
+        }
+    }
+    Ok(all)
 }
 
 fn named(host: &Host) -> Vec<PathBuf> {
