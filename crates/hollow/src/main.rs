@@ -18,32 +18,32 @@ use daemon::{CancellationToken, LogArgs};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Thousands of nodes in one process, without containers
+/// Simulates many nodes in one process for scale tests, without running containers
 #[derive(Debug, Parser)]
 #[command(name = "hollow", version = daemon::VERSION, args_override_self = true)]
 pub struct Flags {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]
     pub kubeconfig: PathBuf,
-    /// How many nodes there are
+    /// Number of nodes to simulate
     #[arg(long, default_value_t = 100)]
     pub nodes: usize,
-    /// What their names begin with
+    /// Prefix of the node names
     #[arg(long, default_value = "hollow")]
     pub prefix: String,
-    /// Processors of each
+    /// CPU capacity of each node
     #[arg(long, default_value = "4")]
     pub cpu: String,
-    /// Memory of each
+    /// Memory capacity of each node
     #[arg(long, default_value = "32Gi")]
     pub memory: String,
-    /// Pods that each can run
+    /// Maximum number of pods per node
     #[arg(long, default_value_t = 110)]
     pub pods: usize,
-    /// How often each renews its Lease, in seconds
+    /// Interval between Lease renewals of each node, in seconds
     #[arg(long, default_value_t = 10)]
     pub renew_seconds: u64,
-    /// How long a pod that is not started again runs, in milliseconds
+    /// How long a pod with restartPolicy Never or OnFailure runs before it succeeds, in milliseconds
     #[arg(long, default_value_t = 1_000)]
     pub run_milliseconds: u64,
     #[command(flatten)]
@@ -77,7 +77,7 @@ async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     let names = (0..nodes.flags.nodes).map(|index| nodes.name(index)).collect();
     let pods = tokio::spawn(pods::run(client, names, run_for, token.clone()));
     nodes.register().await?;
-    tracing::info!(nodes = nodes.flags.nodes, "registered");
+    tracing::info!(nodes = nodes.flags.nodes, "hollow nodes registered");
     tokio::select! { () = nodes.live() => {}, () = token.cancelled() => {} }
     pods.await?;
     Ok(())

@@ -59,7 +59,7 @@ impl Nodes {
         });
         let status = json!({"status": {"capacity": room, "allocatable": room, "conditions": conditions}});
         let patched = nodes.patch_status(&name, &PatchParams::default(), &Patch::Strategic(status)).await;
-        patched.with_context(|| format!("cannot tell the status of {name}"))?;
+        patched.with_context(|| format!("failed to update the status of node {name}"))?;
         Ok(())
     }
 
@@ -80,7 +80,7 @@ impl Nodes {
             let (this, heard) = (self.clone(), heard[index].clone());
             tokio::spawn(async move {
                 if let Err(error) = this.renew(index, &heard).await {
-                    tracing::warn!(%error, index, "lease not renewed");
+                    tracing::warn!(%error, index, "failed to renew node lease");
                 }
             });
         }
@@ -113,6 +113,6 @@ where
     match api.create(&PostParams::default(), &object).await {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
-        Err(error) => Err(error).with_context(|| format!("cannot create a {}", K::kind(&()))),
+        Err(error) => Err(error).with_context(|| format!("failed to create {}", K::kind(&()))),
     }
 }

@@ -97,7 +97,7 @@ impl Pods {
                 Outcome::Done
             }
             Err(error) => {
-                tracing::debug!(%key, %error, "will try again");
+                tracing::debug!(%key, %error, "failed to sync pod; retrying");
                 Outcome::Retry
             }
         }

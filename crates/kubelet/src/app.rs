@@ -42,10 +42,11 @@ pub struct App {
 /// Everything that can fail does so here, before anything runs.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
-        crate::volumes::plain::seclude(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        crate::volumes::plain::seclude(&dir)
+            .with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
     if let Err(error) = crate::volumes::propagation::share(&settings.root_dir) {
-        tracing::warn!(%error, "cannot make --root-dir a shared mount: mountPropagation will not work");
+        tracing::warn!(%error, "failed to make --root-dir a shared mount; mountPropagation will not work");
     }
     if settings.config.protect_kernel_defaults {
         kernel::check()?;
@@ -106,7 +107,7 @@ impl Loops {
         let ended = self.0.spawn(work);
         tokio::spawn(async move {
             if ended.await.is_err_and(|error| error.is_panic()) {
-                tracing::error!("a loop of the kubelet has panicked");
+                tracing::error!("kubelet background task panicked; exiting");
                 std::process::exit(1);
             }
         });

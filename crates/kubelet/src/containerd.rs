@@ -64,7 +64,9 @@ pub async fn layers(ctx: &Context, image: &str) -> Result<String, String> {
     let answer = ctx.cri.image_status(ImageStatusRequest { image: Some(asked), verbose: true }).await;
     let info = parsed(answer.map_err(|error| error.to_string())?.info.get("info"));
     let chain = info["chainID"].as_str().filter(|id| !id.is_empty());
-    chain.map(str::to_owned).ok_or_else(|| format!("the runtime does not tell the layers of {image:?}"))
+    chain
+        .map(str::to_owned)
+        .ok_or_else(|| format!("the container runtime did not report the layer chain ID of image {image:?}"))
 }
 
 #[cfg(test)]

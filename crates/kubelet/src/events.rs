@@ -28,7 +28,7 @@ impl Events {
     }
 
     fn send(&self, about: &ObjectReference, kind: Type, reason: &str, message: &str) {
-        tracing::debug!(pod = about.name.as_deref(), ?kind, reason, message, "event");
+        tracing::debug!(pod = about.name.as_deref(), ?kind, reason, message, "recording event");
         if let Some(recorder) = &self.0 {
             recorder.event(about, kind, reason, message);
         }

@@ -5,36 +5,38 @@ use std::path::PathBuf;
 use clap::Parser;
 
 #[derive(Debug, Parser)]
-#[command(name = "kubelet", version = daemon::VERSION, args_override_self = true, about = "Runs the pods bound to this node")]
+#[command(name = "kubelet", version = daemon::VERSION, args_override_self = true)]
+#[command(about = "Node agent that runs the pods scheduled to this node")]
 pub struct Flags {
     /// Path to a KubeletConfiguration (kubelet.config.k8s.io/v1beta1) in YAML
     #[arg(long)]
     pub config: Option<PathBuf>,
-    /// A directory whose files *.conf are laid over that, in the order of their names
+    /// Directory of *.conf drop-in files that override --config, applied in file name order
     #[arg(long)]
     pub config_dir: Option<PathBuf>,
-    /// Path to a kubeconfig; without one the kubelet runs static pods only
+    /// Kubeconfig file for connecting to the API server. Without it the kubelet runs only static pods
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
-    /// With which the node asks for its certificate, if --kubeconfig has none that holds; that file is written then
+    /// Kubeconfig file used to request a client certificate if --kubeconfig has no valid one. On success, the
+    /// --kubeconfig file is written
     #[arg(long, requires = "kubeconfig")]
     pub bootstrap_kubeconfig: Option<PathBuf>,
-    /// Where the certificates are kept that the kubelet makes or asks for [default: pki in --root-dir]
+    /// Directory for the certificates that the kubelet generates or requests [default: pki in --root-dir]
     #[arg(long)]
     pub cert_dir: Option<PathBuf>,
-    /// `external`: a cloud's controller completes the node
+    /// Set to `external` if a cloud controller manager initializes this node
     #[arg(long, default_value = "", value_parser = ["", "external"])]
     pub cloud_provider: String,
-    /// A CredentialProviderConfig, or a directory of them: programs that know passwords of registries
+    /// CredentialProviderConfig file, or a directory of them, that configures image credential provider plugins
     #[arg(long, requires = "image_credential_provider_bin_dir")]
     pub image_credential_provider_config: Option<PathBuf>,
-    /// Where those programs are
+    /// Directory of the image credential provider plugin binaries
     #[arg(long)]
     pub image_credential_provider_bin_dir: Option<PathBuf>,
-    /// The node's name, instead of the host's
+    /// Node name to use instead of the hostname
     #[arg(long)]
     pub hostname_override: Option<String>,
-    /// The node's addresses, comma separated: at most one per family
+    /// Comma-separated IP addresses of the node: at most one IPv4 and one IPv6 address
     #[arg(long, value_delimiter = ',')]
     pub node_ip: Vec<String>,
     /// Directory for volumes, pods and other state

@@ -33,9 +33,9 @@ fn main() -> ExitCode {
 }
 
 fn run(settings: Settings) -> anyhow::Result<()> {
-    settings.idle.iter().for_each(|field| tracing::warn!(field, "this field of the configuration has no effect"));
+    settings.idle.iter().for_each(|field| tracing::warn!(field, "ignoring unsupported KubeletConfiguration field"));
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", settings.config.oom_score_adj.to_string()) {
-        tracing::info!(%error, "cannot set oomScoreAdj");
+        tracing::info!(%error, "failed to apply oomScoreAdj to the kubelet process");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build()?;
     let ran = runtime.block_on(async {

@@ -38,17 +38,33 @@ impl Metrics {
             evictions: By::default(),
         };
         let (registry, it) = (registry.sub_registry_with_prefix("kubelet"), all.clone());
-        registry.register("pod_start_duration_seconds", "From the first sight of a pod until it runs", it.starts);
-        registry.register("pleg_relist_duration_seconds", "Of listing all that the runtime has", it.relists);
+        registry.register(
+            "pod_start_duration_seconds",
+            "Duration in seconds from the kubelet first seeing a pod to the pod running",
+            it.starts,
+        );
+        registry.register(
+            "pleg_relist_duration_seconds",
+            "Duration in seconds of relisting sandboxes and containers from the container runtime",
+            it.relists,
+        );
         registry.register(
             "pod_worker_duration_seconds",
-            "Of a look at a pod (sync), and of starting its containers (create)",
+            "Duration in seconds of syncing a pod (sync) or starting its containers (create)",
             it.steps,
         );
-        registry.register("runtime_operations", "Calls to the runtime", it.calls);
-        registry.register("runtime_operations_errors", "Those that failed", it.failed_calls);
-        registry.register("runtime_operations_duration_seconds", "How long they took", it.call_durations);
-        registry.register("evictions", "Pods that were ended to relieve the node", it.evictions);
+        registry.register("runtime_operations", "Number of container runtime operations by type", it.calls);
+        registry.register(
+            "runtime_operations_errors",
+            "Number of failed container runtime operations by type",
+            it.failed_calls,
+        );
+        registry.register(
+            "runtime_operations_duration_seconds",
+            "Duration in seconds of container runtime operations by type",
+            it.call_durations,
+        );
+        registry.register("evictions", "Number of pod evictions by eviction signal", it.evictions);
         all
     }
 

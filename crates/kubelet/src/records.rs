@@ -56,7 +56,7 @@ fn store<R: Record>(
         std::fs::rename(&draft, &file)?;
         sync(&std::fs::File::open(&folder)?)
     };
-    write().map_err(|error| format!("cannot write {}: {error}", file.display()))
+    write().map_err(|error| format!("failed to write checkpoint {}: {error}", file.display()))
 }
 
 /// One that cannot be read counts as none.
@@ -65,7 +65,7 @@ pub fn read<R: Record>(pod_dir: &Path, name: &str) -> Option<R> {
     let record = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
     let is_absent = |error: &&std::io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
     if let Some(error) = record.as_ref().err().filter(|error| !is_absent(error)) {
-        tracing::warn!(%error, file = %file.display(), "cannot read what was noted of a pod");
+        tracing::warn!(%error, file = %file.display(), "failed to read checkpoint file");
     }
     record.ok()
 }
@@ -73,7 +73,9 @@ pub fn read<R: Record>(pod_dir: &Path, name: &str) -> Option<R> {
 pub fn remove<R: Record>(pod_dir: &Path, name: &str) -> Result<(), String> {
     let file = file::<R>(pod_dir, name);
     match std::fs::remove_file(&file) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(format!("{}: {error}", file.display())),
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(format!("failed to remove checkpoint {}: {error}", file.display()))
+        }
         _ => Ok(()),
     }
 }

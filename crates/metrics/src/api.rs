@@ -136,7 +136,7 @@ impl Metrics {
             query.split('&').filter(|pair| pair.starts_with("labelSelector=") || pair.starts_with("fieldSelector="));
         let uri = format!("{path}?{}", selectors.collect::<Vec<_>>().join("&"));
         let request = Request::get(uri).body(Vec::new())?;
-        let list: List = self.client.request(request).await.with_context(|| format!("cannot list {path}"))?;
+        let list: List = self.client.request(request).await.with_context(|| format!("failed to list {path}"))?;
         Ok(list.items)
     }
 

@@ -85,7 +85,7 @@ impl Kubelet {
                 Some(window)
             }
             Err(error) => {
-                tracing::warn!(node, "{error:#}");
+                tracing::warn!(node, "failed to scrape kubelet metrics: {error:#}");
                 None
             }
         }
@@ -117,8 +117,8 @@ impl Kubelet {
 
     async fn ask(&self, url: &str) -> anyhow::Result<Arc<Sample>> {
         let answered = tokio::time::timeout(PATIENCE, self.read(url)).await;
-        let text = answered.context("no answer")?;
-        let text = text.with_context(|| format!("cannot read {url}"))?;
+        let text = answered.context("request timed out")?;
+        let text = text.with_context(|| format!("GET {url}"))?;
         Ok(Arc::new(Sample::parse(&text, Timestamp::now())))
     }
 }

@@ -119,7 +119,8 @@ impl Thresholds {
         }
         for (name, text) in config.soft.into_iter().flatten() {
             let grace = config.soft_grace.get(name).and_then(|grace| SignedDuration::try_from(*grace).ok());
-            let missing = || format!("evictionSoftGracePeriod: there is none for evictionSoft's {name}");
+            let missing =
+                || format!("evictionSoftGracePeriod: a grace period is required for the evictionSoft signal {name}");
             let grace = grace.ok_or_else(missing)?;
             all.extend(threshold(name, text, Some(grace), config).map_err(|e| format!("evictionSoft: {e}"))?);
         }
@@ -218,13 +219,13 @@ impl Amount {
 
 fn amount(text: &str) -> Result<Amount, String> {
     if let Some(number) = text.strip_suffix('%') {
-        let percent = f64::from_str(number).map_err(|_| format!("{text:?} is no percentage"))?;
+        let percent = f64::from_str(number).map_err(|_| format!("{text:?} is not a valid percentage"))?;
         return match percent {
             0.0..=100.0 => Ok(Amount::Percent(percent)),
             _ => Err(format!("eviction percentage threshold {text} must be between 0% and 100%")),
         };
     }
-    let quantity: api::quantity::Quantity = text.parse().map_err(|_| format!("{text:?} is no quantity"))?;
+    let quantity: api::quantity::Quantity = text.parse().map_err(|_| format!("{text:?} is not a valid quantity"))?;
     match u64::try_from(quantity.value()) {
         Ok(amount) => Ok(Amount::Absolute(amount)),
         Err(_) => Err(format!("eviction threshold {text} must be positive")),
@@ -317,11 +318,11 @@ mod tests {
         check("disk.available", "1Gi", "unsupported eviction signal disk.available");
         check("memory.available", "0", "must be positive");
         check("memory.available", "-1Gi", "must be positive");
-        check("memory.available", "lots", "is no quantity");
+        check("memory.available", "lots", "is not a valid quantity");
         check("nodefs.available", "101%", "between 0% and 100%");
         check("nodefs.available", "-1%", "between 0% and 100%");
         check("nodefs.available", "NaN%", "between 0% and 100%");
-        check("nodefs.available", "x%", "is no percentage");
+        check("nodefs.available", "x%", "is not a valid percentage");
     }
 
     #[test]

@@ -8,7 +8,7 @@ pub const MAX_BYTES: usize = 8 << 20;
 
 pub fn check_size(bytes: usize) -> Result<(), String> {
     if bytes > MAX_BYTES {
-        Err(format!("arguments or environment of more than {} MiB", MAX_BYTES >> 20))
+        Err(format!("container arguments or environment variables total more than {} MiB", MAX_BYTES >> 20))
     } else {
         Ok(())
     }
@@ -60,7 +60,7 @@ pub fn unexpanded(container: &Container, said: &str) -> String {
         ["no such file or directory", "executable file not found in $PATH", "permission denied", "is a directory"];
     let program = container.command.iter().chain(&container.args).flatten().next().filter(|word| word.contains("$("));
     let Some((program, (before, rest))) = program.zip(said.split_once("exec: \"")) else { return said.to_owned() };
-    let cause = CAUSES.into_iter().find(|cause| rest.contains(cause)).unwrap_or("it cannot be run");
+    let cause = CAUSES.into_iter().find(|cause| rest.contains(cause)).unwrap_or("failed to execute");
     format!("{before}exec: {program:?}: {cause}")
 }
 

@@ -234,7 +234,10 @@ pub fn page_size(pod: &Pod, medium: &str) -> Result<i64, String> {
     match (medium.strip_prefix("HugePages-").map(bytes), &asked[..]) {
         (Some(size), _) if asked.contains(&size) => Ok(size),
         (None, [only]) => Ok(*only),
-        _ => Err(format!("medium {medium}: the pod must ask for huge pages, of one size or of the one that is named")),
+        _ => Err(format!(
+            "medium {medium}: the pod must request huge pages of the size in the medium, or of exactly \
+             one size if the medium has none"
+        )),
     }
 }
 

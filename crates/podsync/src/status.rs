@@ -24,7 +24,8 @@ const ID_PREFIX: &str = "containerd://";
 const MESSAGE_BYTES: usize = 12 << 10;
 
 /// Such a pod would otherwise be pending for ever, and its Job would wait for it.
-const STRANDED: &str = "The pod's sandbox was lost before all containers had started, and they are never restarted.";
+const STRANDED: &str =
+    "Pod sandbox was lost before all containers had started, and the restart policy prevents recreating it.";
 
 /// The node's addresses, IPv4 or the preferred family first.
 pub type HostIps<'a> = &'a [String];

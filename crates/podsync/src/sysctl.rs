@@ -65,7 +65,7 @@ pub fn validate_pattern(pattern: &str) -> Result<(), String> {
     let prefix = name.strip_suffix('*').unwrap_or(&name);
     let known = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ['.', '-', '_', '/'].contains(&c);
     if prefix.is_empty() || !prefix.chars().all(known) {
-        return Err(format!("{pattern:?} is no sysctl"));
+        return Err(format!("{pattern:?} is not a valid sysctl name or pattern"));
     }
     Namespace::of(prefix).map(drop).ok_or_else(|| format!("the sysctls {pattern:?} are not known to be namespaced"))
 }

@@ -38,12 +38,12 @@ impl Hierarchy {
             Self::Split(controllers) => controllers.iter().try_for_each(|name| {
                 let dir = self.dir(name, path);
                 create_split(name, &self.dir(name, ""), &dir, limits)
-                    .with_context(|| format!("cannot set up {}", dir.display()))
+                    .with_context(|| format!("failed to set up cgroup {}", dir.display()))
             })?,
         }
         let file = self.dir("pids", path).join("pids.max");
         let set = pids.map_or(Ok(()), |most| std::fs::write(&file, most.to_string()));
-        set.with_context(|| format!("cannot set {}", file.display()))
+        set.with_context(|| format!("failed to write cgroup file {}", file.display()))
     }
 
     /// Whether its processes can do with that many bytes.
@@ -115,10 +115,11 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
             let _ = std::fs::write(dir.join("cgroup.subtree_control"), controller);
         }
         dir.push(part);
-        std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir_all(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
     let set = |file: &str, value: String| {
-        std::fs::write(dir.join(file), value).with_context(|| format!("cannot set {} of {}", file, dir.display()))
+        std::fs::write(dir.join(file), value)
+            .with_context(|| format!("failed to set {} of cgroup {}", file, dir.display()))
     };
     if limits.cpu_shares > 0 {
         set("cpu.weight", resources::cpu_weight(limits.cpu_shares).to_string())?;
@@ -169,7 +170,8 @@ fn write_if(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
     let path = dir.join(file);
     // A kernel without that knob (no CFS bandwidth, say) is not a reason to refuse the pod.
     if (value > 0 || value == NO_QUOTA) && path.exists() {
-        std::fs::write(&path, value.to_string()).with_context(|| format!("cannot set {}", path.display()))?;
+        std::fs::write(&path, value.to_string())
+            .with_context(|| format!("failed to write cgroup file {}", path.display()))?;
     }
     Ok(())
 }
@@ -198,7 +200,7 @@ fn remove_tree(dir: &Path) -> bool {
     }
     match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::debug!(%error, dir = %dir.display(), "cgroup stays for now");
+            tracing::debug!(%error, dir = %dir.display(), "failed to remove cgroup");
             false
         }
         _ => true,

@@ -139,7 +139,7 @@ impl Cgroups {
         let settled = self.try_to_settle().await;
         // A runtime that does not answer is told by itself.
         let failure = settled.as_ref().err().filter(|error| !error.is::<cri::Error>());
-        *self.trouble.lock() = failure.map(|error| format!("cannot set up the pods' cgroups: {error:#}"));
+        *self.trouble.lock() = failure.map(|error| format!("failed to set up pod cgroups: {error:#}"));
         settled
     }
 
@@ -155,11 +155,13 @@ impl Cgroups {
         let mut weighed = self.weighed.lock().await;
         let weighing = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
         if weighed.is_none() {
-            let told = containerd::cgroup_driver(&self.cri).await.context("cannot ask for the cgroup driver")?;
+            let told = containerd::cgroup_driver(&self.cri)
+                .await
+                .context("failed to get the cgroup driver from the container runtime")?;
             told.into_iter().for_each(|told| *self.driver.lock() = told);
             self.create(&self.class(GUARANTEED), self.allocatable, None).await?;
             self.create(&self.class(BEST_EFFORT), weighing(resources::MIN_SHARES), None).await?;
-            tracing::info!(driver = ?*self.driver.lock(), "the pods' cgroups are set up");
+            tracing::info!(driver = ?*self.driver.lock(), "pod cgroups initialized");
         }
         let shares = self.burstable_shares.load(Ordering::Relaxed);
         if *weighed != Some(shares) {

@@ -64,9 +64,9 @@ pub async fn stop(path: &str) -> anyhow::Result<()> {
 async fn call(words: &str) -> anyhow::Result<()> {
     let mut command = Command::new("busctl");
     command.args(["--quiet", "call", "--"]).args(MANAGER).args(words.split(' ')).kill_on_drop(true);
-    let output = command.output().await.context("cannot run busctl")?;
+    let output = command.output().await.context("failed to run busctl")?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "systemd, over the system bus: {}", said.trim());
+    ensure!(output.status.success(), "systemd D-Bus call failed: {}", said.trim());
     Ok(())
 }
 

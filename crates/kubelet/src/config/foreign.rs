@@ -82,7 +82,7 @@ pub fn judge(field: &str, value: &Value) -> anyhow::Result<Field> {
     let text = value.to_string();
     let is_unset = matches!(&*text, "null" | "{}" | "0" | r#""""# | r#""0s""#);
     if let Some((_, only)) = SETTLED.iter().find(|(name, _)| *name == field) {
-        ensure!(is_unset || text == *only, "{text} is not supported, only {only}");
+        ensure!(is_unset || text == *only, "{text} is not supported; the only supported value is {only}");
         return Ok(Field::Met);
     }
     Ok(match IDLE.contains(&field) || DEPENDENT.contains(&field) {

@@ -21,77 +21,219 @@ enum Shape {
     Pairs(char),
 }
 
-/// Each with its field.
-const FLAGS: &[(&str, &str, Shape)] = &[
-    ("address", "address", Text),
-    ("allowed-unsafe-sysctls", "allowedUnsafeSysctls", List),
-    ("anonymous-auth", "authentication.anonymous.enabled", Switch),
-    ("authentication-token-webhook", "authentication.webhook.enabled", Switch),
-    ("authentication-token-webhook-cache-ttl", "authentication.webhook.cacheTTL", Text),
-    ("authorization-mode", "authorization.mode", Text),
-    ("authorization-webhook-cache-authorized-ttl", "authorization.webhook.cacheAuthorizedTTL", Text),
-    ("authorization-webhook-cache-unauthorized-ttl", "authorization.webhook.cacheUnauthorizedTTL", Text),
-    ("cgroup-driver", "cgroupDriver", Text),
-    ("cgroup-root", "cgroupRoot", Text),
-    ("cgroups-per-qos", "cgroupsPerQOS", Switch),
-    ("client-ca-file", "authentication.x509.clientCAFile", Text),
-    ("cluster-dns", "clusterDNS", List),
-    ("cluster-domain", "clusterDomain", Text),
-    ("container-log-max-files", "containerLogMaxFiles", Number),
-    ("container-log-max-size", "containerLogMaxSize", Text),
-    ("container-runtime-endpoint", "containerRuntimeEndpoint", Text),
-    ("cpu-cfs-quota", "cpuCFSQuota", Switch),
-    ("cpu-manager-policy", "cpuManagerPolicy", Text),
-    ("enable-debugging-handlers", "enableDebuggingHandlers", Switch),
-    ("enforce-node-allocatable", "enforceNodeAllocatable", List),
-    ("event-qps", "eventRecordQPS", Number),
-    ("eviction-hard", "evictionHard", Pairs('<')),
-    ("eviction-max-pod-grace-period", "evictionMaxPodGracePeriod", Number),
-    ("eviction-minimum-reclaim", "evictionMinimumReclaim", Pairs('=')),
-    ("eviction-pressure-transition-period", "evictionPressureTransitionPeriod", Text),
-    ("eviction-soft", "evictionSoft", Pairs('<')),
-    ("eviction-soft-grace-period", "evictionSoftGracePeriod", Pairs('=')),
-    ("fail-cgroupv1", "failCgroupV1", Switch),
-    ("fail-swap-on", "failSwapOn", Switch),
-    ("feature-gates", "featureGates", Pairs('=')),
-    ("hairpin-mode", "hairpinMode", Text),
-    ("healthz-bind-address", "healthzBindAddress", Text),
-    ("healthz-port", "healthzPort", Number),
-    ("image-gc-high-threshold", "imageGCHighThresholdPercent", Number),
-    ("image-gc-low-threshold", "imageGCLowThresholdPercent", Number),
-    ("kube-api-burst", "kubeAPIBurst", Number),
-    ("kube-api-qps", "kubeAPIQPS", Number),
-    ("kube-reserved", "kubeReserved", Pairs('=')),
-    ("kubelet-cgroups", "kubeletCgroups", Text),
-    ("make-iptables-util-chains", "makeIPTablesUtilChains", Switch),
-    ("max-pods", "maxPods", Number),
-    ("node-status-max-images", "nodeStatusMaxImages", Number),
-    ("node-status-update-frequency", "nodeStatusUpdateFrequency", Text),
-    ("oom-score-adj", "oomScoreAdj", Number),
-    ("pod-infra-container-image", "podInfraContainerImage", Text),
-    ("pod-manifest-path", "staticPodPath", Text),
-    ("pod-max-pids", "podPidsLimit", Number),
-    ("pods-per-core", "podsPerCore", Number),
-    ("port", "port", Number),
-    ("protect-kernel-defaults", "protectKernelDefaults", Switch),
-    ("provider-id", "providerID", Text),
-    ("read-only-port", "readOnlyPort", Number),
-    ("register-node", "registerNode", Switch),
-    ("reserved-cpus", "reservedSystemCPUs", Text),
-    ("resolv-conf", "resolvConf", Text),
-    ("rotate-certificates", "rotateCertificates", Switch),
-    ("rotate-server-certificates", "serverTLSBootstrap", Switch),
-    ("runtime-cgroups", "runtimeCgroups", Text),
-    ("runtime-request-timeout", "runtimeRequestTimeout", Text),
-    ("seccomp-default", "seccompDefault", Switch),
-    ("serialize-image-pulls", "serializeImagePulls", Switch),
-    ("streaming-connection-idle-timeout", "streamingConnectionIdleTimeout", Text),
-    ("system-reserved", "systemReserved", Pairs('=')),
-    ("tls-cert-file", "tlsCertFile", Text),
-    ("tls-cipher-suites", "tlsCipherSuites", List),
-    ("tls-min-version", "tlsMinVersion", Text),
-    ("tls-private-key-file", "tlsPrivateKeyFile", Text),
-    ("volume-plugin-dir", "volumePluginDir", Text),
+const IGNORED: &str = "Accepted for compatibility with the upstream kubelet; has no effect";
+
+/// Flag name, configuration field, value syntax and help text.
+const FLAGS: &[(&str, &str, Shape, &str)] = &[
+    ("address", "address", Text, "IP address on which the kubelet API listens"),
+    (
+        "allowed-unsafe-sysctls",
+        "allowedUnsafeSysctls",
+        List,
+        "Comma-separated unsafe sysctls, or patterns ending in *, that pods may set",
+    ),
+    (
+        "anonymous-auth",
+        "authentication.anonymous.enabled",
+        Switch,
+        "Treat kubelet API requests without credentials as user system:anonymous",
+    ),
+    (
+        "authentication-token-webhook",
+        "authentication.webhook.enabled",
+        Switch,
+        "Authenticate bearer tokens with the TokenReview API",
+    ),
+    (
+        "authentication-token-webhook-cache-ttl",
+        "authentication.webhook.cacheTTL",
+        Text,
+        "How long to cache TokenReview responses",
+    ),
+    (
+        "authorization-mode",
+        "authorization.mode",
+        Text,
+        "Authorization mode of the kubelet API. Only Webhook is supported",
+    ),
+    (
+        "authorization-webhook-cache-authorized-ttl",
+        "authorization.webhook.cacheAuthorizedTTL",
+        Text,
+        "How long to cache SubjectAccessReview responses that allow a request",
+    ),
+    (
+        "authorization-webhook-cache-unauthorized-ttl",
+        "authorization.webhook.cacheUnauthorizedTTL",
+        Text,
+        "How long to cache SubjectAccessReview responses that deny a request",
+    ),
+    (
+        "cgroup-driver",
+        "cgroupDriver",
+        Text,
+        "Cgroup driver (cgroupfs or systemd), used only if the container runtime does not report one",
+    ),
+    ("cgroup-root", "cgroupRoot", Text, "Absolute path of the cgroup under which pod cgroups are created"),
+    ("cgroups-per-qos", "cgroupsPerQOS", Switch, "Create a cgroup for each QoS class and each pod"),
+    (
+        "client-ca-file",
+        "authentication.x509.clientCAFile",
+        Text,
+        "CA bundle that verifies client certificates on the kubelet API",
+    ),
+    ("cluster-dns", "clusterDNS", List, "Comma-separated DNS server IPs for pods with dnsPolicy ClusterFirst"),
+    ("cluster-domain", "clusterDomain", Text, "Cluster DNS domain, added to the search domains of pods"),
+    (
+        "container-log-max-files",
+        "containerLogMaxFiles",
+        Number,
+        "Maximum number of log files per container, at least 2",
+    ),
+    ("container-log-max-size", "containerLogMaxSize", Text, "Size at which a container log is rotated, such as 10Mi"),
+    (
+        "container-runtime-endpoint",
+        "containerRuntimeEndpoint",
+        Text,
+        "CRI socket of the container runtime, such as unix:///run/containerd/containerd.sock",
+    ),
+    ("cpu-cfs-quota", "cpuCFSQuota", Switch, "Enforce container CPU limits with CFS quota"),
+    ("cpu-manager-policy", "cpuManagerPolicy", Text, "CPU manager policy: none or static"),
+    (
+        "enable-debugging-handlers",
+        "enableDebuggingHandlers",
+        Switch,
+        "Serve the log, exec, attach, port-forward and other debugging endpoints",
+    ),
+    ("enforce-node-allocatable", "enforceNodeAllocatable", List, "Where node allocatable is enforced: pods or none"),
+    ("event-qps", "eventRecordQPS", Number, IGNORED),
+    (
+        "eviction-hard",
+        "evictionHard",
+        Pairs('<'),
+        "Thresholds that trigger immediate pod eviction, such as memory.available<100Mi",
+    ),
+    (
+        "eviction-max-pod-grace-period",
+        "evictionMaxPodGracePeriod",
+        Number,
+        "Maximum termination grace period in seconds for pods evicted by a soft threshold",
+    ),
+    (
+        "eviction-minimum-reclaim",
+        "evictionMinimumReclaim",
+        Pairs('='),
+        "Amount to reclaim beyond each eviction threshold, such as imagefs.available=2Gi",
+    ),
+    (
+        "eviction-pressure-transition-period",
+        "evictionPressureTransitionPeriod",
+        Text,
+        "How long to wait before clearing a node pressure condition",
+    ),
+    (
+        "eviction-soft",
+        "evictionSoft",
+        Pairs('<'),
+        "Thresholds that trigger pod eviction after a grace period, such as memory.available<1Gi",
+    ),
+    (
+        "eviction-soft-grace-period",
+        "evictionSoftGracePeriod",
+        Pairs('='),
+        "How long a soft threshold must be met before pods are evicted, such as memory.available=1m30s",
+    ),
+    ("fail-cgroupv1", "failCgroupV1", Switch, IGNORED),
+    ("fail-swap-on", "failSwapOn", Switch, "Refuse to start if swap is enabled on the node"),
+    ("feature-gates", "featureGates", Pairs('='), IGNORED),
+    ("hairpin-mode", "hairpinMode", Text, IGNORED),
+    ("healthz-bind-address", "healthzBindAddress", Text, "IP address on which the healthz endpoint listens"),
+    ("healthz-port", "healthzPort", Number, "Port of the healthz endpoint"),
+    (
+        "image-gc-high-threshold",
+        "imageGCHighThresholdPercent",
+        Number,
+        "Disk usage percentage at which image garbage collection starts",
+    ),
+    (
+        "image-gc-low-threshold",
+        "imageGCLowThresholdPercent",
+        Number,
+        "Disk usage percentage at which image garbage collection stops",
+    ),
+    ("kube-api-burst", "kubeAPIBurst", Number, IGNORED),
+    ("kube-api-qps", "kubeAPIQPS", Number, IGNORED),
+    (
+        "kube-reserved",
+        "kubeReserved",
+        Pairs('='),
+        "Resources reserved for Kubernetes components, such as cpu=200m,memory=500Mi",
+    ),
+    ("kubelet-cgroups", "kubeletCgroups", Text, IGNORED),
+    ("make-iptables-util-chains", "makeIPTablesUtilChains", Switch, IGNORED),
+    ("max-pods", "maxPods", Number, "Maximum number of pods on this node"),
+    (
+        "node-status-max-images",
+        "nodeStatusMaxImages",
+        Number,
+        "Maximum number of images listed in the node status, or -1 for no limit",
+    ),
+    (
+        "node-status-update-frequency",
+        "nodeStatusUpdateFrequency",
+        Text,
+        "How often the kubelet computes the node status and reports changes",
+    ),
+    ("oom-score-adj", "oomScoreAdj", Number, "OOM score adjustment of the kubelet process, from -1000 to 1000"),
+    ("pod-infra-container-image", "podInfraContainerImage", Text, IGNORED),
+    ("pod-manifest-path", "staticPodPath", Text, "Directory of static pod manifests, or a single manifest file"),
+    ("pod-max-pids", "podPidsLimit", Number, "Maximum number of processes per pod, or -1 for no limit"),
+    ("pods-per-core", "podsPerCore", Number, "Maximum number of pods per CPU core, or 0 for no limit"),
+    ("port", "port", Number, "HTTPS port of the kubelet API"),
+    (
+        "protect-kernel-defaults",
+        "protectKernelDefaults",
+        Switch,
+        "Refuse to start if kernel sysctls differ from the values that the kubelet expects",
+    ),
+    ("provider-id", "providerID", Text, "Cloud provider ID of this node"),
+    ("read-only-port", "readOnlyPort", Number, "Must be 0: the unauthenticated read-only port is not supported"),
+    ("register-node", "registerNode", Switch, "Register the node with the API server"),
+    ("reserved-cpus", "reservedSystemCPUs", Text, "CPUs reserved for system and Kubernetes daemons, such as 0-1,4"),
+    ("resolv-conf", "resolvConf", Text, "Resolver file on which the DNS configuration of pods is based"),
+    ("rotate-certificates", "rotateCertificates", Switch, "Renew the kubelet client certificate before it expires"),
+    (
+        "rotate-server-certificates",
+        "serverTLSBootstrap",
+        Switch,
+        "Request and renew the kubelet serving certificate with CertificateSigningRequests",
+    ),
+    ("runtime-cgroups", "runtimeCgroups", Text, IGNORED),
+    ("runtime-request-timeout", "runtimeRequestTimeout", Text, IGNORED),
+    (
+        "seccomp-default",
+        "seccompDefault",
+        Switch,
+        "Use the RuntimeDefault seccomp profile for containers that specify none",
+    ),
+    ("serialize-image-pulls", "serializeImagePulls", Switch, "Pull one image at a time"),
+    ("streaming-connection-idle-timeout", "streamingConnectionIdleTimeout", Text, IGNORED),
+    (
+        "system-reserved",
+        "systemReserved",
+        Pairs('='),
+        "Resources reserved for the operating system, such as cpu=200m,memory=500Mi",
+    ),
+    ("tls-cert-file", "tlsCertFile", Text, "Serving certificate file of the kubelet API"),
+    (
+        "tls-cipher-suites",
+        "tlsCipherSuites",
+        List,
+        "Comma-separated TLS cipher suites of the kubelet API. Ignored with VersionTLS13",
+    ),
+    ("tls-min-version", "tlsMinVersion", Text, "Minimum TLS version: VersionTLS12 or VersionTLS13"),
+    ("tls-private-key-file", "tlsPrivateKeyFile", Text, "Private key file matching --tls-cert-file"),
+    ("volume-plugin-dir", "volumePluginDir", Text, IGNORED),
 ];
 
 /// Relative to the file that names them.
@@ -121,8 +263,10 @@ impl clap::FromArgMatches for Overrides {
 
 impl clap::Args for Overrides {
     fn augment_args(command: Command) -> Command {
-        command.args(FLAGS.iter().map(|(flag, field, shape)| {
-            let arg = Arg::new(flag).long(flag).value_name("VALUE").help(field).help_heading("In the place of a field");
+        command.args(FLAGS.iter().map(|(flag, field, shape, help)| {
+            let help = format!("{help} [config field: {field}]");
+            let arg =
+                Arg::new(flag).long(flag).value_name("VALUE").help(help).help_heading("KubeletConfiguration overrides");
             match shape {
                 Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
                 List | Pairs(_) => arg.action(ArgAction::Append).value_delimiter(','),
@@ -145,7 +289,9 @@ impl Shape {
             Switch => Ok(given.concat().parse::<bool>()?.into()),
             List => Ok(items.collect()),
             Pairs(sign) => items
-                .map(|item| item.split_once(sign).with_context(|| format!("{item:?} is not key{sign}value")))
+                .map(|item| {
+                    item.split_once(sign).with_context(|| format!("{item:?} must have the form key{sign}value"))
+                })
                 .collect(),
         }
     }
@@ -162,7 +308,7 @@ pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)
     let mut all = Layers::default();
     let drop_ins = flags.config_dir.as_deref().map(drop_ins).transpose().context("--config-dir")?.unwrap_or_default();
     flags.config.iter().chain(&drop_ins).try_for_each(|path| all.add_file(path))?;
-    for (flag, path, shape) in FLAGS {
+    for (flag, path, shape, _) in FLAGS {
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
         let mut names = path.split('.');
         let field = names.next().unwrap_or(path);

@@ -76,8 +76,8 @@ impl Settings {
             config.eviction_hard = eviction::defaults().into_iter().chain(config.eviction_hard).collect();
         }
         validate(&config)?;
-        let kept =
-            podsync::cpus::parse(&config.reserved_system_cpus).context("reservedSystemCPUs: write it as 0-1,4")?;
+        let kept = podsync::cpus::parse(&config.reserved_system_cpus)
+            .context("reservedSystemCPUs: must be a CPU list such as 0-1,4")?;
         if !kept.is_empty() {
             config.kube_reserved.remove("cpu");
             config.system_reserved.insert("cpu".to_owned(), kept.len().to_string());
@@ -92,13 +92,17 @@ impl Settings {
                 .collect::<Result<_, _>>()?;
         }
         config.register_with_taints.clone_from(&taints);
-        ensure!(flags.node_ip.len() <= 2, "--node-ip: at most one address per family");
+        ensure!(flags.node_ip.len() <= 2, "--node-ip: specify at most one IPv4 and one IPv6 address");
         // Scripts give the flag with a variable that may be empty.
         let named = flags.node_ip.iter().filter(|text| !text.is_empty());
         let node_ips =
             named.map(|text| text.parse().with_context(|| format!("--node-ip={text}"))).collect::<Result<_, _>>()?;
         let log_max_bytes = podsync::quantity::value(&Quantity(config.container_log_max_size.clone()));
-        ensure!(log_max_bytes > 0, "containerLogMaxSize: {:?} is no size", config.container_log_max_size);
+        ensure!(
+            log_max_bytes > 0,
+            "containerLogMaxSize: {:?} must be a positive quantity such as 10Mi",
+            config.container_log_max_size
+        );
         Ok(Settings {
             node_name: node_name(flags.hostname_override.as_deref())?,
             node_ips,
@@ -143,10 +147,10 @@ impl Settings {
 }
 
 fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
-    ensure!(config.cgroup_root.starts_with('/'), "cgroupRoot: {:?} is not absolute", config.cgroup_root);
+    ensure!(config.cgroup_root.starts_with('/'), "cgroupRoot: {:?} must be an absolute path", config.cgroup_root);
     ensure!(
         config.authorization.mode == "Webhook",
-        "authorization.mode: {:?}: only Webhook is supported: the API of a node is never open",
+        "authorization.mode: {:?}: only Webhook is supported; the kubelet API always requires authorization",
         config.authorization.mode
     );
     ensure!(
@@ -171,11 +175,11 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     ensure!(config.max_parallel_image_pulls != Some(0), "maxParallelImagePulls: must be positive");
     ensure!(
         config.serialize_image_pulls != Some(true) || config.max_parallel_image_pulls <= Some(1),
-        "maxParallelImagePulls: cannot be more than 1 with serializeImagePulls"
+        "maxParallelImagePulls: cannot be more than 1 when serializeImagePulls is true"
     );
     ensure!(
         config.image_service_endpoint.is_empty() || config.image_service_endpoint == config.container_runtime_endpoint,
-        "imageServiceEndpoint: images are asked of containerRuntimeEndpoint"
+        "imageServiceEndpoint: must be empty or equal to containerRuntimeEndpoint"
     );
     validate_reserved(config)?;
     config.tls_policy()?;
@@ -195,14 +199,14 @@ fn validate_reserved(config: &KubeletConfiguration) -> anyhow::Result<()> {
     let enforced = config.enforce_node_allocatable.join(",");
     ensure!(
         matches!(enforced.as_str(), "" | "none" | "pods"),
-        "enforceNodeAllocatable: {enforced:?} is not supported, only pods or none"
+        "enforceNodeAllocatable: {enforced:?} is not supported; use pods or none"
     );
     for (field, list) in [("kubeReserved", &config.kube_reserved), ("systemReserved", &config.system_reserved)] {
         for (name, text) in list {
             let is_known = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage" | "pid");
             ensure!(is_known, "{field}: cannot reserve {name:?} resource");
             let is_amount = text.parse::<api::quantity::Quantity>().is_ok_and(|amount| amount.milli_value() >= 0);
-            ensure!(is_amount, "{field}: {name}: {text:?} is no amount");
+            ensure!(is_amount, "{field}: {name}: {text:?} must be a non-negative quantity");
         }
     }
     Ok(())
@@ -238,7 +242,8 @@ fn node_name(chosen: Option<&str>) -> anyhow::Result<String> {
 
 fn parse_labels(pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
     let split = |pair: &String| {
-        let (key, value) = pair.split_once('=').with_context(|| format!("--node-labels: {pair:?} is not key=value"))?;
+        let (key, value) =
+            pair.split_once('=').with_context(|| format!("--node-labels: {pair:?} must have the form key=value"))?;
         Ok((key.to_owned(), value.to_owned()))
     };
     pairs.iter().filter(|pair| !pair.is_empty()).map(split).collect()
@@ -246,7 +251,7 @@ fn parse_labels(pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
 
 /// `key=value:effect` or `key:effect`.
 fn parse_taint(text: &str) -> anyhow::Result<Taint> {
-    let invalid = || format!("--register-with-taints: {text:?} is not key=value:effect");
+    let invalid = || format!("--register-with-taints: {text:?} must have the form key=value:effect or key:effect");
     let (pair, effect) = text.rsplit_once(':').with_context(invalid)?;
     ensure!(matches!(effect, "NoSchedule" | "PreferNoSchedule" | "NoExecute"), "{}", invalid());
     let (key, value) = pair.split_once('=').map_or((pair, None), |(k, v)| (k, Some(v)));
@@ -326,7 +331,7 @@ mod tests {
         );
         check("readOnlyPort: 10255\n", Err("readOnlyPort"));
         check("memorySwap: {swapBehavior: LimitedSwap}\n", Err("memorySwap"));
-        check("authorization: {mode: AlwaysAllow}\n", Err("never open"));
+        check("authorization: {mode: AlwaysAllow}\n", Err("always requires authorization"));
         check("cgroupDriver: none\n", Err("systemd"));
         check("nodeStatusUpdateFrequency: soon\n", Err("soon"));
     }

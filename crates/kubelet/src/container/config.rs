@@ -85,7 +85,8 @@ pub async fn build(ctx: &Context, wanted: &Wanted<'_>) -> Result<ContainerConfig
 fn block_devices(wanted: &Wanted<'_>) -> Result<Vec<Device>, String> {
     let device = |asked: &VolumeDevice| {
         let path = wanted.volumes.path(&asked.name).filter(|path| is_block_device(path));
-        let path = path.ok_or_else(|| format!("volume {} is in volumeDevices, but is no block device", asked.name))?;
+        let path =
+            path.ok_or_else(|| format!("volume {} is in volumeDevices, but is not a block device", asked.name))?;
         Ok(Device {
             container_path: asked.device_path.clone(),
             host_path: path.to_string_lossy().into_owned(),
@@ -222,7 +223,7 @@ fn hosts_mount(ctx: &Context, wanted: &Wanted<'_>, mounts: &[Mount]) -> Result<O
     let path = ctx.settings.pod_dir(spec::uid(wanted.pod)).join("etc-hosts");
     let host = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
     let text = hosts::render(wanted.pod, wanted.pod_ips, &ctx.settings.config.cluster_domain, &host);
-    hosts::write(&path, &text).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+    hosts::write(&path, &text).map_err(|e| format!("failed to write hosts file {}: {e}", path.display()))?;
     Ok(Some(bind(&path, "/etc/hosts")))
 }
 
@@ -240,7 +241,7 @@ fn termination_mount(ctx: &Context, wanted: &Wanted<'_>) -> Result<Mount, String
         .and_then(|()| std::fs::write(&file, ""))
         // Whatever user the container runs as may leave its last words.
         .and_then(|()| std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o666)));
-    made.map_err(|e| format!("cannot make {}: {e}", file.display()))?;
+    made.map_err(|e| format!("failed to create termination log {}: {e}", file.display()))?;
     let path = wanted.container.termination_message_path.as_deref().unwrap_or(DEFAULT_TERMINATION_PATH);
     Ok(bind(&file, path))
 }

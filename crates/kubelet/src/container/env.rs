@@ -158,7 +158,7 @@ async fn value_of(
         let value = secret.as_ref().and_then(|s| Some(s.data.as_ref()?.get(key)?.0.clone()));
         return required(value, selector.optional, secret.is_some(), "secret", "Secret", namespace, name, key);
     }
-    Err(format!("environment variable {}: unsupported source", var.name))
+    Err(format!("environment variable {}: unsupported valueFrom source", var.name))
 }
 
 #[allow(clippy::too_many_arguments)]

@@ -16,7 +16,7 @@ pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option
     let read = tokio::task::spawn_blocking(move || sub_path::read(&volume, &sub, MAX_BYTES)).await;
     let text = match read.map_err(std::io::Error::other).flatten() {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        read => read.map_err(|error| format!("cannot read the env file {path:?}: {error}"))?,
+        read => read.map_err(|error| format!("failed to read env file {path:?}: {error}"))?,
     };
     let text = String::from_utf8_lossy(&text);
     match find(&text, key).map_err(|why| format!("couldn't parse env file {path:?}: {why}"))?.filter(|v| !v.is_empty())
@@ -41,17 +41,17 @@ fn find<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'static st
         let (name, _) = line
             .split_once('=')
             .filter(|(name, _)| !name.ends_with([' ', '\t']))
-            .ok_or("a line is not NAME='value'")?;
+            .ok_or("each line must have the form NAME='value'")?;
         let (value, rest) = match text[name.len() + 1..].strip_prefix('\'') {
-            Some(quoted) => quoted.split_once('\'').ok_or("a quote is not closed")?,
+            Some(quoted) => quoted.split_once('\'').ok_or("unclosed single quote")?,
             None if line[name.len() + 1..].starts_with(|c: char| !c.is_whitespace()) => {
-                return Err("a value is not in single quotes");
+                return Err("value must be enclosed in single quotes");
             }
             None => ("", &text[line.len()..]),
         };
         let (behind, next) = line_end(rest);
         if behind.trim_start().starts_with(|c| c != '#') {
-            return Err("there is more than a comment behind a value");
+            return Err("unexpected text after a value; only a comment may follow it");
         } else if name == key {
             return Ok(Some(value));
         }

@@ -112,7 +112,7 @@ async fn range(ctx: &Context, pod: &Pod) -> Result<IdMapping, String> {
         None => {
             let taken = records::of_node::<Range>(&ctx.settings.pods_dir());
             let free = (1..IDS - 1).map(|nth| nth * IDS).find(|first| taken.iter().all(|range| range.0 != *first));
-            let first = free.ok_or("no ids are left for another user namespace")?;
+            let first = free.ok_or("no free UID/GID range is left on this node for the pod's user namespace")?;
             records::write(&dir, NAME, &Range(first))?;
             first
         }

@@ -22,7 +22,7 @@ pub fn ensure(ctx: &Context, pod: &Pod, container: &str, id: &str, restart_count
     let made = std::fs::create_dir_all(&ctx.settings.config.container_log_links_dir);
     match made.and_then(|()| std::os::unix::fs::symlink(log, path(ctx, pod, container, id))) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            tracing::warn!(%error, id, "cannot link to the log")
+            tracing::warn!(%error, id, "failed to create container log symlink")
         }
         _ => {}
     }

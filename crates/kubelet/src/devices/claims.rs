@@ -91,7 +91,8 @@ async fn look_up(ctx: &Context, pod: &Pod, named: Named<'_>) -> Result<Option<He
         Named::NotYet => return Err("ResourceClaim not created yet".to_owned()),
         Named::Shared(name) | Named::Own(name) => name,
     };
-    let (client, namespace) = (ctx.api.clone().ok_or("there is no API server to ask")?, spec::namespace(pod));
+    let (client, namespace) =
+        (ctx.api.clone().ok_or("the kubelet runs in standalone mode (no --kubeconfig)")?, spec::namespace(pod));
     let claim = Api::<ResourceClaim>::namespaced(client, namespace).get(name).await;
     let claim = claim.map_err(|error| format!("fetch ResourceClaim {name}: {error}"))?;
     let is_owned = claim.metadata.owner_references.iter().flatten().any(|owner| owner.uid == spec::uid(pod));
@@ -160,7 +161,7 @@ pub async fn withdraw_slices(ctx: Arc<Context>, driver: Option<String>) {
         tokio::time::sleep(ABSENCE).await;
         match withdraw(&ctx, &slices, driver.as_deref()).await {
             Ok(()) => return,
-            Err(error) => tracing::warn!(%error, "cannot delete the ResourceSlices of drivers that have gone"),
+            Err(error) => tracing::warn!(%error, "failed to delete ResourceSlices of unregistered DRA drivers"),
         }
     }
 }
@@ -173,7 +174,7 @@ async fn withdraw(ctx: &Context, slices: &Api<ResourceSlice>, only: Option<&str>
     for name in drivers.into_iter().filter(is_gone) {
         let its = ListParams::default().fields(&format!("{here},spec.driver={name}"));
         slices.delete_collection(&DeleteParams::default(), &its).await?;
-        tracing::info!(driver = name, "deleted the ResourceSlices of a driver that has gone");
+        tracing::info!(driver = name, "deleted ResourceSlices of unregistered DRA driver");
     }
     Ok(())
 }

@@ -99,7 +99,7 @@ pub async fn allocate(ctx: &Context, pod: &Pod) -> Result<(), String> {
 async fn grant(ctx: &Context, need: &Need<'_>, taken: &BTreeSet<String>, spare: &[String]) -> Result<Grant, String> {
     let (name, count) = (need.resource, need.count);
     let resource = ctx.plugins.devices.get(name).unwrap_or_default();
-    let plugin = resource.plugin.ok_or_else(|| format!("the device plugin of {name} is not registered"))?;
+    let plugin = resource.plugin.ok_or_else(|| format!("the device plugin for {name} is not registered"))?;
     let free = resource.devices.into_iter().filter(|(id, healthy)| *healthy && !taken.contains(id));
     let free: Vec<String> = free.map(|(id, _)| id).collect();
     let available = spare.len() + free.len();
@@ -145,7 +145,7 @@ pub async fn equip(
     for grant in granted(ctx, pod).into_iter().flatten().filter(|grant| grant.container == container.name) {
         if grant.is_announced {
             let plugin = ctx.plugins.devices.get(&grant.resource).and_then(|resource| resource.plugin);
-            let plugin = plugin.ok_or_else(|| format!("the device plugin of {} is not registered", grant.resource))?;
+            let plugin = plugin.ok_or_else(|| format!("the device plugin for {} is not registered", grant.resource))?;
             let asked = PreStartContainerRequest { devices_ids: grant.ids };
             call(ASK, plugin.client.clone().pre_start_container(asked)).await?;
         }

@@ -43,7 +43,7 @@ impl Processors {
             return Ok(None);
         }
         let read = |file: String| std::fs::read_to_string(format!("{CPUS}/{file}")).unwrap_or_default();
-        let online = cpus::parse(&read("online".into())).with_context(|| format!("cannot read {CPUS}/online"))?;
+        let online = cpus::parse(&read("online".into())).with_context(|| format!("failed to read {CPUS}/online"))?;
         let number = |cpu: u32, of: &str| read(format!("cpu{cpu}/topology/{of}")).trim().parse().ok();
         let place = |cpu: u32| (number(cpu, "physical_package_id").unwrap_or(0), number(cpu, "core_id").unwrap_or(cpu));
         let topology: Topology = online.iter().map(|cpu| (*cpu, place(*cpu))).collect();
@@ -51,11 +51,12 @@ impl Processors {
         let milli: i64 = kept.map(|text| podsync::quantity::milli(&Quantity(text.clone()))).sum();
         let named = cpus::parse(&config.reserved_system_cpus).filter(|set| !set.is_empty());
         let reserved = named.or_else(|| cpus::take(usize::try_from(milli).ok()?.div_ceil(1000), &online, &topology));
-        let reserved =
-            reserved.filter(|set| set.is_subset(&online)).context("more processors are reserved than are online")?;
+        let reserved = reserved
+            .filter(|set| set.is_subset(&online))
+            .context("not all reserved CPUs are online; check reservedSystemCPUs, kubeReserved and systemReserved")?;
         ensure!(
             !reserved.is_empty(),
-            "cpuManagerPolicy: static needs reservedSystemCPUs, or cpu in kubeReserved or systemReserved"
+            "cpuManagerPolicy: static requires reservedSystemCPUs, or cpu in kubeReserved or systemReserved"
         );
         Ok(Some(Self { topology, reserved, told: Default::default() }))
     }
@@ -117,7 +118,7 @@ pub async fn confine(ctx: &Context) {
             let linux = Some(LinuxContainerResources { cpuset_cpus: cpus::format(&due), ..Default::default() });
             let request = UpdateContainerResourcesRequest { container_id: container.id.clone(), linux };
             if let Err(error) = ctx.cri.update_container_resources(request).await {
-                tracing::warn!(%error, container = container.id, "cannot move a container to its processors");
+                tracing::warn!(%error, container = container.id, "failed to update container cpuset");
                 continue;
             }
         }

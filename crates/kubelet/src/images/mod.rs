@@ -200,7 +200,7 @@ impl Images {
             self.pulls.grant(image, &found.id, proofs.as_deref().unwrap_or_default())?;
         }
         pull.map_or(Ok(()), |pull| self.pulls.end(&pull)).and(proofs)?;
-        found.ok_or_else(|| "the runtime does not know the image it just pulled".into())
+        found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
     }
 
     /// Each matching credential in turn, or none at all. Returns what the one that worked proves.
@@ -243,7 +243,7 @@ impl Images {
                     );
                     self.events.pod(pod, Type::Warning, "FailedToRetrieveImagePullSecret", &message);
                 }
-                Err(error) => tracing::warn!(%error, secret = reference.name, "cannot read an image pull secret"),
+                Err(error) => tracing::warn!(%error, secret = reference.name, "failed to get image pull secret"),
             }
         }
         found

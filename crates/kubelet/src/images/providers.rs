@@ -80,7 +80,7 @@ pub fn read(flags: &Flags) -> anyhow::Result<Vec<Provider>> {
     for path in files {
         for provider in daemon::config::load_any::<File>(&path, &VERSIONS, "CredentialProviderConfig")?.providers {
             let name = programs.join(&provider.name);
-            ensure!(name.is_file(), "{}: there is no program {}", path.display(), name.display());
+            ensure!(name.is_file(), "{}: credential provider binary {} not found", path.display(), name.display());
             all.push(Provider { name, ..provider });
         }
     }
@@ -94,7 +94,10 @@ impl Provider {
             return Vec::new();
         }
         self.known(image).await.unwrap_or_else(|error| {
-            tracing::warn!(error = format!("{error:#}"), provider = ?self.name, image, "no credentials");
+            tracing::warn!(
+                error = format!("{error:#}"), provider = ?self.name, image,
+                "image credential provider failed"
+            );
             Vec::new()
         })
     }
@@ -120,11 +123,16 @@ impl Provider {
         command.args(&self.args).envs(self.env.iter().map(|var| (&var.name, var.value.as_deref().unwrap_or_default())));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         // One that answers the same to all need not read it.
-        let _ = child.stdin.take().context("it was given an input")?.write_all(format!("{request}\n").as_bytes()).await;
+        let _ = child
+            .stdin
+            .take()
+            .context("failed to open the provider's stdin")?
+            .write_all(format!("{request}\n").as_bytes())
+            .await;
         let output = child.wait_with_output().await?;
         ensure!(output.status.success(), "{}", output.status);
         // The parser's words may quote a password.
-        serde_json::from_slice(&output.stdout).ok().context("its answer is no CredentialProviderResponse")
+        serde_json::from_slice(&output.stdout).ok().context("output is not a valid CredentialProviderResponse")
     }
 }
 

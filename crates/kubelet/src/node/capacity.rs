@@ -16,22 +16,22 @@ use crate::context::Machine;
 type List = BTreeMap<String, Quantity>;
 
 fn memory_bytes() -> anyhow::Result<i64> {
-    let text = std::fs::read_to_string("/proc/meminfo").context("cannot read /proc/meminfo")?;
+    let text = std::fs::read_to_string("/proc/meminfo").context("failed to read /proc/meminfo")?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:")).context("no MemTotal in /proc/meminfo")?;
-    let kib: i64 = line.trim().trim_end_matches(" kB").trim().parse().context("MemTotal is no number")?;
+    let kib: i64 = line.trim().trim_end_matches(" kB").trim().parse().context("invalid MemTotal in /proc/meminfo")?;
     Ok(kib * 1024)
 }
 
 fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
     let stat = nix::sys::statvfs::statvfs(&settings.root_dir)
-        .with_context(|| format!("cannot measure {}", settings.root_dir.display()))?;
-    i64::try_from(stat.blocks() * stat.fragment_size()).context("a disk this large")
+        .with_context(|| format!("failed to get filesystem capacity of {}", settings.root_dir.display()))?;
+    i64::try_from(stat.blocks() * stat.fragment_size()).context("filesystem capacity of --root-dir overflows int64")
 }
 
 pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     // Not those that this process may use: it is often kept to a few.
     let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
-    ensure!(cpus > 0, "cannot count the CPUs");
+    ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
     let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
     let memory_bytes = memory_bytes()?;
     let mut capacity: List = [
@@ -88,7 +88,7 @@ fn less(list: &List, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<
     for (name, total) in list {
         let taken = milli(name);
         let rest = quantity::milli(total).saturating_sub(taken);
-        ensure!(rest >= 0, "{what}: more {name} than the node has");
+        ensure!(rest >= 0, "{what}: reserved {name} exceeds node capacity");
         let value = match name.as_str() {
             _ if taken == 0 => total.clone(),
             "cpu" => quantity::from_milli(rest),
@@ -100,7 +100,7 @@ fn less(list: &List, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<
 }
 
 fn default_ip(is_ipv6: bool) -> anyhow::Result<IpAddr> {
-    daemon::flags::own_address(is_ipv6, None).context("cannot find the node's address: set --node-ip")
+    daemon::flags::own_address(is_ipv6, None).context("failed to detect the node IP address; set --node-ip")
 }
 
 /// Of each size that the kernel has, the bytes that are set aside.

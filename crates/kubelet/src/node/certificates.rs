@@ -49,7 +49,7 @@ impl Role {
         replace(&file, pem)?;
         let _ = std::fs::remove_file(&draft);
         let linked = std::os::unix::fs::symlink(&file, &draft).and_then(|()| std::fs::rename(&draft, &link));
-        linked.with_context(|| format!("cannot make {}", link.display()))
+        linked.with_context(|| format!("failed to create symlink {}", link.display()))
     }
 
     pub fn is_renewed(self, settings: &Settings) -> bool {
@@ -68,7 +68,7 @@ pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
         let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&draft, path))
     };
-    write(path.with_extension("new")).with_context(|| format!("cannot write {}", path.display()))
+    write(path.with_extension("new")).with_context(|| format!("failed to write {}", path.display()))
 }
 
 pub async fn run(ctx: Arc<Context>, client: kube::Client, role: Role) {
@@ -90,8 +90,8 @@ pub async fn run(ctx: Arc<Context>, client: kube::Client, role: Role) {
         // Without it the node is nobody.
         retry = if role == Role::Client && renewed.is_err() { retry.min(LOOK_AGAIN) } else { retry };
         match renewed.and_then(|()| if role == Role::Client { super::identity::adopt(&ctx.settings) } else { Ok(()) }) {
-            Ok(()) => tracing::info!(?role, "the certificate has been renewed"),
-            Err(error) => tracing::warn!(?role, error = format!("{error:#}"), "cannot renew the certificate"),
+            Ok(()) => tracing::info!(?role, "kubelet certificate renewed"),
+            Err(error) => tracing::warn!(?role, error = format!("{error:#}"), "failed to renew kubelet certificate"),
         }
         // Also after a success: a signer whose own time runs out issues what is due at once.
         tokio::time::sleep(retry).await;
@@ -135,12 +135,12 @@ pub async fn renew(
     let (name, is_own) = (made.metadata.name.unwrap_or_default(), made.spec.username == Some(user(settings)));
     ensure!(
         is_own || role == Role::Client || settings.bootstrap_kubeconfig.is_none(),
-        "{name} was not asked for as the node yet"
+        "CSR {name} was not created with the node's identity; the kubelet is not using its client certificate yet"
     );
-    tracing::info!("waiting for: kubectl certificate approve {name}");
+    tracing::info!("waiting for CSR approval; to approve manually, run: kubectl certificate approve {name}");
     let pem = issued(api, &name).await?;
     let pair = pki::Pair { cert_pem: pem.clone(), key_pem: key.clone() };
-    ensure!(pair.is_matched(), "what was issued for {name} is no certificate for its key");
+    ensure!(pair.is_matched(), "the certificate issued for CSR {name} is invalid or does not match the private key");
     role.store(settings, &format!("{pem}\n{key}"))
 }
 
@@ -148,10 +148,10 @@ async fn issued(api: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Res
     let one = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let (mut events, mut is_listed) = (client::informer::events(api.clone(), one).boxed(), false);
     loop {
-        let status = match events.next().await.context("the watch has ended")? {
+        let status = match events.next().await.context("CSR watch closed unexpectedly")? {
             Ok(Event::Apply(request) | Event::InitApply(request)) => request.status.unwrap_or_default(),
-            Ok(Event::Delete(_)) => bail!("{name} was deleted"),
-            Ok(Event::InitDone) if !is_listed => bail!("{name} was deleted"),
+            Ok(Event::Delete(_)) => bail!("CSR {name} was deleted"),
+            Ok(Event::InitDone) if !is_listed => bail!("CSR {name} was deleted"),
             Ok(Event::Init) => {
                 is_listed = false;
                 continue;
@@ -160,7 +160,7 @@ async fn issued(api: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Res
         };
         is_listed = true;
         if let Some(end) = status.conditions.iter().flatten().find(|said| matches!(&*said.type_, "Denied" | "Failed")) {
-            bail!("{name}: {}: {}", end.type_, end.message.as_deref().unwrap_or_default());
+            bail!("CSR {name}: {}: {}", end.type_, end.message.as_deref().unwrap_or_default());
         }
         if let Some(pem) = status.certificate.filter(|pem| !pem.0.is_empty()) {
             return Ok(String::from_utf8(pem.0)?);

@@ -104,7 +104,7 @@ async fn hold_to_limits(ctx: &Context, pods: &Pods) {
 async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed, since: SystemTime) {
     let resource = crossed.signal.resource();
     let text = format!("Attempting to reclaim {resource}");
-    tracing::warn!(resource, crossed.available, crossed.threshold, "the node runs out");
+    tracing::warn!(resource, crossed.available, crossed.threshold, "eviction threshold met");
     let node = register::node_reference(&ctx.settings.node_name);
     ctx.events.node(&node, Type::Warning, "EvictionThresholdMet", &text);
     let on_it = pressure::contents(ctx, crossed.signal).await;
@@ -123,7 +123,7 @@ async fn relieve(ctx: &Context, pods: &Pods, crossed: Crossed, since: SystemTime
     let used = usage(ctx, pods, crossed.signal, on_it).await;
     match victim::choose(crossed.signal, &used) {
         Some((pod, usage)) => evict(ctx, pods, &crossed, pod, usage).await,
-        None => tracing::warn!(resource, "no pod may end for it"),
+        None => tracing::warn!(resource, "eviction threshold met, but no pod can be evicted"),
     }
 }
 
@@ -169,7 +169,7 @@ async fn evict(ctx: &Context, pods: &Pods, crossed: &Crossed, pod: &Pod, usage: 
 /// By the uid of the pod; of the containers that count, by that and their id.
 async fn container_stats(ctx: &Context, counts: impl Fn(&str, &str) -> bool) -> Option<BTreeMap<String, Usage>> {
     let stats = ctx.cri.list_container_stats(ListContainerStatsRequest::default()).await;
-    let stats = stats.inspect_err(|error| tracing::warn!(%error, "cannot tell what containers use")).ok()?;
+    let stats = stats.inspect_err(|error| tracing::warn!(%error, "failed to get container stats for eviction")).ok()?;
     let mut by_pod: BTreeMap<String, Usage> = BTreeMap::new();
     for one in stats.stats {
         let label = |name: &str| one.attributes.as_ref().and_then(|a| a.labels.get(name)).cloned().unwrap_or_default();

@@ -62,7 +62,7 @@ pub fn adopt(settings: &Settings) -> anyhow::Result<()> {
 async fn ask(settings: &Settings, client: kube::Client) {
     let mut pause = RETRY_FIRST;
     while let Err(error) = Box::pin(renew(settings, client.clone(), Role::Client, [].into())).await {
-        tracing::warn!(error = format!("{error:#}"), "cannot get the node's first certificate");
+        tracing::warn!(error = format!("{error:#}"), "TLS bootstrap failed to obtain a client certificate; retrying");
         tokio::time::sleep(pause).await;
         pause = RETRY_MOST.min(pause * 2);
     }

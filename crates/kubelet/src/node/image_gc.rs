@@ -48,7 +48,7 @@ pub async fn collect(ctx: &Context, pods: &Pods, wanted: u64) -> u64 {
     let (images, in_use) = match survey(ctx, pods).await {
         Ok(found) => found,
         Err(error) => {
-            tracing::warn!(%error, "cannot tell which images are in use, and remove none");
+            tracing::warn!(%error, "failed to list images in use; skipping image garbage collection");
             return 0;
         }
     };
@@ -64,11 +64,11 @@ pub async fn collect(ctx: &Context, pods: &Pods, wanted: u64) -> u64 {
         let asked = ImageSpec { image: image.id.clone(), ..ImageSpec::default() };
         match ctx.cri.remove_image(RemoveImageRequest { image: Some(asked) }).await {
             Ok(_) => {
-                tracing::info!(image.id, image.bytes, "removed an image that nobody uses");
+                tracing::info!(image.id, image.bytes, "removed unused image");
                 ctx.images.pulls.forget(&image.id);
                 freed += image.bytes;
             }
-            Err(error) => tracing::warn!(%error, image.id, "cannot remove the image"),
+            Err(error) => tracing::warn!(%error, image.id, "failed to remove unused image"),
         }
     }
     freed
@@ -88,7 +88,7 @@ async fn survey(ctx: &Context, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet
     names.extend(containerd::facts(ctx).await?.sandbox_image);
     let listed = ctx.cri.list_images(ListImagesRequest::default()).await?.images;
     if let Err(error) = ctx.images.pulls.expire(&listed, Timestamp::now()) {
-        tracing::warn!(error, "cannot clear old pulls away");
+        tracing::warn!(error, "failed to remove expired image pull records");
     }
     let (mut images, mut in_use) = (Vec::new(), BTreeSet::new());
     for image in listed.into_iter().filter(|image| !image.pinned) {

@@ -15,7 +15,11 @@ const EXPECTED: [(&str, i64, i64); 6] = [
 
 pub fn check() -> anyhow::Result<()> {
     let amiss = amiss(|key| std::fs::read_to_string(format!("/proc/sys/{key}")).ok()?.trim().parse().ok());
-    ensure!(amiss.is_empty(), "protectKernelDefaults: invalid kernel flags; the mend: sysctl -w {}", amiss.join(" "));
+    ensure!(
+        amiss.is_empty(),
+        "protectKernelDefaults: invalid kernel flags; to fix them, run: sysctl -w {}",
+        amiss.join(" ")
+    );
     Ok(())
 }
 

@@ -33,7 +33,7 @@ pub async fn run(ctx: Arc<Context>, client: kube::Client, token: CancellationTok
                     tokio::time::sleep(period).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "lease not renewed");
+                    tracing::debug!(%error, "failed to renew node lease");
                     tokio::time::sleep(retry).await;
                     retry = (retry * 2).min(RETRY_MOST);
                 }

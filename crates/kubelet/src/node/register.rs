@@ -91,7 +91,7 @@ impl Registrar {
                     Ok(()) if self.was_ready => self.ctx.settings.config.node_status_update_frequency,
                     Ok(()) => UNREADY,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot update the node");
+                        tracing::warn!(%error, "failed to register node or update node status");
                         RETRY
                     }
                 };
@@ -144,7 +144,7 @@ impl Registrar {
             (Some(node), _) => self.reconcile(node).await?,
             (None, Standing::New) if self.ctx.settings.config.register_node => self.create().await?,
             (None, Standing::Registered) => {
-                tracing::error!(node = name, "this node has been deleted; restart the kubelet to register it again");
+                tracing::error!(node = name, "Node object was deleted; restart the kubelet to register it again");
                 self.standing = Standing::Deleted;
                 return Ok(None);
             }
@@ -277,7 +277,7 @@ impl Registrar {
         let request = UpdateRuntimeConfigRequest { runtime_config: Some(RuntimeConfig { network_config }) };
         match self.ctx.cri.update_runtime_config(request).await {
             Ok(_) => self.announced = Some(cidr),
-            Err(error) => tracing::warn!(%error, cidr, "cannot tell the runtime its pod range"),
+            Err(error) => tracing::warn!(%error, cidr, "failed to update pod CIDR in the container runtime"),
         }
     }
 

@@ -17,14 +17,14 @@ pub fn hold(root_dir: &Path) {
         return;
     }
     if let Err(error) = File::create(&path).and_then(|file| Ok(nix::fcntl::posix_fallocate(&file, 0, BYTES.into())?)) {
-        tracing::warn!(%error, path = %path.display(), "cannot hold back some of the disk");
+        tracing::warn!(%error, path = %path.display(), "failed to allocate the emergency disk reserve file");
     }
 }
 
 /// For when a container has been killed: until then it would take this, too.
 pub fn release_if_full(root_dir: &Path) {
     if has_less(root_dir, BYTES) && fs::remove_file(root_dir.join(FILE_NAME)).is_ok() {
-        tracing::warn!("the disk is full: gave the runtime what was held back");
+        tracing::warn!("disk is full; deleted the disk reserve file to free space for the container runtime");
     }
 }
 

@@ -26,7 +26,7 @@ const REPORT: Duration = Duration::from_secs(1);
 pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>) {
     loop {
         let Err(error) = follow(&ctx, &pods).await;
-        tracing::warn!(error = format!("{error:#}"), "a shutdown would not wait for the pods");
+        tracing::warn!(error = format!("{error:#}"), "graceful node shutdown is unavailable");
         tokio::time::sleep(RETRY).await;
     }
 }
@@ -34,8 +34,14 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>) {
 /// The lock is held until `cat` has nobody left to read from: so also no longer than this process lives.
 fn lock() -> anyhow::Result<Child> {
     let mut command = Command::new("systemd-inhibit");
-    command.args(["--what=shutdown", "--mode=delay", "--who=kubelet", "--why=The pods are to end in order", "cat"]);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("cannot run systemd-inhibit")
+    command.args([
+        "--what=shutdown",
+        "--mode=delay",
+        "--who=kubelet",
+        "--why=Kubelet needs time to handle node shutdown",
+        "cat",
+    ]);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("failed to run systemd-inhibit")
 }
 
 async fn follow(ctx: &Context, pods: &Pods) -> anyhow::Result<std::convert::Infallible> {
@@ -45,7 +51,7 @@ async fn follow(ctx: &Context, pods: &Pods) -> anyhow::Result<std::convert::Infa
         format!("--match=type=signal,sender={name},path={path},interface={interface},member=PrepareForShutdown");
     let mut monitor = Command::new("busctl");
     monitor.args(["monitor", "--json=short", &signal]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut monitor = monitor.kill_on_drop(true).spawn().context("cannot run busctl")?;
+    let mut monitor = monitor.kill_on_drop(true).spawn().context("failed to run busctl")?;
     let mut lines = BufReader::new(monitor.stdout.take().expect("it is piped")).lines();
     let mut held = Some(lock()?);
     while let Some(line) = lines.next_line().await? {
@@ -64,17 +70,22 @@ async fn follow(ctx: &Context, pods: &Pods) -> anyhow::Result<std::convert::Infa
             held = Some(lock()?);
         }
     }
-    bail!("the system bus has gone")
+    bail!("lost connection to the system D-Bus")
 }
 
 async fn check_delay(ctx: &Context) -> anyhow::Result<()> {
     let asked = Command::new("busctl").arg("get-property").args(LOGIND).arg("InhibitDelayMaxUSec").output().await;
-    let asked = asked.context("cannot run busctl")?;
+    let asked = asked.context("failed to run busctl")?;
     let micros = String::from_utf8_lossy(&asked.stdout).trim_start_matches("t ").trim().parse::<u64>();
-    let has = micros.with_context(|| format!("logind: {}", String::from_utf8_lossy(&asked.stderr).trim()))? / 1_000_000;
+    let has = micros.with_context(|| {
+        format!("failed to get InhibitDelayMaxUSec from logind: {}", String::from_utf8_lossy(&asked.stderr).trim())
+    })? / 1_000_000;
     let needs: u64 = ctx.settings.shutdown.iter().map(|period| u64::from(period.shutdown_grace_period_seconds)).sum();
     if has < needs {
-        tracing::warn!("logind waits only {has} s for the pods: set InhibitDelayMaxSec={needs} in logind.conf");
+        tracing::warn!(
+            "logind delays shutdown by only {has} s, less than the shutdown grace period; set \
+             InhibitDelayMaxSec={needs} in logind.conf"
+        );
     }
     Ok(())
 }
@@ -85,7 +96,7 @@ async fn end_pods(ctx: &Context, pods: &Pods) {
     for (turn, period) in periods.iter().enumerate() {
         let (seconds, mut due) = (period.shutdown_grace_period_seconds, pods.active_except(""));
         due.retain(|pod| !spec::is_static(pod) && shutdown::turn(periods, pod) == turn);
-        tracing::info!(pods = due.len(), priority = period.priority, "the node shuts down");
+        tracing::info!(pods = due.len(), priority = period.priority, "terminating pods for node shutdown");
         let entries: Vec<_> =
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();
         entries.iter().for_each(|(entry, own)| entry.evict(shutdown::ended(), i64::from(seconds).min(*own)));

@@ -65,9 +65,10 @@ fn dir(ctx: &Context) -> PathBuf {
 pub fn bind(ctx: &Context) -> anyhow::Result<UnixListener> {
     let dir = dir(ctx);
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(&dir);
-    made.with_context(|| format!("cannot make {}", dir.display()))?;
+    made.with_context(|| format!("failed to create directory {}", dir.display()))?;
     for entry in std::fs::read_dir(&dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|is| is.is_socket())) {
-        std::fs::remove_file(entry.path()).with_context(|| format!("cannot remove {}", entry.path().display()))?;
+        std::fs::remove_file(entry.path())
+            .with_context(|| format!("failed to remove stale socket {}", entry.path().display()))?;
     }
     let names = std::fs::read_to_string(dir.join(NAMES)).unwrap_or_default();
     let names = names.lines().filter(|name| check_name(name).is_ok());
@@ -75,7 +76,7 @@ pub fn bind(ctx: &Context) -> anyhow::Result<UnixListener> {
     // By way of the open directory: the path of a socket may have 107 bytes, that of the root directory more.
     let open = std::fs::File::open(&dir)?;
     let short = format!("/proc/self/fd/{}/kubelet.sock", std::os::fd::AsRawFd::as_raw_fd(&open));
-    UnixListener::bind(short).with_context(|| format!("cannot listen at {}/kubelet.sock", dir.display()))
+    UnixListener::bind(short).with_context(|| format!("failed to listen on {}/kubelet.sock", dir.display()))
 }
 
 pub async fn run(ctx: Arc<Context>, listener: UnixListener) {
@@ -96,7 +97,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 
 fn register(ctx: &Arc<Context>, asked: RegisterRequest) -> Result<(), String> {
     if asked.version != "v1beta1" {
-        return Err(format!("requested API version {:?} is not supported by kubelet; v1beta1 is", asked.version));
+        return Err(format!("requested API version {:?} is not supported by kubelet; use v1beta1", asked.version));
     }
     check_name(&asked.resource_name)?;
     let (ctx, socket) = (ctx.clone(), dir(ctx).join(asked.endpoint.trim_start_matches('/')));
@@ -119,7 +120,7 @@ async fn dial(socket: &Path) -> Result<Plugin, String> {
 pub async fn follow(ctx: &Context, name: &str, socket: &Path) {
     let plugin = match dial(socket).await {
         Ok(plugin) => Arc::new(plugin),
-        Err(error) => return tracing::warn!(error, resource = name, "a device plugin does not answer"),
+        Err(error) => return tracing::warn!(error, resource = name, "failed to connect to device plugin"),
     };
     let following = Following::begin(ctx, name, plugin.clone());
     let mut client = plugin.client.clone();
@@ -143,7 +144,7 @@ impl<'a> Following<'a> {
         let mut all = ctx.plugins.devices.0.lock();
         all.entry(name.to_owned()).or_default().plugin = Some(plugin.clone());
         if let Err(error) = std::fs::write(dir(ctx).join(NAMES), all.keys().cloned().collect::<Vec<_>>().join("\n")) {
-            tracing::warn!(%error, resource = name, "cannot note a resource");
+            tracing::warn!(%error, resource = name, "failed to checkpoint device plugin resource names");
         }
         Self { ctx, name, plugin }
     }
@@ -156,7 +157,7 @@ impl<'a> Following<'a> {
 
 impl Drop for Following<'_> {
     fn drop(&mut self) {
-        tracing::info!(resource = self.name, "a device plugin has gone");
+        tracing::info!(resource = self.name, "device plugin disconnected");
         self.change(|resource| {
             resource.plugin = None;
             resource.devices.values_mut().for_each(|healthy| *healthy = false);

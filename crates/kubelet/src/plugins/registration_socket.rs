@@ -51,7 +51,9 @@ fn answer(stream: u32, outcome: Result<(), String>) -> Vec<u8> {
 }
 
 fn decode(body: &[u8]) -> Result<RegisterRequest, String> {
-    let [0, _, _, _, _, message @ ..] = body else { return Err("not one uncompressed message".to_owned()) };
+    let [0, _, _, _, _, message @ ..] = body else {
+        return Err("request body must be one uncompressed gRPC message".to_owned());
+    };
     RegisterRequest::decode(message).map_err(|error| error.to_string())
 }
 

@@ -46,7 +46,8 @@ impl Watcher {
     pub fn new(ctx: Arc<Context>) -> anyhow::Result<Self> {
         let dir = ctx.settings.root_dir.join("plugins_registry");
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC);
-        let inotify = inotify.context("cannot watch for plugins; is fs.inotify.max_user_instances used up?")?;
+        let inotify =
+            inotify.context("failed to create the plugin watcher; check the sysctl fs.inotify.max_user_instances")?;
         let events = pipe::Receiver::from_owned_fd_unchecked(inotify.as_fd().try_clone_to_owned()?)?;
         Ok(Self { ctx, dir, inotify, events, known: BTreeMap::new() })
     }
@@ -84,7 +85,7 @@ impl Watcher {
     fn sockets(&self, dir: &Path, found: &mut BTreeMap<PathBuf, Identity>) {
         let changes = AddWatchFlags::IN_CREATE | AddWatchFlags::IN_DELETE | AddWatchFlags::IN_MOVE;
         if let Err(error) = self.inotify.add_watch(dir, changes) {
-            tracing::warn!(%error, dir = %dir.display(), "cannot watch for plugins");
+            tracing::warn!(%error, dir = %dir.display(), "failed to watch plugin registration directory");
         }
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
@@ -107,7 +108,7 @@ async fn welcome(ctx: Arc<Context>, socket: PathBuf, asking: mpsc::Sender<()>) {
         match register(&ctx, &socket, &mut client).await {
             Ok(info) => break info,
             Err(error) if pause > ASK / 10 => {
-                tracing::warn!(error, socket = %socket.display(), "cannot register a plugin")
+                tracing::warn!(error, socket = %socket.display(), "failed to register plugin; retrying")
             }
             Err(_) => {}
         }
@@ -137,7 +138,7 @@ async fn register(
     let status =
         RegistrationStatus { plugin_registered: taken.is_ok(), error: taken.clone().err().unwrap_or_default() };
     if let Err(error) = call(ASK, client.notify_registration_status(status)).await {
-        tracing::debug!(error, name = info.name, "a plugin did not hear what became of it");
+        tracing::debug!(error, name = info.name, "failed to notify plugin of its registration status");
     }
     taken.map(|()| info)
 }
@@ -145,11 +146,14 @@ async fn register(
 async fn take(ctx: &Context, socket: &Path, info: &PluginInfo) -> Result<(), String> {
     let speaks = |wanted: &str, is: fn(&str) -> bool| match info.supported_versions.iter().any(|version| is(version)) {
         true => Ok(()),
-        false => Err(format!("{} speaks {:?}, the kubelet {wanted}", info.name, info.supported_versions)),
+        false => Err(format!(
+            "plugin {} supports versions {:?}, but the kubelet requires {wanted}",
+            info.name, info.supported_versions
+        )),
     };
     // The name becomes that of a directory.
     let is_named = || match api::names::dns_1123_subdomain(&info.name.to_lowercase()).first() {
-        Some(why) => Err(format!("the name {:?}: {why}", info.name)),
+        Some(why) => Err(format!("invalid plugin name {:?}: {why}", info.name)),
         None => Ok(()),
     };
     let channel = cri::lazy_channel(endpoint(info, socket));
@@ -173,7 +177,7 @@ async fn take(ctx: &Context, socket: &Path, info: &PluginInfo) -> Result<(), Str
 async fn meet(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDriver, String> {
     let info = call(ASK_NODE, client.node_get_info(NodeGetInfoRequest {})).await?;
     if info.node_id.is_empty() {
-        return Err("the driver has no name for this node".to_owned());
+        return Err("the CSI driver returned an empty node ID from NodeGetInfo".to_owned());
     }
     let said = call(ASK, client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?;
     let abilities = said.capabilities.iter().filter_map(|ability| Some(ability.rpc?.r#type())).collect();

@@ -33,7 +33,7 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
         && spec::is_static(pod)
         && let Err(error) = look_around(ctx, pods, pod).await
     {
-        tracing::warn!(%error, pod = spec::name(pod), "cannot see to what ran before the static pod");
+        tracing::warn!(%error, pod = spec::name(pod), "failed to find or stop previous instances of static pod");
     }
     let turn = pods.admitting.lock();
     let verdict = if is_new { decide(ctx, pods, pod, &turn) } else { Ok(Vec::new()) };
@@ -46,7 +46,7 @@ pub async fn take(ctx: &Context, pods: &Pods, pod: &Pod, runtime: &PodRuntime) -
         && recalled(ctx, spec::uid(pod)).is_none()
         && let Err(why) = records::jot(&ctx.settings.pod_dir(spec::uid(pod)), RECORD, &Allocation::of(pod))
     {
-        tracing::warn!(why, pod = spec::name(pod), "cannot note what the pod was admitted with");
+        tracing::warn!(why, pod = spec::name(pod), "failed to checkpoint the pod's allocated resources");
     }
     verdict
 }
@@ -138,8 +138,10 @@ pub fn granted(ctx: &Context, pods: &Pods, entry: &Entry, pod: Arc<Pod>, unresiz
 
 fn grant(ctx: &Context, pods: &Pods, entry: &Entry, wish: &Wish) -> Result<(), Reason> {
     let _one_at_a_time = pods.admitting.lock();
-    let early =
-        || (!pods.sources_are_ready()).then(|| Reason::new("Deferred", "The node's other pods are not known yet"));
+    let early = || {
+        (!pods.sources_are_ready())
+            .then(|| Reason::new("Deferred", "The kubelet has not yet synced all pods on this node"))
+    };
     let pinned = ctx.processors.as_ref().and_then(|_| resize::refused_for_processors(wish));
     let lack = || resize::refused(wish, &pods.wanting_room_beside(&entry.uid), &ctx.machine.allocatable);
     pinned.or_else(lack).or_else(early).map_or(Ok(()), Err)?;

@@ -37,7 +37,7 @@ const COURSE: &str = "pod";
 
 fn jot(ctx: &Context, uid: &str, name: &str, record: &impl Record) {
     if let Err(error) = records::jot(&ctx.settings.pod_dir(uid), name, record) {
-        tracing::warn!(error, pod = uid, "cannot note what has become of the pod");
+        tracing::warn!(error, pod = uid, "failed to checkpoint pod state");
     }
 }
 
@@ -85,6 +85,6 @@ pub fn resume(ctx: &Context, entry: &Entry) {
 /// Of a pod that is forgotten. What stays is swept later.
 pub fn discard(ctx: &Context, uid: &str) {
     if let Err(error) = records::remove_all::<Course>(&ctx.settings.pod_dir(uid)) {
-        tracing::debug!(%error, pod = uid, "the pod's directory was not removed");
+        tracing::debug!(%error, pod = uid, "failed to remove pod checkpoint");
     }
 }

@@ -61,14 +61,14 @@ pub async fn sweep(ctx: &Context, pods: &Pods, running: impl Iterator<Item = &St
 /// Whether the runtime has nothing left of the orphan.
 async fn clear(ctx: &Context, pods: &Pods, uid: &str) -> bool {
     if let Err(error) = remove_runtime(ctx, uid, ORPHAN_GRACE_SECONDS).await {
-        tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod");
+        tracing::warn!(%error, pod = uid, "failed to remove orphaned pod");
         return false;
     }
     // A manifest may have come back meanwhile.
     if pods.get(uid).is_none()
         && let Err(error) = volumes::remove(ctx, uid).await
     {
-        tracing::warn!(%error, pod = uid, "cannot remove an orphaned pod's volumes");
+        tracing::warn!(%error, pod = uid, "failed to remove volumes of orphaned pod");
     }
     true
 }
@@ -145,7 +145,7 @@ pub async fn remove_remains(ctx: &Context, pod: &Pod, runtime: &podsync::PodRunt
 fn remove_logs(dir: &std::path::Path) {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, dir = %dir.display(), "cannot remove a pod's logs");
+            tracing::warn!(%error, dir = %dir.display(), "failed to remove pod log directory");
         }
         _ => {}
     }
@@ -165,7 +165,7 @@ pub async fn remove_sandbox(ctx: &Context, id: &str) -> bool {
 fn is_gone<T>(removed: cri::Result<T>, id: &str) -> bool {
     match removed {
         Err(error) if !error.is_not_found() => {
-            tracing::debug!(%error, id, "cannot remove it yet");
+            tracing::debug!(%error, id, "failed to remove container or sandbox");
             false
         }
         _ => true,

@@ -33,7 +33,10 @@ pub async fn run(ctx: &Context, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) ->
     match stop(ctx, &kill.id, left).await {
         Err(error) if error.is_not_found() => Ok(()),
         Ok(()) if seems_to_run(ctx, &kill.id).await => {
-            tracing::warn!(container = kill.id, "the runtime has stopped it, and says that it runs");
+            tracing::warn!(
+                container = kill.id,
+                "container runtime reports a stopped container as running; its disk may be full"
+            );
             reserve::release_if_full(&ctx.settings.root_dir);
             tokio::time::sleep(UNNOTED_PAUSE).await;
             Ok(())

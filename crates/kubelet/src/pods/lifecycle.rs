@@ -49,7 +49,11 @@ pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>, health: Health, token: Canc
 fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
     health.live("syncloop", move || {
         let since = last.borrow().elapsed();
-        if since < STALLED { Ok(()) } else { Err(format!("pods were last looked at {} s ago", since.as_secs())) }
+        if since < STALLED {
+            Ok(())
+        } else {
+            Err(format!("sync loop is stalled: pods were last checked {} s ago", since.as_secs()))
+        }
     });
 }
 
@@ -65,7 +69,7 @@ async fn follow_events(ctx: &Arc<Context>, pods: &Arc<Pods>, source: Source, str
                 pods.wake_all();
                 let pause = listening.await;
                 streams.send_modify(|open| *open -= 1);
-                tracing::warn!(?source, "the runtime's event stream ended");
+                tracing::warn!(?source, "container runtime event stream closed");
                 ctx.cgroups.forget_driver().await;
                 pause
             }
@@ -83,11 +87,11 @@ async fn listen(ctx: &Arc<Context>, pods: &Arc<Pods>, source: Source) -> Duratio
     let mut stream = match events::subscribe(&ctx.cri, source).await {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::debug!(%error, ?source, "cannot follow the runtime's events");
+            tracing::debug!(%error, ?source, "failed to subscribe to container runtime events");
             return if error.code() == tonic::Code::Unimplemented { RELIST } else { RECONNECT };
         }
     };
-    tracing::info!(?source, "following the runtime's events");
+    tracing::info!(?source, "subscribed to container runtime events");
     // A runtime whose events are switched off ends CRI's stream without a word.
     let mut has_spoken = source == Source::Containerd;
     while let Some(event) = stream.next().await {
@@ -162,7 +166,7 @@ async fn relist(ctx: &Arc<Context>, pods: &Arc<Pods>, turned: &watch::Sender<Ins
         crate::devices::cpus::confine(ctx).await;
         ctx.cgroups.weigh(&pods.active_except(""));
         if let Err(error) = ctx.cgroups.settle().await {
-            tracing::warn!(error = format!("{error:#}"), "cannot set up the pods' cgroups");
+            tracing::warn!(error = format!("{error:#}"), "failed to set up pod cgroups");
         }
     }
 }

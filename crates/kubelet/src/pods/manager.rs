@@ -144,7 +144,7 @@ impl Pods {
     async fn supervise(self: Arc<Self>, ctx: Arc<Context>, entry: Arc<Entry>) {
         let work = || AssertUnwindSafe(Worker::new(ctx.clone(), self.clone(), entry.clone()).run()).catch_unwind();
         while work().await.is_err() {
-            tracing::error!(pod = entry.uid, "the pod's worker has panicked, and is replaced");
+            tracing::error!(pod = entry.uid, "pod worker panicked; restarting it");
             tokio::time::sleep(AFTER_PANIC).await;
         }
     }

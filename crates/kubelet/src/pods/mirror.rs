@@ -83,9 +83,12 @@ pub fn ensure(ctx: &Arc<Context>, entry: &Arc<Entry>) {
             let is_refused = is_refused && knows_node;
             match outcome {
                 Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => {
-                    tracing::warn!(%error, pod = spec::name(&desired.pod), "a static pod runs without a mirror pod");
+                    tracing::warn!(
+                        %error, pod = spec::name(&desired.pod),
+                        "failed to create mirror pod for static pod"
+                    );
                 }
-                outcome => tracing::debug!(?outcome, pod = entry.uid, "mirror pod not made yet"),
+                outcome => tracing::debug!(?outcome, pod = entry.uid, "mirror pod not created yet"),
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -97,7 +100,7 @@ pub fn remove(ctx: &Arc<Context>, pod: &Arc<Pod>) {
     let (ctx, pod) = (ctx.clone(), pod.clone());
     tokio::spawn(async move {
         while let Err(error) = publish::delete(&ctx, &pod).await {
-            tracing::warn!(%error, pod = spec::name(&pod), "cannot remove a mirror pod");
+            tracing::warn!(%error, pod = spec::name(&pod), "failed to delete mirror pod; retrying");
             tokio::time::sleep(RETRY).await;
         }
     });

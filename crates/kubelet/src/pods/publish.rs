@@ -32,7 +32,7 @@ pub async fn run(ctx: Arc<Context>, entry: Arc<Entry>, mut states: watch::Receiv
             match write(&ctx, &entry, &status).await {
                 Ok(()) => break,
                 Err(error) => {
-                    tracing::warn!(%error, pod = entry.uid, "cannot write the pod's status");
+                    tracing::warn!(%error, pod = entry.uid, "failed to update pod status");
                     tokio::time::sleep(pause).await;
                     if states.has_changed().is_err() {
                         return;
@@ -59,11 +59,11 @@ pub async fn write(ctx: &Context, entry: &Entry, status: &PodStatus) -> kube::Re
         }
         // The same status would be refused again.
         Err(kube::Error::Api(refusal)) if refusal.code == 422 && !client::is_replaced(&refusal) => {
-            tracing::warn!(pod = entry.uid, refusal.message, "the pod's status is refused");
+            tracing::warn!(pod = entry.uid, refusal.message, "API server rejected pod status as invalid");
             Ok(())
         }
         Err(kube::Error::Api(refusal)) if matches!(refusal.code, 404 | 409 | 422) => {
-            tracing::debug!(pod = entry.uid, refusal.message, "status not written");
+            tracing::debug!(pod = entry.uid, refusal.message, "skipped pod status update: pod not found or changed");
             Ok(())
         }
         other => other.map(drop),

@@ -44,7 +44,7 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
                 done.push(resize);
             }
             Err(message) => {
-                tracing::warn!(message, container = resize.id, "cannot resize the container");
+                tracing::warn!(message, container = resize.id, "failed to resize container");
                 ctx.events.container(pod, &resize.name, Type::Warning, "ResizeError", &message);
                 failure = failure.or(Some(message));
             }
@@ -52,7 +52,7 @@ pub async fn run(ctx: &Context, pod: &Pod, resizes: Vec<Resize>) -> (Vec<Resize>
     }
     let grouped = ctx.cgroups.create_pod(pod).await;
     if let Err(error) = &grouped {
-        tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "cannot resize the pod");
+        tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "failed to resize pod cgroup");
         ctx.events.pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));
         failure = failure.or_else(|| Some(format!("{error:#}")));
     }

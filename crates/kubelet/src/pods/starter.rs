@@ -185,7 +185,8 @@ impl Starter {
             return Ok(known);
         }
         let unknown = |why: &str| format!("failed to get runtime handler for pod: RuntimeClass {name:?}: {why}");
-        let client = self.ctx.api.clone().ok_or_else(|| unknown("there is no API server to ask"))?;
+        let client =
+            self.ctx.api.clone().ok_or_else(|| unknown("the kubelet runs in standalone mode (no --kubeconfig)"))?;
         let class = kube::Api::<RuntimeClass>::all(client).get(name).await;
         class.map(|class| class.handler).map_err(|error| match error {
             kube::Error::Api(status) => unknown(&status.message),
@@ -213,7 +214,7 @@ impl Starter {
     ) -> cri::Result<(String, Vec<String>, u32)> {
         let dir = sandbox::log_dir(&self.ctx, &self.pod);
         if let Err(error) = std::fs::create_dir_all(&dir) {
-            tracing::warn!(%error, dir = %dir.display(), "cannot make the pod's log directory");
+            tracing::warn!(%error, dir = %dir.display(), "failed to create pod log directory");
         }
         self.warn_of_resolver();
         let mut config = sandbox::config(&self.ctx, &self.pod, attempt);

@@ -43,7 +43,7 @@ async fn follow(dir: PathBuf, mut apply: impl FnMut()) {
             },
             Err(error) => {
                 // Pods can use up all of inotify's instances.
-                tracing::warn!(%error, dir = %dir.display(), "cannot watch the static pods");
+                tracing::warn!(%error, dir = %dir.display(), "failed to watch static pod path for changes");
                 apply();
             }
         }
@@ -72,7 +72,12 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
         match text.map_err(Into::into).and_then(|text| parse(&text, &path, node)) {
             Ok(pod) => drop(known.insert(path, pod)),
             Err(_) if is_blank => drop(known.remove(&path)),
-            Err(error) => tracing::warn!(error = format!("{error:#}"), file = %path.display(), "not a static pod"),
+            Err(error) => {
+                tracing::warn!(
+                    error = format!("{error:#}"), file = %path.display(),
+                    "ignoring invalid static pod manifest"
+                )
+            }
         }
     }
     let (mut names, mut uids) = (BTreeSet::new(), BTreeSet::new());
@@ -80,7 +85,10 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
         let (name, uid) = ((&pod.metadata.namespace, &pod.metadata.name), &pod.metadata.uid);
         let is_first = !uids.contains(uid) && names.insert(name) && uids.insert(uid);
         if !is_first {
-            tracing::warn!(file = %path.display(), "an earlier manifest has the same name or uid: this one is left out");
+            tracing::warn!(
+                file = %path.display(),
+                "ignoring static pod manifest: an earlier manifest has the same pod name or UID"
+            );
         }
         is_first
     });
@@ -90,11 +98,11 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
 /// As upstream completes one: named after the node, an identity made of its contents, and
 /// tolerant of whatever befalls the node.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
-    let mut pod: Pod = daemon::config::yaml(text).context("cannot parse the manifest")?;
+    let mut pod: Pod = daemon::config::yaml(text).context("failed to parse the manifest")?;
     let meaning = serde_json::to_string(&pod)?;
     ensure!(super::housekeeping::references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
-    let spec = pod.spec.as_mut().context("no spec")?;
-    ensure!(!spec.containers.is_empty(), "no containers");
+    let spec = pod.spec.as_mut().context("spec is required")?;
+    ensure!(!spec.containers.is_empty(), "spec.containers must not be empty");
     if let Some(what) = needed_objects(spec) {
         bail!("static pods may not reference {what}");
     }
@@ -108,15 +116,24 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     };
     spec.tolerations.get_or_insert_default().push(all);
     let meta = &mut pod.metadata;
-    let name = meta.name.as_deref().filter(|n| !n.is_empty()).context("no name")?;
-    ensure!(api::names::dns_1123_subdomain(name).is_empty(), "{name:?} is no name for a pod");
+    let name = meta.name.as_deref().filter(|n| !n.is_empty()).context("metadata.name is required")?;
+    ensure!(
+        api::names::dns_1123_subdomain(name).is_empty(),
+        "invalid pod name {name:?}: must be a lowercase RFC 1123 subdomain"
+    );
     meta.name = Some(format!("{name}-{node}"));
     let namespace = meta.namespace.take().filter(|given| !given.is_empty()).unwrap_or_else(|| "default".into());
-    ensure!(api::names::dns_1123_label(&namespace).is_empty(), "{namespace:?} is no name for a namespace");
+    ensure!(
+        api::names::dns_1123_label(&namespace).is_empty(),
+        "invalid namespace {namespace:?}: must be a lowercase RFC 1123 label"
+    );
     meta.namespace = Some(namespace);
     let hash = hex(&Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
     let uid = meta.uid.clone().filter(|uid| !uid.is_empty()).unwrap_or_else(|| hash[..32].to_owned());
-    ensure!(uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'), "{uid:?} is no uid");
+    ensure!(
+        uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
+        "invalid pod UID {uid:?}: must contain only letters, digits and '-'"
+    );
     let notes = meta.annotations.get_or_insert_default();
     notes.insert(labels::CONFIG_HASH.into(), hash[..32].to_owned());
     notes.insert(labels::CONFIG_SOURCE.into(), "file".into());
@@ -133,8 +150,11 @@ fn check_names(spec: &PodSpec) -> anyhow::Result<()> {
     let volumes = spec.volumes.iter().flatten().map(|one| ("volume", &one.name));
     let mut seen = BTreeSet::new();
     for (kind, name) in containers.chain(volumes) {
-        ensure!(api::names::dns_1123_label(name).is_empty(), "{name:?} is no name for a {kind}");
-        ensure!(seen.insert((kind, name)), "there is more than one {kind} {name:?}");
+        ensure!(
+            api::names::dns_1123_label(name).is_empty(),
+            "invalid {kind} name {name:?}: must be a lowercase RFC 1123 label"
+        );
+        ensure!(seen.insert((kind, name)), "duplicate {kind} name {name:?}");
     }
     Ok(())
 }

@@ -256,7 +256,7 @@ impl Worker {
         let runtime = match self.observer.observe(&self.ctx, &self.entry.uid).await {
             Ok(runtime) => runtime,
             Err(error) => {
-                tracing::warn!(%error, pod = self.entry.uid, "cannot read the pod's state from the runtime");
+                tracing::warn!(%error, pod = self.entry.uid, "failed to get pod status from the container runtime");
                 return Next::At(Some(Timestamp::now() + RUNTIME_RETRY));
             }
         };
@@ -460,7 +460,7 @@ impl Worker {
         let (ctx, pod, id) = (self.ctx.clone(), pod.clone(), kill.id.clone());
         let handle = self.tasks.spawn(async move {
             if let Err(error) = killer::run(&ctx, &pod, &kill, ip.as_deref()).await {
-                tracing::warn!(%error, container = kill.id, "cannot stop the container");
+                tracing::warn!(%error, container = kill.id, "failed to stop container");
                 tokio::time::sleep(RUNTIME_RETRY).await;
             }
             Done::Killed(kill)
@@ -486,7 +486,7 @@ impl Worker {
                 let asked = ctx.cri.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await;
                 match asked {
                     Err(error) if !error.is_not_found() => {
-                        tracing::warn!(%error, sandbox = id, "cannot stop the sandbox");
+                        tracing::warn!(%error, sandbox = id, "failed to stop pod sandbox");
                         tokio::time::sleep(RUNTIME_RETRY).await;
                     }
                     _ => stopped.push(id),
@@ -553,7 +553,7 @@ impl Worker {
         // It may be the API server itself that waits to start again; the mirror is then its successor's affair.
         if !self.handed_back && !self.pods.is_awaited(&self.entry) {
             if let Err(error) = self.hand_back(&desired, status).await {
-                tracing::warn!(%error, pod = self.entry.uid, "cannot finish the pod's deletion at the API server");
+                tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");
                 return again;
             }
             self.handed_back = true;
@@ -570,7 +570,7 @@ impl Worker {
         self.upkeep.stop().await;
         match volumes::remove(&self.ctx, spec::uid(pod)).await {
             Ok(()) => self.released = true,
-            Err(error) => tracing::warn!(%error, pod = self.entry.uid, "cannot remove the pod's volumes yet"),
+            Err(error) => tracing::warn!(%error, pod = self.entry.uid, "failed to remove pod volumes; retrying"),
         }
         checkpoint::keep_outcome(&self.ctx, &self.entry, status);
         self.ctx.tokens.forget(&self.entry.uid);

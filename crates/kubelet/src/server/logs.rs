@@ -273,7 +273,7 @@ async fn try_serve(
     let bad = |message: String| Box::new(text(StatusCode::BAD_REQUEST, message));
     let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
     let crowded =
-        |_| Box::new(text(StatusCode::TOO_MANY_REQUESTS, format!("too many are reading the logs of pod {pod:?}")));
+        |_| Box::new(text(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}")));
     let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
     let dir = crate::container::sandbox::log_dir(&server.ctx, &desired.pod).join(container);
     let path = dir.join(format!("{}.log", instance.restart_count));

@@ -23,66 +23,86 @@ type Figure<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
 /// The first three are those of `/metrics/resource`, too.
 const CONTAINERS: [Figure<Sample>; 7] = [
-    ("container_cpu_usage_seconds_total", "Processor time used, in seconds", cpu_seconds),
-    ("container_memory_working_set_bytes", "Memory that cannot be taken back", working_set),
-    ("container_start_time_seconds", "When it started", |it| Some(it.container.started_at()?.as_second() as f64)),
-    ("container_memory_usage_bytes", "All memory, caches included", |it| Some(it.memory().usage_bytes?.value as f64)),
-    ("container_memory_rss", "Anonymous memory, in bytes", |it| Some(it.memory().rss_bytes?.value as f64)),
-    ("container_fs_usage_bytes", "Size of the writable layer", |it| {
+    ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed by the container in seconds", cpu_seconds),
+    ("container_memory_working_set_bytes", "Memory working set of the container in bytes", working_set),
+    ("container_start_time_seconds", "Start time of the container in seconds since the Unix epoch", |it| {
+        Some(it.container.started_at()?.as_second() as f64)
+    }),
+    ("container_memory_usage_bytes", "Memory usage of the container in bytes, including page cache", |it| {
+        Some(it.memory().usage_bytes?.value as f64)
+    }),
+    ("container_memory_rss", "Anonymous memory (RSS) of the container in bytes", |it| {
+        Some(it.memory().rss_bytes?.value as f64)
+    }),
+    ("container_fs_usage_bytes", "Bytes used by the container's writable layer", |it| {
         Some(it.stats.writable_layer.as_ref()?.used_bytes?.value as f64)
     }),
-    ("container_fs_inodes_used", "Files in the writable layer", |it| {
+    ("container_fs_inodes_used", "Number of inodes used by the container's writable layer", |it| {
         Some(it.stats.writable_layer.as_ref()?.inodes_used?.value as f64)
     }),
 ];
 
 const PODS: [Figure<Running>; 2] = [
-    ("pod_cpu_usage_seconds_total", "Processor time used by its running containers", |it| {
+    ("pod_cpu_usage_seconds_total", "Cumulative CPU time consumed by the pod's running containers in seconds", |it| {
         it.containers.iter().filter_map(cpu_seconds).reduce(|sum, one| sum + one)
     }),
-    ("pod_memory_working_set_bytes", "Memory that cannot be taken back", |it| Some(it.working_set? as f64)),
+    ("pod_memory_working_set_bytes", "Memory working set of the pod in bytes", |it| Some(it.working_set? as f64)),
 ];
 
 const THROTTLING: [Figure<Throttling>; 3] = [
-    ("container_cpu_cfs_periods_total", "Periods in which it ran under its limit", |it| Some(it.periods)),
-    ("container_cpu_cfs_throttled_periods_total", "Those in which it was held back", |it| Some(it.throttled_periods)),
-    ("container_cpu_cfs_throttled_seconds_total", "For how long it was held back", |it| Some(it.seconds)),
+    ("container_cpu_cfs_periods_total", "Number of elapsed CPU limit enforcement periods", |it| Some(it.periods)),
+    ("container_cpu_cfs_throttled_periods_total", "Number of periods in which the container was CPU throttled", |it| {
+        Some(it.throttled_periods)
+    }),
+    ("container_cpu_cfs_throttled_seconds_total", "Total time the container was CPU throttled in seconds", |it| {
+        Some(it.seconds)
+    }),
 ];
 
 /// From the runtime's record of what a container was given.
 const LIMITS: [Figure<Limits>; 4] = [
-    ("container_spec_cpu_shares", "Its weight", |it| Some(it.cpu_shares as f64)),
-    ("container_spec_cpu_period", "Microseconds", |_| Some(CPU_PERIOD as f64)),
-    ("container_spec_cpu_quota", "How many of them it may use", |it| (it.cpu_quota > 0).then_some(it.cpu_quota as f64)),
-    ("container_spec_memory_limit_bytes", "0 for none", |it| Some(it.memory_bytes as f64)),
+    ("container_spec_cpu_shares", "CPU shares of the container", |it| Some(it.cpu_shares as f64)),
+    ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |_| Some(CPU_PERIOD as f64)),
+    ("container_spec_cpu_quota", "CPU quota of the container in microseconds per period", |it| {
+        (it.cpu_quota > 0).then_some(it.cpu_quota as f64)
+    }),
+    ("container_spec_memory_limit_bytes", "Memory limit of the container in bytes, or 0 if unlimited", |it| {
+        Some(it.memory_bytes as f64)
+    }),
 ];
 
 /// From the files of its cgroup, by their names in either version.
 const MEMORY: [Figure<String>; 2] = [
-    ("container_memory_cache", "Files in memory, in bytes", |it| {
+    ("container_memory_cache", "Page cache memory of the container in bytes", |it| {
         kernel::field(it, "total_cache").or(kernel::field(it, "file"))
     }),
-    ("container_oom_events_total", "Processes killed for lack of memory", |it| kernel::field(it, "oom_kill")),
+    ("container_oom_events_total", "Number of OOM-killed processes in the container", |it| {
+        kernel::field(it, "oom_kill")
+    }),
 ];
 
 const NETWORKS: [Figure<Interface>; 8] = [
     ("container_network_receive_bytes_total", "Bytes received", |it| Some(it.rx_bytes as f64)),
     ("container_network_receive_packets_total", "Packets received", |it| Some(it.rx_packets as f64)),
-    ("container_network_receive_errors_total", "Errors in receiving", |it| Some(it.rx_errors as f64)),
-    ("container_network_receive_packets_dropped_total", "Packets dropped on arrival", |it| Some(it.rx_dropped as f64)),
-    ("container_network_transmit_bytes_total", "Bytes sent", |it| Some(it.tx_bytes as f64)),
-    ("container_network_transmit_packets_total", "Packets sent", |it| Some(it.tx_packets as f64)),
-    ("container_network_transmit_errors_total", "Errors in sending", |it| Some(it.tx_errors as f64)),
-    ("container_network_transmit_packets_dropped_total", "Packets dropped unsent", |it| Some(it.tx_dropped as f64)),
+    ("container_network_receive_errors_total", "Errors while receiving", |it| Some(it.rx_errors as f64)),
+    ("container_network_receive_packets_dropped_total", "Packets dropped while receiving", |it| {
+        Some(it.rx_dropped as f64)
+    }),
+    ("container_network_transmit_bytes_total", "Bytes transmitted", |it| Some(it.tx_bytes as f64)),
+    ("container_network_transmit_packets_total", "Packets transmitted", |it| Some(it.tx_packets as f64)),
+    ("container_network_transmit_errors_total", "Errors while transmitting", |it| Some(it.tx_errors as f64)),
+    ("container_network_transmit_packets_dropped_total", "Packets dropped while transmitting", |it| {
+        Some(it.tx_dropped as f64)
+    }),
 ];
 
 const CLAIMS: [Figure<Disk>; 6] = [
-    ("kubelet_volume_stats_capacity_bytes", "Size of a claim's volume", |it| Some(it.capacity_bytes as f64)),
-    ("kubelet_volume_stats_available_bytes", "What can still be written to it", |it| Some(it.available_bytes as f64)),
-    ("kubelet_volume_stats_used_bytes", "What has been written to it", |it| Some(it.used_bytes as f64)),
-    ("kubelet_volume_stats_inodes", "Files that it has room for", |it| Some(it.inodes as f64)),
-    ("kubelet_volume_stats_inodes_free", "Files that can still be made", |it| Some(it.inodes_free as f64)),
-    ("kubelet_volume_stats_inodes_used", "Files that there are", |it| Some(it.inodes_used as f64)),
+    ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes", |it| Some(it.capacity_bytes as f64)),
+    ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |it| Some(it.available_bytes as f64)),
+    ("kubelet_volume_stats_used_bytes", "Used bytes in the volume", |it| Some(it.used_bytes as f64)),
+    ("kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", |it| Some(it.inodes as f64)),
+    ("kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", |it| Some(it.inodes_free as f64)),
+    ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |it| Some(it.inodes_used as f64)),
 ];
 
 fn cpu_seconds(of: &Sample) -> Option<f64> {
@@ -156,8 +176,12 @@ fn resource(running: &[Running]) -> Page {
     page.table(&CONTAINERS[..3], &Vec::from_iter(samples));
     page.table(&PODS, &Vec::from_iter(running.iter().map(|pod| (of_pod(pod), pod))));
     let memory = pressure::memory().map_or(0, |level| level.capacity.saturating_sub(level.available));
-    page.one("node_cpu_usage_seconds_total", "Processor time used, in seconds", kernel::processors().0 as f64 / 1e9);
-    page.one("node_memory_working_set_bytes", "Memory that cannot be taken back", memory as f64);
+    page.one(
+        "node_cpu_usage_seconds_total",
+        "Cumulative CPU time consumed by the node in seconds",
+        kernel::processors().0 as f64 / 1e9,
+    );
+    page.one("node_memory_working_set_bytes", "Memory working set of the node in bytes", memory as f64);
     page
 }
 
@@ -187,8 +211,8 @@ fn cadvisor(server: &Server, running: &[Running]) -> Page {
     }
     page.table(&NETWORKS, &interfaces);
     let cores = ctx.machine.capacity.get("cpu").map_or(0, podsync::quantity::value);
-    page.one("machine_cpu_cores", "Processors of the node", cores as f64);
-    page.one("machine_memory_bytes", "Memory of the node", ctx.machine.memory_bytes as f64);
+    page.one("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
+    page.one("machine_memory_bytes", "Memory capacity of the node in bytes", ctx.machine.memory_bytes as f64);
     page
 }
 
@@ -201,15 +225,19 @@ fn quoted(value: &str) -> String {
 pub async fn own(server: &Server) -> Response<Body> {
     let (mut own, entries) = (Page::default(), server.pods.all());
     let runtimes = Vec::from_iter(entries.iter().map(|entry| entry.view().runtime));
-    own.family("kubelet_node_name", "Always 1", [(format!("node={:?}", server.ctx.settings.node_name), 1.0)]);
+    own.family(
+        "kubelet_node_name",
+        "Name of the node, in the node label. The value is always 1",
+        [(format!("node={:?}", server.ctx.settings.node_name), 1.0)],
+    );
     let pods = runtimes.iter().filter(|runtime| runtime.sandboxes.iter().any(|sandbox| sandbox.ready)).count();
-    own.one("kubelet_running_pods", "Pods whose sandbox runs", pods as f64);
+    own.one("kubelet_running_pods", "Number of pods with a running sandbox", pods as f64);
     for (role, name) in [(Role::Server, "server"), (Role::Client, "client")] {
         if let Some(facts) = role.facts(&server.ctx.settings).filter(|_| role.is_renewed(&server.ctx.settings)) {
             let left = facts.not_after.duration_since(jiff::Timestamp::now()).as_secs();
             own.one(
                 &format!("kubelet_certificate_manager_{name}_ttl_seconds"),
-                "Until the certificate expires",
+                "Seconds until the kubelet certificate expires",
                 left as f64,
             );
         }
@@ -224,7 +252,7 @@ pub async fn own(server: &Server) -> Response<Body> {
         };
         *states.entry(format!("container_state={state:?}")).or_default() += 1.0;
     }
-    own.family("kubelet_running_containers", "Containers by their state", states);
+    own.family("kubelet_running_containers", "Number of containers by state", states);
     let volumes = Vec::from_iter(entries.iter().map(|entry| stats::volumes::of(&server.ctx, entry, claim::is_one)));
     let volumes = stream::iter(volumes).buffer_unordered(stats::AT_A_TIME).concat().await;
     // Several pods may have one claim.
@@ -246,6 +274,6 @@ pub fn probes(server: &Server) -> Response<Body> {
             samples.push((format!("{whose},probe_type={kind:?},result={result:?}"), *count as f64));
         }
     }
-    page.family("prober_probe_total", "Probes of containers, by how they ended", samples);
+    page.family("prober_probe_total", "Number of liveness, readiness and startup probes by result", samples);
     page.respond()
 }

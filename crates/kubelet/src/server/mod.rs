@@ -100,7 +100,7 @@ impl Server {
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();
         if let Err(error) = connection.await {
-            tracing::debug!(%error, "connection ended");
+            tracing::debug!(%error, "kubelet API connection closed with an error");
         }
     }
 

@@ -40,7 +40,7 @@ async fn sweep(ctx: &Context, pods: &Pods) {
                 continue;
             }
             if let Err(error) = rotate(ctx, &path, &container.id).await {
-                tracing::warn!(error = format!("{error:#}"), log = %path.display(), "cannot rotate the log");
+                tracing::warn!(error = format!("{error:#}"), log = %path.display(), "failed to rotate container log");
             }
         }
     }

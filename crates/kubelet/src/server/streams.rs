@@ -95,7 +95,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
         return Err(refuse(StatusCode::BAD_REQUEST, "no supported WebSocket subprotocol was offered"));
     }
     let response = upgrade::accept_websocket(request.headers(), protocol)
-        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "not a WebSocket handshake"))?;
+        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
     // The runtime's protocol of v5 is v4's: the difference is only how a client closes stdin.
     let runtime = upgrade::connect(url, &[V4]).await.map_err(bad_gateway)?;
     let upgraded = hyper::upgrade::on(&mut request);
@@ -103,7 +103,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
         let Ok(upgraded) = upgraded.await else { return };
         let client = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
         if let Err(error) = bridge::run(client, runtime.io, streams, Form::of(protocol)).await {
-            tracing::debug!(error = format!("{error:#}"), "stream ended");
+            tracing::debug!(error = format!("{error:#}"), "exec or attach stream closed with an error");
         }
     });
     Ok(response)
@@ -177,7 +177,7 @@ async fn try_port_forward(
         return Ok(pass(request, runtime));
     }
     let response = upgrade::accept_websocket(request.headers(), Some(TUNNEL))
-        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "not a WebSocket handshake"))?;
+        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
     let runtime = upgrade::connect(&url, &[PORT_FORWARD]).await.map_err(bad_gateway)?;
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {

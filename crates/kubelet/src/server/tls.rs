@@ -39,10 +39,10 @@ pub fn config(settings: &Settings) -> anyhow::Result<Tls> {
 
 /// Until the cluster has issued one, the given certificate serves.
 fn bootstrapped(settings: &Settings, cert: &Path, key: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
-    anyhow::ensure!(settings.kubeconfig.is_some(), "serverTLSBootstrap needs --kubeconfig");
+    anyhow::ensure!(settings.kubeconfig.is_some(), "serverTLSBootstrap requires --kubeconfig");
     if !Role::Server.file(settings).exists() {
         let read =
-            |path: &Path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
+            |path: &Path| std::fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()));
         Role::Server.store(settings, &format!("{}\n{}", read(cert)?, read(key)?))?;
     }
     Ok((Role::Server.file(settings), Role::Server.file(settings)))
@@ -54,7 +54,7 @@ fn own_certificate(settings: &Settings) -> anyhow::Result<(PathBuf, PathBuf)> {
     if cert.exists() && key.exists() {
         return Ok((cert, key));
     }
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     let now = Timestamp::now();
     let name = &settings.node_name;
     let authority = pki::Authority::load(&pki::Authority::create(&format!("{name}-ca"), now)?)?;
@@ -63,7 +63,7 @@ fn own_certificate(settings: &Settings) -> anyhow::Result<(PathBuf, PathBuf)> {
     let pair = authority.issue(&pki::Leaf::server(name, names), now)?;
     replace(&cert, &pair.cert_pem)?;
     std::fs::set_permissions(&cert, std::fs::Permissions::from_mode(0o644))
-        .with_context(|| format!("cannot make {} readable", cert.display()))?;
+        .with_context(|| format!("failed to set permissions of {}", cert.display()))?;
     replace(&key, &pair.key_pem)?;
     Ok((cert, key))
 }

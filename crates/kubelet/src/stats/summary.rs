@@ -37,7 +37,9 @@ pub async fn summary(ctx: &Arc<Context>, running: &[Running], whole: bool) -> Va
 async fn disks(ctx: &Context) -> Option<Disks> {
     let node = Disk::at(&ctx.settings.root_dir)?;
     let info = ctx.cri.image_fs_info(cri::v1::ImageFsInfoRequest {}).await;
-    let info = info.inspect_err(|error| tracing::warn!(%error, "the summary has no figures of images")).ok();
+    let info = info
+        .inspect_err(|error| tracing::warn!(%error, "failed to get image filesystem stats for the stats summary"))
+        .ok();
     let usage = info.as_ref().and_then(|info| info.image_filesystems.first());
     let images = usage.and_then(|usage| Some(Disk::at(usage.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage))));
     Some(Disks { node, images })

@@ -19,11 +19,11 @@ const MAX_HEADER_BLOCK: usize = 64 << 10;
 pub enum Error {
     #[error("SPDY frame of {0} bytes is too large")]
     TooLarge(usize),
-    #[error("SPDY version {0} is not spoken here")]
+    #[error("unsupported SPDY version {0}")]
     Version(u16),
-    #[error("SPDY frame is cut short")]
+    #[error("truncated SPDY frame")]
     Short,
-    #[error("SPDY header block cannot be read")]
+    #[error("invalid SPDY header block")]
     Headers,
 }
 

@@ -89,10 +89,10 @@ pub async fn connect_as(url: &str, client: &HeaderMap) -> anyhow::Result<Runtime
 
 async fn ask(url: &str, request: http::request::Builder) -> anyhow::Result<RuntimeStream> {
     use anyhow::Context;
-    let uri: Uri = url.parse().context("the runtime's streaming URL")?;
-    let authority = uri.authority().context("the runtime's streaming URL has no host")?;
+    let uri: Uri = url.parse().context("the container runtime returned an invalid streaming URL")?;
+    let authority = uri.authority().context("the container runtime's streaming URL has no host")?;
     let stream = TcpStream::connect((authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(80)));
-    let stream = stream.await.context("cannot reach the runtime's streaming server")?;
+    let stream = stream.await.context("failed to connect to the container runtime's streaming server")?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection.with_upgrades());
@@ -101,7 +101,7 @@ async fn ask(url: &str, request: http::request::Builder) -> anyhow::Result<Runti
     let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
     anyhow::ensure!(
         response.status() == StatusCode::SWITCHING_PROTOCOLS,
-        "the runtime's streaming server answered {}",
+        "the container runtime's streaming server rejected the upgrade with status {}",
         response.status()
     );
     let headers = response.headers().clone();

@@ -81,7 +81,7 @@ async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<Place> {
                 return Ok(path);
             }
             let bound = nix::mount::mount(Some(&path), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>);
-            bound.map_err(|error| format!("cannot mount {}: {error}", path.display()))?;
+            bound.map_err(|error| format!("failed to bind mount {}: {error}", path.display()))?;
         }
         Ok::<_, String>(target)
     };
@@ -171,7 +171,7 @@ fn is_in_use(ctx: &Context, path: &Path) -> bool {
 }
 
 async fn bound(ctx: &Context, pod: &Pod, volume: &Volume) -> Result<(PersistentVolumeClaim, PersistentVolume)> {
-    let client = ctx.api.clone().ok_or("a kubelet without an API server has no claims")?;
+    let client = ctx.api.clone().ok_or("PVCs are not supported in standalone mode (no --kubeconfig)")?;
     let name = claim_of(pod, volume).unwrap_or_default();
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), spec::namespace(pod));
     let claim = if crate::objects::is_name(&name) {
@@ -204,9 +204,9 @@ fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Res
     if let Some(local) = &said.local {
         let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
         let is_fit = found.is_dir() || said.volume_mode.as_deref() == Some("Block");
-        return is_fit
-            .then_some(())
-            .ok_or_else(|| format!("{} is no directory: format and mount a local disk first", local.path));
+        return is_fit.then_some(()).ok_or_else(|| {
+            format!("local volume path {} is not a directory; format and mount the disk first", local.path)
+        });
     }
     let Some(source) = &said.host_path else { return Ok(()) };
     let annotations = volume.metadata.annotations.as_ref();
@@ -265,7 +265,7 @@ pub async fn sweep(ctx: &Context) {
             _ => Ok(()),
         };
         if let Err(error) = done {
-            tracing::warn!(error, volume = name, "cannot reclaim the volume");
+            tracing::warn!(error, volume = name, "failed to reclaim local PersistentVolume");
         }
     }
 }
@@ -274,12 +274,19 @@ pub async fn sweep(ctx: &Context) {
 fn remove(root: &Path, name: &str) -> std::io::Result<()> {
     let [note, mark] = &[NOTES, RETAINED].map(|folder| root.join(folder).join(name));
     if mark.exists() {
-        tracing::warn!(volume = name, path = std::fs::read_to_string(note)?, "it was to be retained: its data stays");
+        tracing::warn!(
+            volume = name,
+            path = std::fs::read_to_string(note)?,
+            "keeping data of deleted PersistentVolume because its reclaim policy was Retain"
+        );
         return std::fs::remove_file(note).and_then(|()| std::fs::remove_dir(mark));
     }
     let path = PathBuf::from(std::fs::read_to_string(note)?);
     if path.file_name().is_none_or(|last| last != name) || !mounts_below(&path)?.is_empty() {
-        return Err(std::io::Error::other(format!("{} is in use, or not the volume's", path.display())));
+        return Err(std::io::Error::other(format!(
+            "refusing to delete {}: it contains mounts or is not named after the PersistentVolume",
+            path.display()
+        )));
     }
     super::remove_tree(&path).and_then(|()| std::fs::remove_file(note))
 }

@@ -80,10 +80,10 @@ async fn mount_layers(ctx: &Context, image: &str, key: &str, path: &Path) -> Res
         let (base, shortened) = relative(&mount.options);
         let (flags, data) = options(&shortened);
         if data.len() > MAX_OPTIONS_BYTES {
-            return Err(format!("{image:?} has too many layers to be mounted"));
+            return Err(format!("image {image:?} has too many layers to be mounted"));
         }
         within(&base, || attach(&mount.source, &mount.r#type, flags, &data, &path))
-            .map_err(|e| format!("cannot mount {image:?} at {}: {e}", path.display()))?;
+            .map_err(|e| format!("failed to mount image {image:?} at {}: {e}", path.display()))?;
     }
     Ok(())
 }
@@ -154,7 +154,7 @@ pub async fn forget(ctx: &Context, uid: &str, names: &[String]) {
             cri::snapshots::remove(&ctx.cri, &snapshotter, &key(uid, name)).await
         };
         if let Err(error) = removed.await {
-            tracing::warn!(%error, pod = uid, volume = name, "the runtime keeps the files of a volume that is gone");
+            tracing::warn!(%error, pod = uid, volume = name, "failed to remove containerd snapshot of image volume");
         }
     }
 }

@@ -86,7 +86,7 @@ fn used(pod: &Pod) -> BTreeSet<String> {
 /// brought up to date, and does not hold the pod up. `earlier` is what the last call answered.
 pub async fn setup(ctx: &Context, pod: &Pod, facts: &Facts, earlier: Option<&Volumes>) -> Result<Volumes, Lack> {
     let dir = ctx.settings.pod_dir(spec::uid(pod));
-    std::fs::create_dir_all(&dir).map_err(|e| format!("cannot make {}: {e}", dir.display()))?;
+    std::fs::create_dir_all(&dir).map_err(|e| format!("failed to create pod directory {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
     let (used, mut lacking, mut has_waited) = (used(pod), None, false);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
@@ -194,7 +194,7 @@ async fn one(
     for point in nested(pod, &volume.name, false).iter().filter(|point| !payload.files.contains_key(*point)) {
         writer::make_mount_point(&path, point).map_err(plain::describe(&path))?;
     }
-    writer::write(&path, &payload.files, fs_group).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+    writer::write(&path, &payload.files, fs_group).map_err(|e| format!("failed to write {}: {e}", path.display()))?;
     // A part that is mounted by itself is of one set anyway.
     for point in nested(pod, &volume.name, true) {
         writer::make_mount_point(&path, &point).map_err(plain::describe(&path))?;
@@ -256,7 +256,7 @@ pub async fn remove(ctx: &Context, uid: &str) -> std::io::Result<()> {
     let scratch = dir.join("volumes/kubernetes.io~empty-dir");
     let freed = tokio::task::spawn_blocking(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
     if let Some(Err(error)) = freed {
-        tracing::warn!(%error, pod = uid, "cannot remove the pod's emptyDirs yet");
+        tracing::warn!(%error, pod = uid, "failed to remove the pod's emptyDir volumes");
     }
     let given_back =
         (Box::pin(csi::release(ctx, uid)).await, Box::pin(crate::devices::claims::release(ctx, uid)).await);
@@ -273,7 +273,7 @@ pub async fn remove(ctx: &Context, uid: &str) -> std::io::Result<()> {
 fn remove_pod_dir(dir: &Path) -> std::io::Result<()> {
     unmount_below(dir)?;
     if !mounts_below(dir)?.is_empty() {
-        return Err(std::io::Error::other("something is still mounted there"));
+        return Err(std::io::Error::other("the pod directory still contains mounts"));
     }
     remove_tree(dir)
 }

@@ -47,9 +47,9 @@ pub async fn setup(volume: &Volume, source: &NFSVolumeSource, options: &[String]
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let output = tokio::time::timeout(PATIENCE, command.output()).await;
-    let output = output.map_err(|_| format!("mount failed: {} does not answer", source.server))?;
+    let output = output.map_err(|_| format!("mount failed: timed out waiting for NFS server {}", source.server))?;
     let output =
-        output.map_err(|error| format!("cannot run mount.nfs, which is in the package nfs-common: {error}"))?;
+        output.map_err(|error| format!("failed to run mount.nfs (provided by the nfs-common package): {error}"))?;
     match output.status.success() {
         true => Ok((path, read_only)),
         false => Err(format!("mount failed: {}", String::from_utf8_lossy(&output.stderr).trim())),
@@ -60,7 +60,7 @@ pub async fn setup(volume: &Volume, source: &NFSVolumeSource, options: &[String]
 fn export(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> Result<String> {
     match server.parse::<std::net::Ipv6Addr>() {
         Ok(address) => Ok(format!("[{address}]:{path}")),
-        Err(_) if server.starts_with('-') => Err(format!("{server:?} is no name of a server")),
+        Err(_) if server.starts_with('-') => Err(format!("invalid NFS server name {server:?}")),
         Err(_) => Ok(format!("{server}:{path}")),
     }
 }

@@ -63,7 +63,7 @@ fn give(path: &Path, group: Group, depth: usize) -> io::Result<()> {
         std::fs::set_permissions(&open, Permissions::from_mode(mode))
     };
     if !is_done && let Err(error) = change() {
-        tracing::debug!(%error, file = ?path.file_name(), "cannot give a file to the pod's group");
+        tracing::debug!(%error, file = ?path.file_name(), "failed to apply fsGroup to file");
     }
     Ok(())
 }

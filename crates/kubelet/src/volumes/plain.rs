@@ -51,7 +51,7 @@ fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
         return Ok(());
     }
     let mounted = nix::mount::mount(Some(kind), path, Some(kind), MsFlags::empty(), options.as_deref());
-    mounted.map_err(|e| format!("cannot mount a {kind} at {}: {e}", path.display()))
+    mounted.map_err(|e| format!("failed to mount {kind} at {}: {e}", path.display()))
 }
 
 /// What a new emptyDir is made with.
@@ -103,7 +103,7 @@ pub(super) async fn apart<T: Send + 'static>(
         tokio::task::spawn_blocking(move || (work(), turn).0).await.map_err(|error| error.to_string())?
     };
     let done = tokio::time::timeout(HOST_PATIENCE, done).await;
-    done.map_err(|_| format!("the file system of {} does not answer", path.display()))?
+    done.map_err(|_| format!("timed out accessing the filesystem of {}", path.display()))?
 }
 
 pub async fn host_path(turns: &Turns, source: &HostPathVolumeSource) -> Result<PathBuf> {
@@ -161,7 +161,7 @@ mod tests {
         let first = apart(&turns, "/share".as_ref(), move || Ok(hang.recv().is_ok()));
         let second = apart(&turns, "/share".as_ref(), || Ok(true));
         let (first, second) = tokio::join!(biased; first, second);
-        assert!(first == Err("the file system of /share does not answer".into()) && second == first);
+        assert!(first == Err("timed out accessing the filesystem of /share".into()) && second == first);
         assert_eq!(apart(&turns, "/other".as_ref(), || Ok(1)).await, Ok(1));
     }
 

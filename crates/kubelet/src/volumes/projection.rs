@@ -78,7 +78,7 @@ pub async fn payload(
             let refresh_at = token(ctx, pod, volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
         } else if *source != VolumeProjection::default() {
-            return Err("a projected source is not supported on this node".into());
+            return Err("projected volume source type is not supported on this node".into());
         }
     }
     Ok(payload)
@@ -95,7 +95,7 @@ impl Spent {
     fn file(&mut self, data: &[u8], mode: i32) -> Result<File> {
         self.0 += data.len();
         if self.0 > MAX_BYTES {
-            Err(format!("its files are larger than {} MiB", MAX_BYTES >> 20))
+            Err(format!("total size of the volume's files is larger than {} MiB", MAX_BYTES >> 20))
         } else {
             Ok(file(data.into(), mode))
         }

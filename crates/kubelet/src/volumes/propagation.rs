@@ -16,7 +16,7 @@ pub fn share(root: &Path) -> io::Result<()> {
     if !below.contains(&root) {
         if !below.is_empty() {
             return Err(io::Error::other(
-                "a mount there would hide the volumes of pods: drain the node, and restart the kubelet",
+                "a bind mount on --root-dir would hide mounted pod volumes; drain the node and restart the kubelet",
             ));
         }
         mount(Some(&root), &root, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;

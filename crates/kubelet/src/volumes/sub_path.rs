@@ -39,7 +39,7 @@ pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathB
 
 fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
     let opened = open(volume, sub).map_err(|error| match error.kind() {
-        io::ErrorKind::CrossesDevices => io::Error::new(error.kind(), "a link leads out of the volume"),
+        io::ErrorKind::CrossesDevices => io::Error::new(error.kind(), "a symlink points outside the volume"),
         _ => error,
     })?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
@@ -110,7 +110,7 @@ pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
     let found = beneath(&File::open(volume)?.into(), Path::new(sub))?;
     let (path, mut read) = (format!("/proc/self/fd/{}", found.as_raw_fd()), Vec::new());
     if !std::fs::metadata(&path)?.is_file() {
-        return Err(io::Error::other("it is no plain file"));
+        return Err(io::Error::other("not a regular file"));
     }
     open_at_once(path.as_ref())?.take(limit).read_to_end(&mut read)?;
     Ok(read)

@@ -15,7 +15,7 @@ const DEFAULT_LIFETIME_SECONDS: i64 = 3600;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("this kubelet has no API server to ask")]
+    #[error("the kubelet runs in standalone mode (no --kubeconfig)")]
     Standalone,
     #[error("{0}")]
     Api(#[from] kube::Error),

@@ -41,7 +41,7 @@ impl Upkeep {
         if let Some(task) = self.task.take()
             && let Err(error) = task.await
         {
-            tracing::error!(%error, "the upkeep of a pod's volumes had ended before its time");
+            tracing::error!(%error, "pod volume refresh task exited unexpectedly");
         }
     }
 }

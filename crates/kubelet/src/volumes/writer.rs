@@ -112,7 +112,7 @@ fn fresh_dir(dir: &Path) -> io::Result<String> {
             }
         }
     }
-    Err(io::Error::other("no free directory name"))
+    Err(io::Error::other("failed to find an unused name for the volume's timestamped data directory"))
 }
 
 fn fill(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<()> {

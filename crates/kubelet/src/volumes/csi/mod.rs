@@ -93,7 +93,7 @@ pub async fn usage(ctx: &Context, uid: &str, volume: &str) -> Option<Vec<VolumeU
     };
     let answer = call(ASK, driver.client.clone().node_get_volume_stats(asked)).await;
     answer
-        .inspect_err(|why| tracing::debug!(why, volume, "the driver does not say how full"))
+        .inspect_err(|why| tracing::debug!(why, volume, "failed to get volume stats from CSI driver"))
         .ok()
         .map(|said| said.usage)
 }
@@ -262,7 +262,7 @@ fn undone<T>(answer: Result<T>) -> Result<()> {
 /// Removes a path that a driver has given back, and its directory, if nothing is in them.
 fn clear(path: &Path) -> Result<()> {
     if is_mount(path)? {
-        return Err(format!("the driver has left {} mounted", path.display()));
+        return Err(format!("the CSI driver did not unmount {}", path.display()));
     }
     let _ = std::fs::remove_dir(path).or_else(|_| std::fs::remove_file(path));
     let _ = path.parent().map(std::fs::remove_dir);

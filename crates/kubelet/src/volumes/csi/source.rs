@@ -51,7 +51,7 @@ pub fn hash(text: &str) -> String {
 pub async fn secret(ctx: &Context, key: Option<&Key>) -> Result<HashMap<String, String>> {
     let Some((key, client)) = key.zip(ctx.api.clone()) else { return Ok(HashMap::new()) };
     if !crate::objects::is_name(&key.name) {
-        return Err(format!("{:?} is no name of a Secret", key.name));
+        return Err(format!("invalid Secret name {:?}", key.name));
     }
     let found = Api::<Secret>::namespaced(client, &key.namespace).get(&key.name).await;
     let data = found.map_err(|error| format!("failed to find the secret {key}: {error}"))?.data.unwrap_or_default();
@@ -60,7 +60,7 @@ pub async fn secret(ctx: &Context, key: Option<&Key>) -> Result<HashMap<String, 
 
 /// A driver without a CSIDriver has the defaults.
 async fn rules(ctx: &Context, driver: &str, mode: &str) -> Result<CSIDriverSpec> {
-    let client = ctx.api.clone().ok_or("a kubelet without an API server has no CSI volumes")?;
+    let client = ctx.api.clone().ok_or("CSI volumes are not supported in standalone mode (no --kubeconfig)")?;
     let found = Api::<CSIDriver>::all(client).get_opt(driver).await.map_err(|error| error.to_string())?;
     let rules = found.map(|driver| driver.spec).unwrap_or_default();
     let modes = rules.volume_lifecycle_modes.clone().unwrap_or_else(|| vec!["Persistent".to_owned()]);
