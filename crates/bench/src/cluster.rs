@@ -114,7 +114,7 @@ impl Cluster {
         for n in 0..self.members.len() {
             while let Err(error) = serves(self.addresses[n], self.tls.as_ref()).await {
                 self.members[n].check_running()?;
-                let words = || format!("it does not serve: {}", self.members[n].last_words());
+                let words = || format!("kube-apiserver did not become ready: {}", self.members[n].last_words());
                 if Instant::now() > deadline {
                     return Err(error.context(words()));
                 }

@@ -86,7 +86,7 @@ impl Connection {
         poll_fn(|task| call.poll_ended(&mut shared.session(), task)).await.context(path)?;
         let mut session = shared.session();
         let answer = call.take(&mut session)?.with_context(|| format!("{path} was refused: see the server's log"))?;
-        ensure!(call.take(&mut session)?.is_none(), "{path} has two answers");
+        ensure!(call.take(&mut session)?.is_none(), "{path} returned more than one response");
         drop(session);
         Ok(answer)
     }
@@ -191,7 +191,7 @@ impl<A: Message + Default> Call<A> {
 
     /// One whole message of what was received.
     fn take(&self, session: &mut Session) -> Result<Option<A>> {
-        let (buffer, ..) = session.call(self.id).context("a call that was closed")?;
+        let (buffer, ..) = session.call(self.id).context("the gRPC call is already closed")?;
         take_message(buffer)
     }
 
@@ -227,7 +227,7 @@ fn frame(message: &impl Message) -> BytesMut {
 
 fn take_message<A: Message + Default>(buffer: &mut BytesMut) -> Result<Option<A>> {
     let Some(prefix) = buffer.first_chunk::<PREFIX>() else { return Ok(None) };
-    ensure!(prefix[0] == 0, "an answer is compressed");
+    ensure!(prefix[0] == 0, "compressed responses are not supported");
     let length = (&prefix[1..]).get_u32() as usize;
     if buffer.len() < PREFIX + length {
         return Ok(None);

@@ -163,6 +163,6 @@ async fn write(environment: &Environment, ops: impl Iterator<Item = request_op::
 }
 
 async fn compact(store: &Connection) -> Result<()> {
-    let header = store.txn(&TxnRequest::default()).await?.header.context("an answer without a header")?;
+    let header = store.txn(&TxnRequest::default()).await?.header.context("the response has no header")?;
     store.compact(&CompactionRequest { revision: header.revision, physical: false }).await.map(drop)
 }

@@ -9,50 +9,50 @@ use clap::Parser;
 use crate::fill::Load;
 use crate::workloads::{self, Kind};
 
-/// Measures kube-store and etcd side by side
+/// Benchmark kube-store against etcd
 #[derive(Debug, Clone, Parser)]
 #[command(name = "store-bench")]
 pub struct Flags {
-    /// The kube-store binary
+    /// Path to the kube-store binary
     #[arg(long, value_name = "FILE")]
     ours: PathBuf,
-    /// The etcd binary
+    /// Path to the etcd binary
     #[arg(long, value_name = "FILE", default_value = "/usr/bin/etcd")]
     peer: PathBuf,
-    /// Where the data directories of both are made; they are removed afterwards
+    /// Directory for the temporary data of both stores
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Measured rounds per side and row
+    /// Number of measured rounds per store and benchmark
     #[arg(long, default_value_t = 9)]
     rounds: usize,
-    /// How often all rows are gone through, each time with its part of the rounds, on new clusters
+    /// Number of passes over all benchmarks. Each pass uses new clusters and runs a share of --rounds
     #[arg(long, default_value_t = 3)]
     passes: usize,
-    /// Length of a round, after its warm-up
+    /// Duration of each round in seconds, excluding warm-up
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
-    /// Sizes of the cluster
+    /// Comma-separated cluster sizes: 1, 3 or 5
     #[arg(long, value_delimiter = ',', default_value = "1,3")]
     members: Vec<usize>,
-    /// Numbers of clients; for the watch fan-out, of watchers
+    /// Comma-separated numbers of concurrent clients (watchers in the watch fan-out benchmark)
     #[arg(long, value_delimiter = ',', default_value = "1,100,1000")]
     clients: Vec<usize>,
-    /// Rows of a single client on all processors, too, and not on one
+    /// Do not pin single-client benchmarks to one CPU
     #[arg(long)]
     unpinned: bool,
-    /// Only these rows
+    /// Comma-separated benchmarks to run (default: all)
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
-    /// Instead of the rows: fills one member of each side with so many keys, starts it again and deletes most of them
+    /// Run only the fill benchmark: write this many keys to one member of each store, restart it, delete most keys
     #[arg(long, value_name = "N")]
     keys: Option<usize>,
-    /// The size of their values
+    /// Size in bytes of each value written by --keys
     #[arg(long, value_name = "BYTES", default_value_t = 1024, requires = "keys")]
     value_bytes: usize,
-    /// Client connections with TLS and client certificates
+    /// Use TLS and client certificates for client connections
     #[arg(long)]
     tls: bool,
-    /// Writes a chart of the ratios here, and the report beside it as .md
+    /// Write an SVG chart that compares the two stores to this file, and the report next to it as .md
     #[arg(long, value_name = "FILE.svg")]
     chart: Option<PathBuf>,
 }
@@ -78,13 +78,13 @@ pub struct Plan {
 impl Flags {
     pub fn validate(self) -> Result<Plan> {
         for binary in [&self.ours, &self.peer] {
-            ensure!(binary.is_file(), "there is no {}", binary.display());
+            ensure!(binary.is_file(), "binary {} not found", binary.display());
         }
-        ensure!(self.dir.is_dir(), "--dir {} is no directory", self.dir.display());
+        ensure!(self.dir.is_dir(), "--dir {} is not a directory", self.dir.display());
         ensure!(self.rounds > 0, "--rounds must be at least 1");
         ensure!(self.passes > 0, "--passes must be at least 1");
         ensure!((0.1..=600.0).contains(&self.seconds), "--seconds must be between 0.1 and 600");
-        ensure!(self.members.iter().all(|n| [1, 3, 5].contains(n)), "--members may be 1, 3 and 5");
+        ensure!(self.members.iter().all(|n| [1, 3, 5].contains(n)), "--members must be 1, 3 or 5");
         ensure!(self.clients.iter().all(|n| (1..=10_000).contains(n)), "--clients must be between 1 and 10000");
         ensure!(self.keys != Some(0), "--keys must be at least 1");
         ensure!((1..=1_000_000).contains(&self.value_bytes), "--value-bytes must be between 1 and 1000000");
@@ -126,7 +126,7 @@ mod tests {
     fn mistakes_are_named() {
         check(&[], Ok(7 * 3 * 2));
         check(&["--only", "put,mixed", "--members", "1", "--clients", "100"], Ok(2));
-        check(&["--only", "putt"], Err("putt is none of put"));
+        check(&["--only", "putt"], Err("putt is not one of put"));
         check(&["--rounds", "0"], Err("--rounds"));
         check(&["--passes", "0"], Err("--passes"));
         check(&["--members", "2"], Err("--members"));

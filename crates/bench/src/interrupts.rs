@@ -14,5 +14,5 @@ pub async fn unless_stopped(work: impl Future<Output = Result<()>>) -> Result<()
         _ = terminate.recv() => "SIGTERM",
         _ = hangup.recv() => "SIGHUP",
     };
-    bail!("stopped by {name}; every process and file of it is gone")
+    bail!("stopped by {name}; the benchmark's processes and files were cleaned up")
 }

@@ -51,7 +51,7 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(STUCK, collecting).await.context("requests are stuck")??;
+    tokio::time::timeout(STUCK, collecting).await.context("requests timed out")??;
     let spent = Spent {
         server: server_after.cpu.saturating_sub(server_before.cpu),
         client: client_after.cpu.saturating_sub(client_before.cpu),
@@ -69,7 +69,7 @@ pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usag
         anyhow::Ok(u32::try_from(start.elapsed().as_micros()).unwrap_or(u32::MAX))
     });
     let answered = tokio::time::timeout(patience, futures::future::try_join_all(asking));
-    let latencies_us = answered.await.context("requests are stuck")??;
+    let latencies_us = answered.await.context("requests timed out")??;
     let (server_after, client_after) = usage()?;
     let spent = Spent {
         server: server_after.cpu.saturating_sub(server_before.cpu),

@@ -26,18 +26,19 @@ const NODE: &str = "node-1";
 const IMAGE: &str = "busybox:1.36";
 const AT_ONCE: usize = 50;
 
+/// Benchmark pod startup latency and kubelet resource usage
 #[derive(Parser)]
 struct Flags {
-    /// The cluster's directory
+    /// Directory of a cluster started with hack/up
     #[arg(long)]
     dir: PathBuf,
-    /// Pods that are started one after the other
+    /// Number of pods to start sequentially
     #[arg(long, default_value_t = 50)]
     pods: usize,
-    /// How often 50 are started at once
+    /// Number of rounds that start 50 pods concurrently
     #[arg(long, default_value = "6")]
     rounds: NonZeroUsize,
-    /// How long the kubelet is watched at rest
+    /// Time in seconds over which the idle kubelet's resource usage is measured
     #[arg(long, default_value_t = 30)]
     seconds: u64,
 }
@@ -79,7 +80,9 @@ impl Node {
         let (began, mut waiting, mut took) = (Timestamp::now(), BTreeSet::from_iter(names), Vec::new());
         let watched = async {
             while !waiting.is_empty() {
-                let WatchEvent::Modified(pod) = events.try_next().await?.context("the watch has ended")? else {
+                let WatchEvent::Modified(pod) =
+                    events.try_next().await?.context("the pod watch closed unexpectedly")?
+                else {
                     continue;
                 };
                 let is_running = pod.status.is_some_and(|status| status.phase.as_deref() == Some("Running"));
@@ -97,7 +100,7 @@ impl Node {
         let container = json!({"name": "c", "image": IMAGE, "command": ["sleep", "infinity"]});
         let spec = json!({"nodeName": NODE, "terminationGracePeriodSeconds": 1, "containers": [container]});
         let pod = serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec}))?;
-        self.pods.create(&PostParams::default(), &pod).await.map(drop).context("cannot make a pod")
+        self.pods.create(&PostParams::default(), &pod).await.map(drop).context("cannot create a pod")
     }
 
     async fn clear(&self) -> Result<()> {
@@ -255,8 +258,10 @@ fn row(name: &str, ours: Vec<f64>, floors: [Vec<f64>; 2]) -> Value {
 async fn main() -> Result<()> {
     let flags = Flags::parse();
     let dir = flags.dir.join("nodes").join(NODE);
-    let config = std::fs::read_to_string(dir.join("kubelet.yaml")).context("--dir is that of a cluster of hack/up")?;
-    let cgroup = config.lines().find_map(|line| line.strip_prefix("cgroupRoot: ")).context("no cgroupRoot")?;
+    let config = std::fs::read_to_string(dir.join("kubelet.yaml"))
+        .context("cannot read kubelet.yaml: --dir must be the directory of a hack/up cluster")?;
+    let cgroup =
+        config.lines().find_map(|line| line.strip_prefix("cgroupRoot: ")).context("kubelet.yaml has no cgroupRoot")?;
     let node = Node {
         pods: Api::namespaced(client::connect(&flags.dir.join("admin.conf"), "node-bench")?, "default"),
         cri: cri::Client::new(&dir.join("containerd/containerd.sock").to_string_lossy())?,

@@ -97,7 +97,7 @@ impl Process {
     pub fn check_running(&mut self) -> Result<()> {
         match self.child.try_wait()? {
             None => Ok(()),
-            Some(status) => bail!("it ended with {status}: {}", self.last_words()),
+            Some(status) => bail!("the process exited with {status}: {}", self.last_words()),
         }
     }
 

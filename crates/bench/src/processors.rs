@@ -21,7 +21,7 @@ impl Processors {
     pub fn now() -> Result<Processors> {
         let file = Path::new("/proc/stat");
         let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-        Processors::parse(&text).context("/proc/stat does not begin with a line of all processors")
+        Processors::parse(&text).context("/proc/stat does not start with the total cpu line")
     }
 
     fn parse(text: &str) -> Option<Processors> {
@@ -47,7 +47,7 @@ impl OnOne {
     pub fn start() -> Result<OnOne> {
         let before = sched_getaffinity(Pid::from_raw(0))?;
         let is_allowed = |&number: &usize| before.is_set(number).unwrap_or(false);
-        let number = (0..CpuSet::count()).find(is_allowed).context("this process may run nowhere")?;
+        let number = (0..CpuSet::count()).find(is_allowed).context("the CPU affinity mask is empty")?;
         let mut one = CpuSet::new();
         one.set(number)?;
         run_on(&one)?;
@@ -65,11 +65,11 @@ impl Drop for OnOne {
 /// Every thread of this process: what one of them starts inherits it.
 fn run_on(processors: &CpuSet) -> Result<()> {
     for thread in std::fs::read_dir("/proc/self/task")? {
-        let number = thread?.file_name().to_string_lossy().parse().context("a thread has a number")?;
+        let number = thread?.file_name().to_string_lossy().parse().context("invalid thread ID")?;
         match sched_setaffinity(Pid::from_raw(number), processors) {
             // It has ended meanwhile.
             Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => return Err(error).context("cannot say which processors to run on"),
+            Err(error) => return Err(error).context("cannot set CPU affinity"),
         }
     }
     Ok(())

@@ -75,7 +75,7 @@ async fn measure_all(plan: &Plan) -> Result<()> {
         write(file, &chart::svg(&rows))?;
         write(&file.with_extension("md"), &document::markdown(&setting, plan, &rows, file))?;
     }
-    ensure!(failures == 0, "{failures} rows could not be measured, see above");
+    ensure!(failures == 0, "{failures} benchmarks failed, see above");
     Ok(())
 }
 
@@ -219,7 +219,7 @@ impl Bench<'_> {
         }
         let name = sides[turn].name;
         self.progress.doing(format!("{row}: {name}"));
-        sides[turn].round(self.plan.window).await.with_context(|| format!("a round of {name}"))?;
+        sides[turn].round(self.plan.window).await.with_context(|| format!("a round of {name} failed"))?;
         self.progress.round_done();
         Ok(())
     }
@@ -265,7 +265,7 @@ impl Loaded {
     async fn compact(&self) -> Result<()> {
         let store = self.environment.connection(0);
         let range = RangeRequest { key: "/".into(), ..RangeRequest::default() };
-        let header = store.range(&range).await?.header.context("an answer without a header")?;
+        let header = store.range(&range).await?.header.context("the response has no header")?;
         store.compact(&CompactionRequest { revision: header.revision, physical: false }).await?;
         Ok(())
     }

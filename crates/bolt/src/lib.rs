@@ -21,8 +21,8 @@ pub use write::{Bucket, Entries, Writer};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("this is no database of bbolt's format")]
+    #[error("not a bbolt database file")]
     Foreign,
-    #[error("page {page} of the database is damaged")]
+    #[error("database page {page} is corrupt")]
     Damaged { page: u64 },
 }

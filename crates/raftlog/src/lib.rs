@@ -45,28 +45,27 @@ pub enum Error {
         source: io::Error,
     },
     #[error(
-        "{} is damaged at byte {offset}: {what}. No crash leaves that, and acknowledged writes may lie \
-         in it or behind it, so it cannot be cut off. Check the disk; then remove the member from its \
-         cluster and add it again with an empty data directory; a lone member can only be restored \
-         from a snapshot",
+        "WAL segment {} is corrupt at byte {offset}: {what}. This is not a torn write, and truncating the segment \
+         could lose acknowledged writes. Check the disk, then remove the member and add it again with an empty data \
+         directory. A single-member cluster must be restored from a snapshot",
         path.display()
     )]
     Damaged { path: PathBuf, offset: u64, what: &'static str },
     #[error(
-        "{} is missing, and may hold acknowledged writes: bring the file back, or remove the \
-         member and add it again; a lone member can only be restored from a snapshot",
+        "WAL segment {} is missing and may hold acknowledged writes: put the file back, or remove the member and add \
+         it again with an empty data directory. A single-member cluster must be restored from a snapshot",
         path.display()
     )]
     MissingSegment { path: PathBuf },
     #[error(
-        "the log was cut behind entry {cut}, but the checkpoint ends at entry {checkpoint}: they \
-         do not belong together. Remove the member and add it again; a lone member can only be restored \
-         from a snapshot"
+        "the WAL does not match the checkpoint: it starts after entry {cut}, but the checkpoint ends at entry \
+         {checkpoint}. To recover, remove the member and add it again with an empty data directory. A single-member \
+         cluster must be restored from a snapshot"
     )]
     Gap { cut: u64, checkpoint: u64 },
-    #[error("a batch of {bytes} bytes is larger than the {} a frame may hold", frame::MAX_PAYLOAD_BYTES)]
+    #[error("WAL batch of {bytes} bytes exceeds the frame limit of {} bytes", frame::MAX_PAYLOAD_BYTES)]
     TooLarge { bytes: usize },
-    #[error("an earlier write to the log failed; the log accepts nothing more")]
+    #[error("the WAL rejects writes because an earlier write failed: check the disk and restart the member")]
     Failed,
 }
 

@@ -97,7 +97,7 @@ impl Reader {
     ) -> Result<(), &'static str> {
         match record {
             Record::Room { salt, bytes } if self.offset == 0 => (self.salt, self.room) = (salt, bytes),
-            Record::Room { .. } => return Err("a segment's head lies in its middle"),
+            Record::Room { .. } => return Err("unexpected segment header in the middle of the segment"),
             other => return visit(other),
         }
         Ok(())
@@ -153,7 +153,7 @@ pub(crate) fn first_batch(path: &Path) -> Result<u64, Error> {
     let header = Header::parse(&begin.payload, frame::NO_SALT).ok_or_else(|| Error::Damaged {
         path: path.to_owned(),
         offset: 0,
-        what: "it does not begin with a batch of this version",
+        what: "the first batch header is invalid or has an unsupported version",
     })?;
     Ok(header.number)
 }

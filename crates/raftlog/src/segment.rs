@@ -48,7 +48,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
 /// Writes a segment's head, its frame `batch`, over a spare and gives that the segment's name once it is durable.
 pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare: &Path) -> Result<Tail, Error> {
     let salt = rand::random_range(frame::NO_SALT + 1..=u64::MAX);
-    let bytes = fs::metadata(spare).map_err(io_error("look at", spare))?.len();
+    let bytes = fs::metadata(spare).map_err(io_error("stat", spare))?.len();
     let mut buf = Vec::new();
     frame::begin(&mut buf);
     Record::Room { salt, bytes }.encode(&mut buf);

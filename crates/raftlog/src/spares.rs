@@ -101,7 +101,7 @@ impl Drop for Spares {
 
 /// A batch that is larger than a segment makes its file larger, too.
 fn fits(path: &Path, room: u64) -> Result<bool, Error> {
-    let length = fs::metadata(path).map_err(io_error("look at", path))?.len();
+    let length = fs::metadata(path).map_err(io_error("stat", path))?.len();
     Ok((room..=2 * room).contains(&length))
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn allocate(file: &File, path: &Path, bytes: u64) -> Result<(), Error
     match fallocate(file, FallocateFlags::empty(), 0, length) {
         // A file system that cannot: the log works, only slower.
         Err(Errno::EOPNOTSUPP) => Ok(()),
-        allocated => allocated.map_err(|errno| io_error("allocate", path)(errno.into())),
+        allocated => allocated.map_err(|errno| io_error("allocate disk space for", path)(errno.into())),
     }
 }
 

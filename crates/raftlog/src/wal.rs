@@ -273,7 +273,7 @@ impl Wal {
     }
 }
 
-const MISMATCH: &str = "a checksum does not match";
+const MISMATCH: &str = "checksum mismatch";
 
 /// Collects what the segments say, oldest first.
 struct Replay {
@@ -314,7 +314,7 @@ impl Replay {
         }
         if end == End::Torn {
             let (path, offset) = (path.display(), sector::position(reader.offset()));
-            tracing::warn!(%path, offset, "the log ends in a batch that was never completed; cutting it off");
+            tracing::warn!(%path, offset, "truncating an incomplete write at the end of the WAL");
         }
         Ok(reader)
     }
@@ -332,7 +332,7 @@ impl Replay {
             return Err(reader.damaged(MISMATCH));
         }
         if reader.is_cut_off() {
-            return Err(reader.damaged("its end is missing"));
+            return Err(reader.damaged("the file is truncated"));
         }
         Ok((reader, end))
     }
@@ -346,7 +346,7 @@ impl Replay {
             Record::Position(index) => {
                 let follows = std::mem::take(&mut self.oldest) || index == self.last_index;
                 if !follows && index != self.recovered.mark.index {
-                    return Err("it does not continue the segment before it");
+                    return Err("its first index does not follow the previous segment");
                 }
                 if !follows {
                     // The log began anew behind a checkpoint; the segments before were about to go.

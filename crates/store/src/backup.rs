@@ -143,10 +143,10 @@ pub fn read(file: &Bytes, skip_hash_check: bool) -> Result<(State, [u8; HASH_BYT
     if !skip_hash_check {
         ensure!(
             hashed,
-            "it has no checksum at its end, so it was cut short, or copied from a data directory: if that is so, add \
-             --skip-hash-check"
+            "the snapshot has no checksum: it is truncated or was copied from a data directory. For a copy from a \
+             data directory, add --skip-hash-check"
         );
-        ensure!(found[..] == *hash, "its checksum does not match: it was damaged since it was saved");
+        ensure!(found[..] == *hash, "the snapshot is corrupt: its checksum does not match");
     }
     let state = state(&Database::open(file.slice_ref(database))?)?;
     Ok((state, found))
@@ -184,20 +184,23 @@ fn revision(key: &[u8]) -> Option<(Revision, bool)> {
 }
 
 fn record(key: &[u8], value: Bytes) -> Result<(Revision, KeyValue)> {
-    let (revision, deleted) = revision(key).context("a revision is malformed")?;
+    let (revision, deleted) = revision(key).context("malformed revision in the key bucket")?;
     let kv = mvccpb::KeyValue::decode(value).with_context(|| format!("revision {} is malformed", revision.main))?;
     let kv = if deleted { KeyValue::tombstone(kv.key, revision.main) } else { convert::key_value_from_wire(kv) };
     Ok((revision, kv))
 }
 
 fn messages<M: Message + Default>(database: &Database, bucket: &str) -> Result<Vec<M>> {
-    let decode =
-        |(_, value): (Bytes, Bytes)| M::decode(value).with_context(|| format!("an entry of {bucket} is malformed"));
+    let decode = |(_, value): (Bytes, Bytes)| {
+        M::decode(value).with_context(|| format!("malformed entry in the {bucket} bucket"))
+    };
     database.bucket(bucket)?.into_iter().map(decode).collect()
 }
 
 fn alarms(database: &Database) -> Result<Vec<etcdserverpb::AlarmMember>> {
-    let decode = |(key, _): (Bytes, Bytes)| etcdserverpb::AlarmMember::decode(key).context("an alarm is malformed");
+    let decode = |(key, _): (Bytes, Bytes)| {
+        etcdserverpb::AlarmMember::decode(key).context("malformed entry in the alarm bucket")
+    };
     database.bucket("alarm")?.into_iter().map(decode).collect()
 }
 
@@ -208,8 +211,10 @@ fn auth(database: &Database) -> Result<kvraft::Auth> {
     for (key, mut value) in database.bucket("auth")? {
         match &key[..] {
             b"authEnabled" => auth.enabled = *value == [1],
-            b"authRevision" => auth.revision = value.try_get_u64().context("the revision of users is malformed")?,
-            _ => bail!("{key:?} is not known of users"),
+            b"authRevision" => {
+                auth.revision = value.try_get_u64().context("malformed authRevision in the auth bucket")?
+            }
+            _ => bail!("unknown key {key:?} in the auth bucket"),
         }
     }
     Ok(auth)

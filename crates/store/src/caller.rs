@@ -25,17 +25,17 @@ impl Members {
         if let Some(only) = &self.only
             && common_name(certificate).is_none_or(|name| name.0 != *only)
         {
-            return Err(format!("its certificate's common name is not {only}"));
+            return Err(format!("the peer certificate's common name is not {only} (--peer-cert-allowed-cn)"));
         }
         if self.from_anywhere {
             return Ok(());
         }
-        let (addresses, names) = places(certificate).ok_or("its certificate cannot be read")?;
+        let (addresses, names) = places(certificate).ok_or("cannot parse the peer certificate")?;
         let from = from.to_canonical();
         if addresses.contains(&from) || (addresses.is_empty() && names.is_empty()) || is_called(from, &names).await {
             return Ok(());
         }
-        Err(format!("its certificate is for {addresses:?} and {names:?}, not for {from}"))
+        Err(format!("the peer certificate is valid for {addresses:?} and {names:?}, not for {from}"))
     }
 }
 

@@ -84,7 +84,7 @@ async fn compact(revision: i64, shared: &Shared, node: &Handle) -> bool {
     }
     let request = CompactionRequest { revision, physical: false };
     match node.propose(Asker::Member.sign(Op::Compaction(request))).await {
-        Ok(_) => tracing::info!(revision, "compacted automatically"),
+        Ok(_) => tracing::info!(revision, "automatic compaction completed"),
         Err(Refusal::Compacted) => {}
         Err(error) => {
             tracing::warn!(revision, %error, "automatic compaction failed");

@@ -45,11 +45,11 @@ const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// The most that `--max-request-bytes` may be.
 pub const MAX_REQUEST_BYTES: usize = 64 << 20;
 
-/// An embedded Raft key-value store that speaks etcd v3
+/// Raft-replicated key-value store that serves the etcd v3 API
 #[derive(Debug, Clone, Parser)]
 #[command(name = "kube-store", version = daemon::VERSION, args_override_self = true)]
 pub struct Flags {
-    /// Configuration file in YAML with etcd's keys; as with etcd, other settings' flags are ignored beside it
+    /// YAML configuration file in etcd's format. If set, flags for settings that the file supports are ignored
     #[arg(long, value_name = "FILE")]
     pub config_file: Option<PathBuf>,
     #[command(flatten)]
@@ -62,25 +62,25 @@ pub struct Flags {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
-    /// Make a data directory from a snapshot; the member it founds takes its name and URLs
-    /// from the flags before `restore`
+    /// Restore a snapshot into a new data directory. Set the member's name and URLs with flags
+    /// placed before `restore`
     Restore {
-        /// A file written by `etcdctl snapshot save`, of this store or of etcd
+        /// Snapshot file saved with `etcdctl snapshot save` from kube-store or etcd
         snapshot: PathBuf,
         /// Ignore snapshot integrity hash value (required if copied from data directory)
         #[arg(long)]
         skip_hash_check: bool,
-        /// Go on from a revision that is higher by this much, so that no client has seen it before
+        /// Increase the restored revision by this amount, so that clients do not see the revision go backwards
         #[arg(long, default_value_t = 0, requires = "mark_compacted", value_parser = clap::value_parser!(i64).range(0..1 << 60))]
         bump_revision: i64,
-        /// And forget all before it, so that whoever watches has to read again
+        /// Mark the bumped revision as compacted, which forces watchers to relist
         #[arg(long, requires = "bump_revision")]
         mark_compacted: bool,
     },
 }
 
-/// What flags and file can set. In the file the keys are the flags' names, and the TLS files
-/// stand under `client-transport-security`, as in etcd's.
+/// Settings from flags or the configuration file. File keys are the flag names; as in etcd, TLS files
+/// go under `client-transport-security` and `peer-transport-security`.
 #[derive(Debug, Clone, Parser, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct Settings {
@@ -90,78 +90,78 @@ pub struct Settings {
     /// Path to the data directory (default `<name>.etcd`)
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Path to the log's directory, on a disk of its own perhaps (default `<data-dir>/member/wal`)
+    /// Path to the write-ahead log (WAL) directory (default `<data-dir>/member/wal`)
     #[arg(long, value_name = "DIR")]
     pub wal_dir: Option<PathBuf>,
     /// URLs to listen on for client requests
     #[arg(long, default_value = DEFAULT_CLIENT_URL)]
     pub listen_client_urls: String,
-    /// This member's client URLs to tell to clients; must be set where those to listen on are
+    /// Client URLs that this member advertises. Required if --listen-client-urls is not the default
     #[arg(long)]
     pub advertise_client_urls: Option<String>,
     /// URLs to serve /metrics and /health on
     #[arg(long, default_value = "")]
     pub listen_metrics_urls: String,
-    /// This member's peer URLs to tell to the cluster
+    /// Peer URLs that this member advertises to the rest of the cluster
     #[arg(long, default_value = DEFAULT_PEER_URL)]
     pub initial_advertise_peer_urls: String,
-    /// URLs to listen on for the other members
+    /// URLs to listen on for peer traffic from other members
     #[arg(long, default_value = DEFAULT_PEER_URL)]
     pub listen_peer_urls: String,
-    /// Names and peer URLs of the members: name=url,name=url (default: this member alone)
+    /// Initial cluster members and their peer URLs, as name=url,name=url (default: only this member)
     #[arg(long, default_value = "")]
     pub initial_cluster: String,
-    /// Whether the cluster is founded now, or there and joined: new or existing
+    /// Initial cluster state: `new` to bootstrap a cluster, or `existing` to join one
     #[arg(long, default_value = "new")]
     pub initial_cluster_state: String,
-    /// Go on alone with the data there is: all other members, lost for good, are removed; not while any of them runs
+    /// Recover from permanent quorum loss: keep this member's data and remove all other members. Stop them first
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub force_new_cluster: bool,
-    /// Time between two heartbeats, in milliseconds
+    /// Interval between Raft heartbeats, in milliseconds
     #[arg(long, default_value_t = 100)]
     pub heartbeat_interval: u64,
-    /// Time without a heartbeat before an election, in milliseconds
+    /// Time without a heartbeat before a follower starts a leader election, in milliseconds
     #[arg(long, default_value_t = 1000)]
     pub election_timeout: u64,
-    /// Ask the others whether an election would be won before one begins; it cannot be turned off
+    /// Use Raft pre-vote, so that a rejoining member does not disrupt the leader. Only true is supported
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub pre_vote: bool,
-    /// Refuse changes of members that would leave no quorum
+    /// Reject membership changes that would cause quorum loss
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub strict_reconfig_check: bool,
-    /// Path to the certificate shown to the other members, as their server and as their client
+    /// Path to the peer TLS certificate, used as both server and client certificate between members
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub peer_cert_file: Option<PathBuf>,
-    /// Path to that certificate's key
+    /// Path to the private key for --peer-cert-file
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub peer_key_file: Option<PathBuf>,
-    /// Path to the CA that signs the members' certificates
+    /// Path to the CA certificate used to verify peer certificates
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// Require a certificate of the other members
+    /// Require peers to present a client certificate signed by the CA in --peer-trusted-ca-file
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[serde(skip)]
     pub peer_client_cert_auth: bool,
-    /// Path to certificates that are no member's any more: revoked by their CA
+    /// Path to the certificate revocation list (CRL) for peer certificates
     #[arg(long, value_name = "FILE")]
     pub peer_crl_file: Option<PathBuf>,
     #[arg(skip)]
     peer_transport_security: Option<FileTls>,
-    /// Token that keeps clusters with the same URLs apart
+    /// Bootstrap token that gives clusters with the same peer URLs different cluster IDs
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
-    /// Path to the server's TLS certificate
+    /// Path to the TLS serving certificate for client connections
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub cert_file: Option<PathBuf>,
-    /// Path to the server's TLS key
+    /// Path to the private key for --cert-file
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub key_file: Option<PathBuf>,
-    /// Path to the CA that signs client certificates
+    /// Path to the CA certificate used to verify client certificates
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub trusted_ca_file: Option<PathBuf>,
@@ -169,43 +169,43 @@ pub struct Settings {
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[serde(skip)]
     pub client_cert_auth: bool,
-    /// Path to client certificates that the trusted CA has revoked
+    /// Path to the certificate revocation list (CRL) for client certificates
     #[arg(long, value_name = "FILE")]
     pub client_crl_file: Option<PathBuf>,
     #[arg(skip)]
     client_transport_security: Option<FileTls>,
-    /// The lowest TLS version that clients and members may speak: TLS1.2 or TLS1.3
+    /// Minimum TLS version for client and peer connections: TLS1.2 or TLS1.3
     #[arg(long, default_value = "TLS1.2")]
     pub tls_min_version: String,
-    /// The highest (default: no bound)
+    /// Maximum TLS version for client and peer connections: TLS1.2 or TLS1.3 (default: no maximum)
     #[arg(long, default_value = "")]
     pub tls_max_version: String,
-    /// Suites of TLS 1.2, by Go's names and separated by commas (default: all that are supported)
+    /// Comma-separated list of allowed TLS 1.2 cipher suites, using Go's names (default: all supported suites)
     #[arg(long, default_value = "")]
     #[serde(deserialize_with = "file::list")]
     pub cipher_suites: String,
-    /// The common name without which a certificate is not a member's
+    /// Common name (CN) that peer client certificates must have
     #[arg(long, value_name = "NAME")]
     #[serde(skip)]
     pub peer_cert_allowed_cn: Option<String>,
-    /// How many requests and watches a client may have under way on a connection
+    /// Maximum number of concurrent gRPC streams (requests and watch streams) per client connection
     #[arg(long, default_value_t = 100_000)]
     pub max_concurrent_streams: u32,
-    /// Time without traffic after which the server asks a client whether it is there; 0 disables
+    /// Idle time after which the server sends a keepalive ping to a client; 0 disables pings
     #[arg(long, default_value = "30s")]
     #[serde(deserialize_with = "file::duration")]
     pub grpc_keepalive_interval: String,
-    /// Time after which a client that does not answer is gone
+    /// Time to wait for a reply to a keepalive ping before closing the connection
     #[arg(long, default_value = "20s")]
     #[serde(deserialize_with = "file::duration")]
     pub grpc_keepalive_timeout: String,
-    /// How to read --auto-compaction-retention: periodic or revision
+    /// Automatic compaction mode: `periodic` retains history by age, `revision` by number of revisions
     #[arg(long, default_value = "periodic")]
     pub auto_compaction_mode: String,
-    /// History to keep: a duration or hours (periodic) or a number of revisions; 0 disables
+    /// History that automatic compaction keeps: a duration or hours (periodic mode), or a revision count; 0 disables it
     #[arg(long, default_value = "0")]
     pub auto_compaction_retention: String,
-    /// Raise an alarm when the data exceeds this size; 0 is the default of 2 GiB, less than that no limit
+    /// Database size in bytes above which the NOSPACE alarm is raised; 0 means 2 GiB, a negative value no limit
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     pub quota_backend_bytes: i64,
     /// Maximum number of operations permitted in a transaction
@@ -214,10 +214,10 @@ pub struct Settings {
     /// Maximum client request size in bytes the server will accept
     #[arg(long, default_value_t = 3 << 19)]
     pub max_request_bytes: usize,
-    /// Number of committed entries between two checkpoints; eight times as many changed records count as much
+    /// Number of committed Raft entries that triggers a checkpoint to disk. So do 8 times as many changed records
     #[arg(long, default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     pub snapshot_count: u64,
-    /// Applied entries that are kept for members that lag; for one that was heard of lately a hundred times as many
+    /// Number of applied Raft entries kept for slow followers; up to 100 times as many for a recently active one
     #[arg(long, alias = "experimental-snapshot-catchup-entries", default_value_t = DEFAULT_CATCHUP_ENTRIES)]
     #[serde(alias = "experimental-snapshot-catchup-entries")]
     pub snapshot_catchup_entries: u64,
@@ -225,48 +225,48 @@ pub struct Settings {
     #[arg(long, alias = "experimental-watch-progress-notify-interval", default_value = "10m")]
     #[serde(alias = "experimental-watch-progress-notify-interval", deserialize_with = "file::duration")]
     pub watch_progress_notify_interval: String,
-    /// Tokens to give out: simple, or jwt with its options:
+    /// Type of authentication token to issue: `simple`, or `jwt` with options, such as
     /// `jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m`
     #[arg(long, default_value = "simple")]
     pub auth_token: String,
-    /// Seconds after which a simple token that is not used is void
+    /// Time in seconds after which an unused simple authentication token expires
     #[arg(long, default_value_t = 300)]
     pub auth_token_ttl: u64,
-    /// Believe members' certificates wherever they are shown, not only where the addresses and names in them lead
+    /// Do not verify that the SANs in a peer's client certificate match the address it connects from
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub experimental_peer_skip_client_san_verification: bool,
-    /// Compare data with the other members before serving
+    /// Check for data corruption by comparing hashes with other members before serving clients
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub experimental_initial_corrupt_check: bool,
-    /// Features by name: InitialCorruptCheck=true does what --experimental-initial-corrupt-check does
+    /// Feature gates, as name=true or name=false. `InitialCorruptCheck` equals --experimental-initial-corrupt-check
     #[arg(long, default_value = "")]
     pub feature_gates: String,
     /// Cost of hashing passwords with bcrypt, between 4 and 31
     #[arg(long, default_value_t = 10)]
     pub bcrypt_cost: u32,
-    /// How much is logged: debug, info, warn, error, panic or fatal; --v counts more
+    /// Log level: debug, info, warn, error, panic or fatal. A non-zero --v takes precedence
     #[arg(long, default_value = "info")]
     pub log_level: String,
-    /// Log as much as `--log-level=debug` does
+    /// Enable debug logging, the same as `--log-level=debug`
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub debug: bool,
-    /// Where the log goes: stdout, stderr, or default, which is stderr
+    /// Comma-separated log destinations: stdout, stderr, or default (stderr)
     #[arg(long, default_value = "default")]
     #[serde(deserialize_with = "file::list")]
     pub log_outputs: String,
-    /// zap or capnslog, as etcd's; the log's form is this store's own with either
+    /// Accepted for etcd compatibility: zap or capnslog. Has no effect on the log format
     #[arg(long, default_value = "zap")]
     pub logger: String,
-    /// Snapshot files to keep; only the newest is of use here, and kept
+    /// Accepted for etcd compatibility and ignored: only the latest checkpoint is kept
     #[arg(long, default_value_t = 5)]
     pub max_snapshots: u32,
-    /// Files of the log to keep; those of no use any more are written over or removed
+    /// Accepted for etcd compatibility and ignored: obsolete WAL files are reused or removed automatically
     #[arg(long, default_value_t = 5)]
     pub max_wals: u32,
-    /// Whether etcd's old API is served, which it cannot be here
+    /// Accepted for etcd compatibility and must be false: the etcd v2 API is not supported
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub enable_v2: bool,
-    /// Whether Go's profiles are served, which there are none of here
+    /// Accepted for etcd compatibility and must be false: Go pprof profiling is not supported
     #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub enable_pprof: bool,
 }
@@ -337,7 +337,7 @@ impl Flags {
         match &self.config_file {
             None => self.settings.validate(),
             Some(path) => {
-                let name = || format!("cannot use --config-file {}", path.display());
+                let name = || format!("cannot load --config-file {}", path.display());
                 file::read(path).and_then(Settings::validate).with_context(name)
             }
         }
@@ -362,16 +362,16 @@ impl Settings {
         let joins = match self.initial_cluster_state.as_str() {
             "new" => false,
             "existing" => true,
-            other => bail!("--initial-cluster-state={other} is neither new nor existing"),
+            other => bail!("--initial-cluster-state={other} must be new or existing"),
         };
         let clients = endpoints("listen-client-urls", &self.listen_client_urls, tls.is_some(), "")?;
-        ensure!(!clients.is_empty(), "--listen-client-urls names no URL");
+        ensure!(!clients.is_empty(), "--listen-client-urls must contain at least one URL");
         // Told of an address at which nobody listens, clients would look for this member there.
         let known = self.advertise_client_urls.is_some() || self.listen_client_urls == DEFAULT_CLIENT_URL;
         ensure!(known, "--advertise-client-urls is required when --listen-client-urls is set explicitly");
         let advertised = self.advertise_client_urls.as_deref().unwrap_or(DEFAULT_CLIENT_URL);
         self.check_foreign()?;
-        ensure!(self.pre_vote, "--pre-vote=false: a member always asks before it calls an election");
+        ensure!(self.pre_vote, "--pre-vote=false is not supported: Raft pre-vote is always enabled");
         ensure!(self.max_txn_ops > 0, "--max-txn-ops must be at least 1");
         let right = (1..=MAX_REQUEST_BYTES).contains(&self.max_request_bytes);
         ensure!(right, "--max-request-bytes must be between 1 and {MAX_REQUEST_BYTES}");
@@ -394,7 +394,10 @@ impl Settings {
             progress_interval: duration(&self.watch_progress_notify_interval)
                 .map(|interval| if interval.is_zero() { PROGRESS_INTERVAL } else { interval })
                 .with_context(|| {
-                    format!("--watch-progress-notify-interval={} is no duration", self.watch_progress_notify_interval)
+                    format!(
+                        "--watch-progress-notify-interval={} is not a duration such as 10m",
+                        self.watch_progress_notify_interval
+                    )
                 })?,
             tokens: token::Config::parse(&self.auth_token, Duration::from_secs(self.auth_token_ttl))?,
             bcrypt_cost: self.bcrypt_cost,
@@ -430,16 +433,18 @@ impl Settings {
 
     fn known_log_level(&self) -> Result<String> {
         let (level, known) = (&self.log_level, LOG_LEVELS.join(", "));
-        ensure!(LOG_LEVELS.contains(&level.as_str()), "--log-level={level} is none of {known}");
+        ensure!(LOG_LEVELS.contains(&level.as_str()), "--log-level={level} must be one of {known}");
         Ok(if self.debug { "debug".to_owned() } else { level.clone() })
     }
 
     fn tuning(&self) -> Result<Tuning> {
-        let read = |flag: &str, text: &str| duration(text).with_context(|| format!("--{flag}={text} is no duration"));
+        let read = |flag: &str, text: &str| {
+            duration(text).with_context(|| format!("--{flag}={text} is not a duration such as 30s"))
+        };
         ensure!(self.max_concurrent_streams > 0, "--max-concurrent-streams must be at least 1");
         let interval = read("grpc-keepalive-interval", &self.grpc_keepalive_interval)?;
         let keepalive_timeout = read("grpc-keepalive-timeout", &self.grpc_keepalive_timeout)?;
-        ensure!(!keepalive_timeout.is_zero(), "--grpc-keepalive-timeout must be more than 0");
+        ensure!(!keepalive_timeout.is_zero(), "--grpc-keepalive-timeout must be greater than 0");
         Ok(Tuning {
             max_streams: self.max_concurrent_streams,
             keepalive_interval: (!interval.is_zero()).then_some(interval),
@@ -479,7 +484,7 @@ impl Settings {
     fn compaction(&self) -> Result<Compaction> {
         let retention = if self.auto_compaction_retention.is_empty() { "0" } else { &self.auto_compaction_retention };
         let wrong =
-            || format!("--auto-compaction-retention={retention} does not fit mode {}", self.auto_compaction_mode);
+            || format!("--auto-compaction-retention={retention} is invalid for mode {}", self.auto_compaction_mode);
         match self.auto_compaction_mode.as_str() {
             "" | "periodic" => {
                 let hours = retention.parse::<u64>().ok().and_then(|h| h.checked_mul(3600)).map(Duration::from_secs);
@@ -490,7 +495,7 @@ impl Settings {
                 0 => Ok(Compaction::Off),
                 keep => Ok(Compaction::Revisions(keep)),
             },
-            mode => bail!("--auto-compaction-mode={mode} is neither periodic nor revision"),
+            mode => bail!("--auto-compaction-mode={mode} must be periodic or revision"),
         }
     }
 }
@@ -527,9 +532,9 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn parse_url(flag: &str, text: &str) -> Result<Url> {
-    let url = Url::parse(text).with_context(|| format!("--{flag}: {text} is no URL"))?;
-    ensure!(matches!(url.scheme(), "http" | "https"), "--{flag}: {text} is neither http nor https");
-    ensure!(matches!(url.path(), "" | "/"), "--{flag}: {text} has a path");
+    let url = Url::parse(text).with_context(|| format!("--{flag}: {text} is not a valid URL"))?;
+    ensure!(matches!(url.scheme(), "http" | "https"), "--{flag}: {text} must use http or https");
+    ensure!(matches!(url.path(), "" | "/"), "--{flag}: {text} must not contain a path");
     ensure!(has_port(text), "--{flag}: {text} has no port");
     Ok(url)
 }
@@ -570,7 +575,7 @@ fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
     let mut found: Vec<SocketAddr> = (bare, port).to_socket_addrs()?.collect();
     found.sort_by_key(|address| !address.is_ipv4());
     found.truncate(1);
-    ensure!(!found.is_empty(), "no address");
+    ensure!(!found.is_empty(), "the host name resolves to no address");
     Ok(found)
 }
 

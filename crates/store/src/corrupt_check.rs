@@ -21,25 +21,25 @@ pub async fn run(context: &Context) -> Result<()> {
         let peer = format!("{id:x}");
         match ask(context, id, own.hash_revision).await {
             Ok(theirs) if theirs.compact_revision != own.compact_revision => {
-                tracing::warn!(peer, "cannot compare data with a peer: it has compacted elsewhere");
+                tracing::warn!(peer, "initial corruption check skipped a peer with a different compact revision");
             }
             Ok(theirs) if theirs.hash != own.hash => differ.push(peer),
             Ok(_) => {}
-            Err(why) => tracing::warn!(peer, why, "cannot compare data with a peer"),
+            Err(why) => tracing::warn!(peer, why, "initial corruption check skipped a peer: cannot fetch its hash"),
         }
     }
     let (differ, revision) = (differ.join(", "), own.hash_revision);
     ensure!(
         differ.is_empty(),
-        "found data inconsistency with peers: at revision {revision} this member has other data than {differ}; remove \
-         whichever is wrong, and add it again with an empty data directory"
+        "found data inconsistency with peers: at revision {revision} this member's hash differs from that of \
+         {differ}; remove the corrupt member and add it again with an empty data directory"
     );
-    tracing::info!(revision, "the peers have the same data");
+    tracing::info!(revision, "initial corruption check found no inconsistency");
     Ok(())
 }
 
 async fn ask(context: &Context, id: u64, revision: i64) -> Result<HashKvResponse, String> {
-    let mut peer = context.peers.client(id).ok_or("it is not known")?;
-    let answer = timeout(TIMEOUT, peer.hash(revision)).await.map_err(|_| "it does not answer")?;
+    let mut peer = context.peers.client(id).ok_or("unknown peer")?;
+    let answer = timeout(TIMEOUT, peer.hash(revision)).await.map_err(|_| "request timed out")?;
     answer.map_err(|status| status.message().to_owned())
 }

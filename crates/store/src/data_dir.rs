@@ -55,7 +55,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     refuse_etcds(&member)?;
     ensure!(
         !Unfinished(member.join(RESTORING)).is_under_way()?,
-        "{} is what an interrupted restore left: remove it, and restore again",
+        "{} contains an interrupted restore: remove the directory and restore again",
         member.display()
     );
     let mut checkpoint = Redb::open(&member.join("checkpoint"))?;
@@ -64,14 +64,14 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     if !Wal::exists(&wal_dir)? {
         ensure!(
             !config.force_new_cluster,
-            "--force-new-cluster: there is no log in {} to go on with",
+            "--force-new-cluster requires existing data, but there is no WAL in {}",
             wal_dir.display()
         );
         ensure!(
             saved.is_none() || founding.is_under_way()?,
-            "{} holds a checkpoint, and {} not the log, which has what was written since: if it is elsewhere, say so by \
-             --wal-dir; if it is lost, remove the member and add it again; a lone member can only be restored from a \
-             snapshot",
+            "{} contains a checkpoint, but there is no WAL in {}. If the WAL is elsewhere, set --wal-dir. If it is \
+             lost, remove the member and add it again with an empty data directory. A single-member cluster must be \
+             restored from a snapshot",
             member.display(),
             wal_dir.display()
         );
@@ -94,20 +94,22 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
         // Else a snapshot's checkpoint was written, and the log not begun anew behind it yet.
         ensure!(
             checkpoint.is_installed()?,
-            "the log in {} is damaged: it ends at entry {}, the checkpoint has entry {}: remove the member and add it \
-             again; a lone member can only be restored from a snapshot",
+            "the WAL in {} is corrupt: it ends at entry {}, but the checkpoint is at entry {}. To recover, remove the \
+             member and add it again with an empty data directory. A single-member cluster must be restored from a \
+             snapshot",
             wal_dir.display(),
             wal.last_index(),
             applied.index
         );
         wal.jump(applied.into())?;
     }
-    let bootstrap = Bootstrap::decode(recovered.metadata.clone()).context("the log's metadata is damaged")?;
+    let bootstrap = Bootstrap::decode(recovered.metadata.clone()).context("the WAL metadata is corrupt")?;
     let (cluster_id, member_id, members) = (bootstrap.cluster_id, bootstrap.member_id, bootstrap.members.clone());
     let state = saved.unwrap_or_else(|| State::founded(bootstrap));
     ensure!(
         state.cluster_id == cluster_id,
-        "the checkpoint is of cluster {:x}, the log of cluster {cluster_id:x}",
+        "the checkpoint belongs to cluster {:x}, but the WAL belongs to cluster {cluster_id:x}: check --data-dir and \
+         --wal-dir",
         state.cluster_id
     );
     if config.force_new_cluster {
@@ -133,7 +135,7 @@ fn begin(
         member_id = format!("{member_id:x}"),
         members = state.members.len(),
         joins = config.joins,
-        "began as a member"
+        "bootstrapped a new member"
     );
     let recovered = Recovered { metadata, ..Recovered::default() };
     Ok(Opened { member_id, state, wal, recovered, checkpoint, peers })
@@ -153,7 +155,8 @@ fn founded(config: &Config) -> Beginning {
 /// Knows nobody yet, and lets itself be told; but whom to answer it must know.
 fn joined(config: &Config, found: MembersResponse) -> Result<Beginning> {
     let own = |m: &&pb::Member| m.peer_ur_ls.iter().any(|url| config.advertise_peer_urls.contains(url));
-    let member_id = found.members.iter().find(own).context("the cluster does not know this member")?.id;
+    let member_id =
+        found.members.iter().find(own).context("no cluster member matches --initial-advertise-peer-urls")?.id;
     let cluster_id = found.cluster_id;
     Ok(Beginning {
         bootstrap: Bootstrap { cluster_id, member_id, members: found.members.clone() },
@@ -168,14 +171,18 @@ fn joined(config: &Config, found: MembersResponse) -> Result<Beginning> {
 pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_revision: i64) -> Result<()> {
     let bytes = Bytes::from(fs::read(snapshot).with_context(|| format!("cannot read {}", snapshot.display()))?);
     let read = backup::read(&bytes, skip_hash_check);
-    let (mut state, hash) = read.with_context(|| format!("cannot use {}", snapshot.display()))?;
+    let (mut state, hash) = read.with_context(|| format!("cannot restore snapshot {}", snapshot.display()))?;
     if bump_revision > 0 {
         state = bumped(&state, bump_revision)?;
     }
     let member = config.data_dir.join("member");
-    ensure!(!member.exists(), "{} exists already: restore into an empty data directory", member.display());
+    ensure!(!member.exists(), "{} already exists: restore into an empty data directory", member.display());
     let _locks = lock(config)?;
-    ensure!(!Wal::exists(&config.wal_dir)?, "{} holds a log already", config.wal_dir.display());
+    ensure!(
+        !Wal::exists(&config.wal_dir)?,
+        "{} already contains a WAL: restore with an empty WAL directory",
+        config.wal_dir.display()
+    );
     let restoring = Unfinished(member.join(RESTORING));
     restoring.begin()?;
     let bootstrap = bootstrap(config, &hash);
@@ -236,7 +243,7 @@ struct Unfinished(PathBuf);
 
 impl Unfinished {
     fn is_under_way(&self) -> Result<bool> {
-        self.0.try_exists().with_context(|| format!("cannot look for {}", self.0.display()))
+        self.0.try_exists().with_context(|| format!("cannot check whether {} exists", self.0.display()))
     }
 
     fn begin(&self) -> Result<()> {
@@ -263,11 +270,11 @@ pub fn remove(file: &Path) -> Result<()> {
 /// etcd keeps its data in the same place, in other files: beside them an empty cluster would be founded.
 fn refuse_etcds(member: &Path) -> Result<()> {
     let snap = member.join("snap");
-    let there = snap.try_exists().with_context(|| format!("cannot look for {}", snap.display()))?;
+    let there = snap.try_exists().with_context(|| format!("cannot check whether {} exists", snap.display()))?;
     ensure!(
         !there,
-        "{} holds the data of etcd, which has a format of its own: name another --data-dir, and restore there what `etcdctl \
-         snapshot save` saves",
+        "{} contains etcd data, whose format is not supported: take a snapshot with `etcdctl snapshot save` and \
+         restore it into another --data-dir",
         member.display()
     );
     Ok(())

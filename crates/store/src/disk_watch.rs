@@ -20,7 +20,7 @@ pub async fn run(gauges: &Gauges) -> Infallible {
         };
         if said.is_none_or(|at| at.elapsed() >= SAY_AGAIN) {
             let took_ms = hung.as_millis();
-            tracing::warn!(what, took_ms, "the disk hangs: it has not written what it was given");
+            tracing::warn!(what, took_ms, "disk write is stalled; check the disk's health and I/O load");
             said = Some(Instant::now());
         }
     }

@@ -57,7 +57,7 @@ pub enum Refusal {
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStarted,
     /// The leader had another change of members to finish. This one is void, and is asked for again; no client hears of it.
-    #[error("etcdserver: another change of members is under way")]
+    #[error("etcdserver: another membership change is in progress")]
     ChangeUnderWay,
     #[error("etcdserver: unhealthy cluster")]
     Unhealthy,

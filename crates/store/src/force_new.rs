@@ -22,18 +22,19 @@ use crate::state::State;
 
 /// What is written is what `recovered` says afterwards; nothing if this member is alone already.
 pub fn go_on_alone(wal: &mut Wal, recovered: &mut Recovered, state: &State, member_id: u64) -> Result<()> {
-    ensure!(!state.is_gone(member_id), "--force-new-cluster: this member was removed from its cluster for good");
+    ensure!(!state.is_gone(member_id), "--force-new-cluster: this member was permanently removed from its cluster");
     let known = known(recovered, state)?;
     ensure!(
         known.contains(&member_id),
-        "--force-new-cluster: this member has learnt nothing of its cluster yet, it has nothing to go on with"
+        "--force-new-cluster: this member has not finished joining its cluster; use another member or restore a \
+         snapshot"
     );
     let others: Vec<u64> = known.into_iter().filter(|id| *id != member_id).collect();
     if others.is_empty() {
         return Ok(());
     }
     let anew = stay(&mut recovered.entries, member_id)?;
-    tracing::warn!(removed = others.len(), "--force-new-cluster: this member goes on alone, the others are removed");
+    tracing::warn!(removed = others.len(), "--force-new-cluster: removing all other members from the cluster");
     let before = recovered.entries.last().map_or((recovered.mark.index, recovered.mark.term), |e| (e.index, e.term));
     let before = before.max((state.applied.index, state.applied.term));
     let term = recovered.hard_state.term.max(before.1).max(1);
@@ -64,7 +65,7 @@ fn change_of(entry: &raftlog::Entry) -> Result<ConfChange> {
     if i32::from(entry.kind) != EntryType::EntryConfChangeV2 as i32 {
         return Ok(ConfChange::default());
     }
-    ConfChange::decode(entry.data.clone()).context("a change of members is malformed")
+    ConfChange::decode(entry.data.clone()).context("malformed membership change in the Raft log")
 }
 
 /// Empties the entries that would remove this member. Returns where the first of them is, or the end.
@@ -139,6 +140,6 @@ mod tests {
         state.members.remove(&1);
         state.removed.insert(1);
         let refused = go_on_alone(&mut wal, &mut recovered, &state, 1).expect_err("that was long ago");
-        assert!(refused.to_string().contains("was removed from its cluster"), "{refused}");
+        assert!(refused.to_string().contains("was permanently removed from its cluster"), "{refused}");
     }
 }

@@ -72,7 +72,7 @@ impl Gate {
         }
         let cost = self.passwords.cost;
         let hashed = self.passwords.run(move || bcrypt::hash(password, cost)).await?;
-        hashed.map_err(|error| Status::internal(format!("the password could not be hashed: {error}")))
+        hashed.map_err(|error| Status::internal(format!("failed to hash the password: {error}")))
     }
 
     pub async fn verify(&self, password: String, hash: String) -> Result<(), Status> {

@@ -40,7 +40,9 @@ pub fn open(wal_dir: &Path) -> Result<Incarnations> {
     let record: Record = match fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| {
             let path = path.display();
-            format!("{path} is damaged: remove the member, and add it again; a lone member can do without the file")
+            format!(
+                "{path} is corrupt: remove the member and add it again; in a single-member cluster, delete the file"
+            )
         })?,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let record = Record { own: rand::random::<u64>().max(1), ..Record::default() };

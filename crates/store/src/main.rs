@@ -25,7 +25,7 @@ fn main() -> anyhow::Result<()> {
     daemon::telemetry::init_to(&log, &config.log_level, config.log_output);
     daemon::core_dump::omit_memory();
     if !used.is_empty() {
-        tracing::info!(target: "store::config", variables = used.join(" "), "flags from the environment");
+        tracing::info!(target: "store::config", variables = used.join(" "), "read flags from environment variables");
     }
     let unknown = unrecognized(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
     if !unknown.is_empty() {

@@ -203,7 +203,7 @@ pub fn register(registry: &mut Registry, shared: Arc<Shared>, quota_bytes: u64) 
     registry.register(
         // No commit of etcd's, which come every tenth of a second and hold writes up.
         "kube_store_checkpoint_duration_seconds",
-        "How long checkpoints take to be written",
+        "The latency distribution of checkpoint writes",
         gauges.checkpoints.0.clone(),
     );
     for (name, help, durations) in [
@@ -258,7 +258,7 @@ fn counters(gauges: &Gauges) -> [(&'static str, &'static str, &Counter); 15] {
         ("etcd_server_slow_apply", "The total number of slow apply requests", &gauges.slow_applies),
         (
             "etcd_server_heartbeat_send_failures",
-            "The total number of heartbeats that a peer's queue had no room for",
+            "The total number of heartbeats dropped because a peer's send queue was full",
             &gauges.unsent_heartbeats,
         ),
     ]

@@ -36,7 +36,7 @@ pub async fn publish(config: &Config, context: &Context) -> Result<()> {
         match published {
             Ok(()) => return Ok(()),
             // The other members may not be up yet.
-            Err(why) => tracing::warn!(%why, "waiting for the cluster"),
+            Err(why) => tracing::warn!(%why, "failed to publish this member to the cluster; waiting for quorum"),
         }
         tokio::time::sleep(RETRY).await;
     }

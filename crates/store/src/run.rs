@@ -109,12 +109,12 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     if context.shared.status.is_removed() {
         tokio::select! { () = failed.cancelled() => {}, () = stop.cancelled() => {} }
     }
-    let closing = tokio::task::spawn_blocking(|| threads.stop()).await.context("the node's threads did not end")?;
+    let closing = tokio::task::spawn_blocking(|| threads.stop()).await.context("failed to stop the Raft threads")?;
     talking.cancel();
-    peer_server.await.context("the peers' server did not end")??;
+    peer_server.await.context("failed to stop the peer server")??;
     closing.close();
     served?;
-    anyhow::ensure!(!context.shared.status.failed(), "the node failed, see the log");
+    anyhow::ensure!(!context.shared.status.failed(), "the Raft node failed; see the earlier errors in the log");
     // One that was removed has said so, and is done: whoever starts daemons again when they fail has nothing to do.
     Ok(())
 }
@@ -134,7 +134,8 @@ fn say_if_known_elsewhere(config: &Config, shared: &Shared) {
         tracing::warn!(
             known,
             advertised,
-            "the cluster knows this member by other peer URLs than it advertises: `etcdctl member update` changes them"
+            "--initial-advertise-peer-urls differs from this member's peer URLs in the member list; correct the flag \
+             or run `etcdctl member update`"
         );
     }
 }
@@ -208,7 +209,7 @@ async fn expire(shared: Arc<Shared>, node: Handle) {
         // Together: they share syncs of the log.
         let revoked = join_all(ids.into_iter().map(|id| end_lease(&shared, &node, term, id))).await;
         if let Some(error) = revoked.into_iter().find_map(Result::err) {
-            tracing::warn!(%error, "an expired lease could not be ended; trying again");
+            tracing::warn!(%error, "failed to revoke an expired lease; retrying");
             tokio::time::sleep(lessor::RETRY).await;
         }
     }

@@ -160,7 +160,7 @@ pub async fn serve(
     drain.cancelled().await;
     open.close();
     if tokio::time::timeout(tuning.patience, open.wait()).await.is_err() {
-        tracing::warn!("connections were still open at the end of the drain");
+        tracing::warn!("graceful shutdown timed out with connections still open");
     }
     Ok(())
 }
@@ -211,7 +211,7 @@ async fn accept(
             continue;
         };
         let Ok(place) = places.clone().try_acquire_owned() else {
-            tracing::warn!(%peer, "rejected connection: there are too many");
+            tracing::warn!(%peer, "rejected connection: too many open connections");
             continue;
         };
         let (acceptor, names, routes, server) = (acceptor.clone(), names.clone(), routes.clone(), server.clone());
@@ -226,7 +226,7 @@ async fn accept(
             match shaken {
                 Ok(Ok(connection)) => converse(connection, routes, server).await,
                 Ok(Err(error)) => tracing::warn!(%peer, %error, "rejected connection"),
-                Err(_) => tracing::warn!(%peer, "rejected connection: the handshake took too long"),
+                Err(_) => tracing::warn!(%peer, "rejected connection: handshake timed out"),
             }
         });
     }
@@ -273,7 +273,7 @@ async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>,
         }
     };
     if let Err(error) = executor.run(serving).await {
-        tracing::debug!(%error, "a connection failed");
+        tracing::debug!(%error, "connection closed with an error");
     }
 }
 
@@ -301,7 +301,7 @@ async fn handshake(
                     None
                 }
                 (Names::Members(Members { only: Some(_), .. }), None) => {
-                    return Err(io::Error::other("it shows no certificate"));
+                    return Err(io::Error::other("the peer presented no client certificate"));
                 }
                 _ => None,
             };

@@ -16,7 +16,7 @@ const JSON: &str = "application/json";
 pub fn pages(shared: &Arc<Shared>, quota_bytes: u64) -> Health {
     let health = Health::new();
     let alive = shared.clone();
-    health.live("raft", move || if alive.status.failed() { Err("the node failed".into()) } else { Ok(()) });
+    health.live("raft", move || if alive.status.failed() { Err("the Raft node failed".into()) } else { Ok(()) });
     let ready = shared.clone();
     health.ready("linearizable_read", move || unhealthy(&ready, "").map_or(Ok(()), |why| Err(why.into())));
     let asked = shared.clone();

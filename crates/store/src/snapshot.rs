@@ -101,7 +101,7 @@ impl Reader {
         if ahead.len() < HASH_BYTES {
             return Ok(false);
         }
-        let len = prost::decode_length_delimiter(&mut ahead).context("a record is malformed")?;
+        let len = prost::decode_length_delimiter(&mut ahead).context("a snapshot record is malformed")?;
         let prefix = self.buf.len() - ahead.len();
         if len == 0 {
             self.consume(prefix);
@@ -114,11 +114,11 @@ impl Reader {
         let mut message = self.consume(prefix + len).freeze();
         message.advance(prefix);
         if self.head.is_none() {
-            self.head = Some(kvraft::Head::decode(message).context("the snapshot's head is malformed")?);
+            self.head = Some(kvraft::Head::decode(message).context("the snapshot header is malformed")?);
             return Ok(true);
         }
-        let record = kvraft::Record::decode(message).context("a record is malformed")?;
-        let kv = convert::key_value_from_wire(record.kv.context("a record is empty")?);
+        let record = kvraft::Record::decode(message).context("a snapshot record is malformed")?;
+        let kv = convert::key_value_from_wire(record.kv.context("a snapshot record is empty")?);
         // The piece that it came in is not kept for it.
         let kv = KeyValue { key: Bytes::copy_from_slice(&kv.key), value: Bytes::copy_from_slice(&kv.value), ..kv };
         self.records.push((Revision { main: record.main, sub: record.sub }, kv));
@@ -126,10 +126,10 @@ impl Reader {
     }
 
     pub fn finish(mut self) -> Result<State> {
-        ensure!(self.ended && self.buf.len() == HASH_BYTES, "the snapshot is cut short");
+        ensure!(self.ended && self.buf.len() == HASH_BYTES, "the snapshot is truncated");
         let hash = self.hasher.finalize_reset();
         ensure!(hash[..] == self.buf[..], "the snapshot's checksum does not match");
-        let head = self.head.take().context("the snapshot has no head")?;
+        let head = self.head.take().context("the snapshot has no header")?;
         Ok(State::restore(head, std::mem::take(&mut self.records))?)
     }
 }

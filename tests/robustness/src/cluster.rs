@@ -47,7 +47,9 @@ impl<'a> Cluster<'a> {
             cluster.launch(n)?;
         }
         for member in &cluster.members {
-            member.set_id(cluster.await_status(member.n).await?.header().context("a header")?.member_id());
+            member.set_id(
+                cluster.await_status(member.n).await?.header().context("the response has no header")?.member_id(),
+            );
         }
         cluster.founded.store(true, Ordering::Relaxed);
         Ok(cluster)
@@ -96,7 +98,7 @@ impl<'a> Cluster<'a> {
             self.members[n].assert_running()?;
             match self.status(n).await {
                 Some(status) if status.leader() != 0 => return Ok(status),
-                _ if Instant::now() > deadline => bail!("{} does not serve within {CALM:?}", member::name(n)),
+                _ if Instant::now() > deadline => bail!("{} did not become ready within {CALM:?}", member::name(n)),
                 _ => sleep(POLL).await,
             }
         }
@@ -118,7 +120,7 @@ impl<'a> Cluster<'a> {
             }
             sleep(POLL).await;
         }
-        bail!("no member leads within {CALM:?}");
+        bail!("no leader was elected within {CALM:?}");
     }
 
     /// What is not cut gets through again.
@@ -166,15 +168,15 @@ impl<'a> Cluster<'a> {
         F: AsyncFn(&mut Client) -> Result<T>,
     {
         let deadline = Instant::now() + CALM;
-        let mut why = anyhow::anyhow!("nobody was asked");
+        let mut why = anyhow::anyhow!("no request was sent");
         for n in self.all().into_iter().filter(|n| Some(*n) != but).cycle() {
             if Instant::now() > deadline {
-                return Err(why.context(format!("{what}: not within {CALM:?}")));
+                return Err(why.context(format!("{what}: timed out after {CALM:?}")));
             }
             let mut client = self.client(n).await;
             match timeout(REQUEST, ask(&mut client)).await {
                 Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(error)) => why = error.context(format!("asked {}", member::name(n))),
+                Ok(Err(error)) => why = error.context(format!("request to {} failed", member::name(n))),
                 Err(_) => why = anyhow::anyhow!("{} does not answer", member::name(n)),
             }
             sleep(POLL).await;
@@ -245,7 +247,7 @@ impl<'a> Cluster<'a> {
         for n in self.all() {
             hashes.insert(self.hash(n, revision).await?);
         }
-        ensure!(hashes.len() == 1, "the members do not hold the same at revision {revision}: {hashes:x?}");
+        ensure!(hashes.len() == 1, "member hashes differ at revision {revision}: {hashes:x?}");
         Ok(())
     }
 
@@ -263,11 +265,11 @@ impl<'a> Cluster<'a> {
             match timeout(REQUEST, asked).await {
                 Ok(Ok(hash)) => return Ok((hash.hash(), hash.compact_version())),
                 Ok(Err(error)) => why = error.to_string(),
-                Err(_) => why = "it does not answer".to_owned(),
+                Err(_) => why = "request timed out".to_owned(),
             }
             sleep(POLL).await;
         }
-        bail!("{} cannot be asked for its hash within {CALM:?}: {why}", member::name(n))
+        bail!("cannot fetch the hash of {} within {CALM:?}: {why}", member::name(n))
     }
 
     /// Panics are bugs whatever came of them.

@@ -5,29 +5,29 @@ use std::time::Duration;
 
 use clap::Parser;
 
-/// Faults and traffic against real kube-store members; everything is judged by what clients were told
+/// Inject faults into a kube-store cluster under load and check the client histories for consistency
 #[derive(Debug, Clone, Parser)]
 #[command(name = "robustness")]
 pub struct Flags {
-    /// The kube-store to test
+    /// Path to the kube-store binary to test
     #[arg(long, value_name = "FILE")]
     pub kube_store: PathBuf,
-    /// Where disks, logs and what a failure leaves are put
+    /// Directory for test disks, logs and failure artifacts
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// How long faults are made under traffic, in minutes
+    /// Duration of fault injection, in minutes
     #[arg(long, default_value_t = 20)]
     pub minutes: u64,
-    /// The same in seconds
+    /// Duration of fault injection, in seconds (instead of --minutes)
     #[arg(long, conflicts_with = "minutes")]
     pub seconds: Option<u64>,
-    /// Decides which faults come in which order (default: chance)
+    /// Seed that selects the faults and their order (default: random)
     #[arg(long)]
     pub seed: Option<u32>,
-    /// How often a store with 100,000 keys is killed and started under load
+    /// Number of times to kill and restart a store with 100,000 keys under load
     #[arg(long, default_value_t = 200)]
     pub restarts: usize,
-    /// Members of a cluster (default: 3 and 5 by turns)
+    /// Number of cluster members (default: alternate between 3 and 5)
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub members: Option<u8>,
     /// Run one part only: rounds, restarts, or a directed case by name

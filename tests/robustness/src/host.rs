@@ -47,7 +47,7 @@ pub fn sh(line: &str) -> Result<String> {
 impl Host {
     /// Makes the switch and moves this thread into it; before it has made others.
     pub fn enter(flags: &Flags) -> Result<Host> {
-        ensure!(nix::unistd::geteuid().is_root(), "this must run as root: it makes network namespaces and mounts");
+        ensure!(nix::unistd::geteuid().is_root(), "must run as root to create network namespaces and mounts");
         let base = flags.dir.canonicalize().with_context(|| flags.dir.display().to_string())?;
         sweep(&base)?;
         let kube_store = flags.kube_store.canonicalize().with_context(|| flags.kube_store.display().to_string())?;
@@ -55,7 +55,8 @@ impl Host {
         let host = Host { dir: base.join(&name), kept: base.join("robustness-failures"), kube_store, name };
         fs::create_dir(&host.dir).with_context(|| format!("cannot create {}", host.dir.display()))?;
         sh(&format!("ip netns add {}", host.name))?;
-        let namespace = File::open(format!("/run/netns/{}", host.name)).context("the namespace just made")?;
+        let namespace =
+            File::open(format!("/run/netns/{}", host.name)).context("cannot open the new network namespace")?;
         setns(namespace, CloneFlags::CLONE_NEWNET).context("cannot enter the namespace")?;
         sh("ip link set lo up")?;
         sh(&format!("ip link add {BRIDGE} type bridge forward_delay 0"))?;
@@ -102,7 +103,7 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.name) {
-            eprintln!("not everything could be removed: {error:#}");
+            eprintln!("cleanup failed: {error:#}");
         }
         let _ = fs::remove_dir_all(&self.dir);
     }

@@ -39,7 +39,7 @@ pub async fn run(flags: &Flags, host: &Host) -> Result<()> {
     tokio::select! {
         ended = run_all(flags, host) => ended,
         _ = interrupt.recv() => bail!("interrupted"),
-        _ = terminate.recv() => bail!("told to stop"),
+        _ = terminate.recv() => bail!("received SIGTERM"),
     }
 }
 

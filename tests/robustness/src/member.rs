@@ -76,7 +76,7 @@ impl Member {
     /// Starts the process on the data that is there. It dies with the thread that starts it.
     pub fn start(&self, initial_cluster: &str, state: &str) -> Result<()> {
         let mut child = self.child.lock().expect("no holder panics");
-        ensure!(child.is_none(), "{} runs already", name(self.n));
+        ensure!(child.is_none(), "{} is already running", name(self.n));
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let (any, own) = (|port: u16| format!("http://0.0.0.0:{port}"), name(self.n));
         let mut command = Command::new("setpriv");
@@ -103,7 +103,7 @@ impl Member {
 
     fn signal(&self, signal: Signal) -> Result<()> {
         let child = self.child.lock().expect("no holder panics");
-        let child = child.as_ref().with_context(|| format!("{} does not run", name(self.n)))?;
+        let child = child.as_ref().with_context(|| format!("{} is not running", name(self.n)))?;
         let pid = i32::try_from(child.id()).context("a process id")?;
         kill(Pid::from_raw(pid), signal).with_context(|| format!("cannot signal {}", name(self.n)))
     }
@@ -129,9 +129,9 @@ impl Member {
     pub async fn terminate(&self, patience: Duration) -> Result<()> {
         self.signal(Signal::SIGTERM)?;
         let Some(status) = self.await_end(patience).await? else {
-            bail!("{} does not end within {patience:?} of SIGTERM", name(self.n));
+            bail!("{} did not exit within {patience:?} of SIGTERM", name(self.n));
         };
-        ensure!(status.success(), "{} ended with {status} after SIGTERM", name(self.n));
+        ensure!(status.success(), "{} exited with {status} after SIGTERM", name(self.n));
         Ok(())
     }
 
@@ -167,7 +167,7 @@ impl Member {
     /// The processor time that its process has taken so far.
     pub fn busy(&self) -> Result<Duration> {
         let child = self.child.lock().expect("no holder panics");
-        let id = child.as_ref().with_context(|| format!("{} does not run", name(self.n)))?.id();
+        let id = child.as_ref().with_context(|| format!("{} is not running", name(self.n)))?.id();
         let stat = fs::read_to_string(format!("/proc/{id}/stat")).context("cannot read the process's times")?;
         // Behind the name, which may hold anything: user and system time, in hundredths of a second.
         let words = stat.rsplit_once(") ").map(|(_, rest)| rest.split(' ').skip(11).take(2)).into_iter().flatten();
@@ -177,7 +177,7 @@ impl Member {
     /// A member that nobody has told to may not end.
     pub fn assert_running(&self) -> Result<()> {
         match self.ended()? {
-            Some(status) => bail!("{} ended by itself: {status} (signal {:?})", name(self.n), status.signal()),
+            Some(status) => bail!("{} exited unexpectedly: {status} (signal {:?})", name(self.n), status.signal()),
             None => Ok(()),
         }
     }

@@ -124,7 +124,7 @@ async fn fill(client: Client) -> Result<Told> {
                 let puts: Vec<TxnOp> =
                     (first..first + PER_TXN).map(|n| TxnOp::put(key(n), value(n, 0), None)).collect();
                 let done = client.txn(Txn::new().and_then(puts)).await?;
-                let revision = done.header().context("a header")?.revision();
+                let revision = done.header().context("the response has no header")?.revision();
                 told.extend((first..first + PER_TXN).map(|n| (n, (0, revision))));
             }
             anyhow::Ok(told)
@@ -172,7 +172,7 @@ async fn await_serving(cluster: &Cluster<'_>, n: usize) -> Result<()> {
             sleep(POLL).await;
         }
     };
-    timeout(CALM, serving).await.context("it does not serve")?
+    timeout(CALM, serving).await.context("the member did not become ready")?
 }
 
 /// Every key has what was told of it last, or the one value that was under way behind it.

@@ -59,7 +59,7 @@ async fn attempt(plan: &Plan, cluster: &Cluster<'_>) -> (Option<History>, Result
         judge(&history)?;
         let least = usize::try_from(plan.duration.as_secs() * LEAST_PER_SECOND).context("a short round")?;
         let answered = history.operations.len() - Counts::of(&history).unknown;
-        ensure!(answered >= least, "only {answered} operations were answered: the round shows nothing");
+        ensure!(answered >= least, "only {answered} operations completed: too few for a valid round");
         Ok(())
     };
     let outcome = judged.await;

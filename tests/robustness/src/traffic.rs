@@ -122,7 +122,7 @@ impl Traffic {
         };
         match tokio::time::timeout(CALM, told).await {
             Ok(told) => told?,
-            Err(_) => bail!("a watch is not told of revision {revision} within {CALM:?} of calm"),
+            Err(_) => bail!("a watch did not reach revision {revision} within {CALM:?} after the last fault"),
         }
         history.operations = self.recorder.take();
         Ok((history, revision))
@@ -142,7 +142,7 @@ impl Traffic {
                         break;
                     }
                     other if Instant::now() > deadline => {
-                        bail!("member {n} cannot be read when all is calm: {other:?}")
+                        bail!("cannot read from member {n} after the last fault: {other:?}")
                     }
                     _ => sleep(AFTER_FAILURE).await,
                 }

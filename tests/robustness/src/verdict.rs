@@ -56,7 +56,7 @@ fn events(watch: &Watch) -> usize {
 /// Whether the store kept its promises.
 pub fn judge(history: &History) -> Result<()> {
     let report = check(history);
-    ensure!(report.is_clean(), "the history breaks promises:\n{report}");
+    ensure!(report.is_clean(), "the history violates consistency guarantees:\n{report}");
     Ok(())
 }
 

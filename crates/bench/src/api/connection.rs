@@ -89,11 +89,11 @@ impl Connection {
     }
 
     pub async fn read(&self, ask: Ask) -> Result<serde_json::Value> {
-        serde_json::from_str(&self.text(ask).await?).context("the answer is no JSON")
+        serde_json::from_str(&self.text(ask).await?).context("the response is not valid JSON")
     }
 
     pub async fn text(&self, ask: Ask) -> Result<String> {
         let body = self.begin(ask).await?.collect().await?.to_bytes();
-        String::from_utf8(body.into()).context("the answer is no text")
+        String::from_utf8(body.into()).context("the response is not valid UTF-8")
     }
 }

@@ -8,38 +8,38 @@ use clap::Parser;
 
 use super::requests::{self, Kind};
 
-/// Measures the API server with many pods in it
+/// Benchmark the API server with a large number of pods
 #[derive(Debug, Clone, Parser)]
 #[command(name = "api-bench")]
 pub struct Flags {
-    /// Where kube-apiserver and kube-store are
+    /// Directory that contains the kube-apiserver and kube-store binaries
     #[arg(long, value_name = "DIR")]
     bin: PathBuf,
-    /// Another kube-apiserver, such as upstream's, to measure after ours in the same way
+    /// Second kube-apiserver binary, such as upstream's, to benchmark for comparison
     #[arg(long, value_name = "FILE")]
     peer: Option<PathBuf>,
-    /// Where the store's data is put; it is removed afterwards
+    /// Directory for the store's temporary data
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// How many pods there are; each number is measured by itself
+    /// Comma-separated pod counts; each is benchmarked separately
     #[arg(long, value_delimiter = ',', default_value = "10000")]
     objects: Vec<usize>,
-    /// Numbers of clients
+    /// Comma-separated numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_value = "1,16,128")]
     clients: Vec<usize>,
-    /// Numbers of watchers that are told of one change; 0 for none
+    /// Comma-separated watcher counts for the watch fan-out benchmark; 0 skips it
     #[arg(long, value_delimiter = ',', default_value = "1000")]
     watchers: Vec<usize>,
-    /// How long each row is measured, after its warm-up
+    /// Duration of each benchmark in seconds, excluding warm-up
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Makes each sync of the store's log take this much longer, as on a slower disk; needs strace
+    /// Delay in milliseconds added to each WAL sync to simulate a slower disk; requires strace
     #[arg(long, value_name = "MS", default_value_t = 0)]
     sync_delay_ms: u8,
-    /// Only these rows
+    /// Comma-separated benchmarks to run (default: all)
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
-    /// Writes a chart of how the cost grows here, and the report beside it as .md
+    /// Write an SVG scaling chart to this file, and the report next to it as .md
     #[arg(long, value_name = "FILE.svg")]
     chart: Option<PathBuf>,
 }
@@ -62,10 +62,10 @@ pub struct Plan {
 impl Flags {
     pub fn validate(self) -> Result<Plan> {
         for name in ["kube-apiserver", "kube-store"] {
-            ensure!(self.bin.join(name).is_file(), "there is no {}", self.bin.join(name).display());
+            ensure!(self.bin.join(name).is_file(), "binary {} not found", self.bin.join(name).display());
         }
         ensure!(self.peer.as_ref().is_none_or(|peer| peer.is_file()), "--peer must name a kube-apiserver binary");
-        ensure!(self.dir.is_dir(), "--dir {} is no directory", self.dir.display());
+        ensure!(self.dir.is_dir(), "--dir {} is not a directory", self.dir.display());
         ensure!(self.objects.iter().all(|n| (1..=1_000_000).contains(n)), "--objects must be between 1 and 1000000");
         ensure!(self.clients.iter().all(|n| (1..=10_000).contains(n)), "--clients must be between 1 and 10000");
         ensure!(self.watchers.iter().all(|n| *n <= 100_000), "--watchers must be at most 100000");

@@ -158,7 +158,7 @@ impl<'a> Bench<'a> {
 async fn is_slow(clients: &mut Clients, window: Duration) -> Result<bool> {
     for _ in 0..3 {
         let begun = Instant::now();
-        tokio::time::timeout(load::STUCK, clients[0].request()).await.context("a request is stuck")??;
+        tokio::time::timeout(load::STUCK, clients[0].request()).await.context("a request timed out")??;
         if begun.elapsed() * u32::try_from(clients.len())? < window / 3 {
             return Ok(false);
         }

@@ -94,7 +94,7 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
     }
     let known = || KINDS.iter().map(|kind| kind.name).collect::<Vec<_>>().join(", ");
     let find = |name: &String| KINDS.iter().find(|kind| kind.name == name);
-    names.iter().map(|name| find(name).with_context(|| format!("{name} is none of {}", known()))).collect()
+    names.iter().map(|name| find(name).with_context(|| format!("{name} is not one of {}", known()))).collect()
 }
 
 fn patch(pods: &Pods, turn: Turn) -> Ask {
@@ -140,7 +140,7 @@ type Next = Box<dyn FnMut(usize) -> Ask + Send>;
 /// The whole pod each time, with another annotation.
 async fn update(connection: &Connection, path: String) -> Result<Next> {
     let mut pod: Value = connection.read(Ask::get(path.clone())).await?;
-    let metadata = pod["metadata"].as_object_mut().context("a pod has metadata")?;
+    let metadata = pod["metadata"].as_object_mut().context("the pod has no metadata")?;
     // Whatever others have written meanwhile.
     metadata.remove("resourceVersion");
     metadata.remove("managedFields");

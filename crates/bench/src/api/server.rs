@@ -79,7 +79,9 @@ impl Server {
         while let Err(error) = self.is_ready().await {
             self.process.check_running().context("kube-apiserver")?;
             if Instant::now() > deadline {
-                return Err(error.context(format!("it does not serve: {}", self.process.last_words())));
+                return Err(
+                    error.context(format!("kube-apiserver did not become ready: {}", self.process.last_words()))
+                );
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
@@ -130,7 +132,7 @@ impl Server {
 
     /// Starts a daemon with the rights that it has in a cluster, and with `--kubeconfig` before its other flags.
     pub fn start_daemon(&self, binary: &Path, flags: &[String]) -> Result<Process> {
-        let name = binary.file_name().context("a binary has a name")?.to_string_lossy();
+        let name = binary.file_name().context("the binary path has no file name")?.to_string_lossy();
         // That one speaks for all nodes.
         let leaf = Leaf::client(&format!("system:{name}"), (name == "hollow").then_some("system:masters"));
         let identity = Authority::load(&self.ca)?.issue(&leaf, Timestamp::now())?;

@@ -29,7 +29,7 @@ pub const ROWS: [(&str, Watched); 2] = [("watch-fan-out", Watched::Same), ("watc
 pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
     let list = pods::namespace(0) + "/pods";
     let now = connections[0].read(Ask::get(format!("{list}?limit=1"))).await?;
-    let revision = now["metadata"]["resourceVersion"].as_str().context("a list has a revision")?;
+    let revision = now["metadata"]["resourceVersion"].as_str().context("the list has no resourceVersion")?;
     let path = |n: usize| match watched {
         Watched::Same => format!("{list}?watch=1&resourceVersion={revision}"),
         Watched::ByNode => {
@@ -57,7 +57,7 @@ async fn read(mut watch: Incoming, arrivals: Arc<Arrivals>) -> Result<()> {
             arrivals.arrived(lines);
         }
     }
-    bail!("a watch has ended")
+    bail!("a watch closed unexpectedly")
 }
 
 struct Writer {
@@ -80,7 +80,7 @@ impl Client for Writer {
             () = self.arrivals.complete() => Ok(1),
             Some(ended) = self.reading.join_next() => {
                 ended??;
-                bail!("a watcher has ended")
+                bail!("a watcher exited unexpectedly")
             }
         }
     }

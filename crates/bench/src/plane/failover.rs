@@ -47,7 +47,7 @@ pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
 async fn has_listed(flags: &Flags, standby: &Process) -> Result<()> {
     let (begun, mut calm) = (Instant::now(), 0);
     while calm < 3 {
-        ensure!(begun.elapsed().as_secs() < flags.seconds, "the standby does not come to rest");
+        ensure!(begun.elapsed().as_secs() < flags.seconds, "timed out waiting for the standby to become idle");
         let before = standby.usage()?.cpu;
         sleep(QUIET).await;
         calm = if standby.usage()?.cpu - before < QUIET / 4 { calm + 1 } else { 0 };

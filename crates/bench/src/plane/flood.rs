@@ -105,11 +105,15 @@ pub async fn measure(flags: &Flags) -> Result<Value> {
             strangers.join().expect("strangers do not panic")?;
         }
         let rate = (target.attempts.swap(0, Ordering::Relaxed) as f64 / lasted.as_secs_f64()).round();
-        ensure!(rate > 0.0, "the strangers have not got in");
+        ensure!(rate > 0.0, "the unauthenticated flood did not reach the API server");
         let [calm, flooded, new_calm, new] = [calm, flooded, calm_arrivals, arrivals].map(p99);
         let ratio = (100.0 * flooded as f64 / calm as f64).round() / 100.0;
         line[flood.name] = json!({"p99_calm": calm, "p99": flooded, "ratio": ratio, "p99_new_calm": new_calm, "p99_new": new, "attempts_per_second": rate});
-        ensure!(flags.max_slowdown.is_none_or(|most| ratio < most), "{} slow a user down too much: {line}", flood.name);
+        ensure!(
+            flags.max_slowdown.is_none_or(|most| ratio < most),
+            "flood ({}) exceeded --max-slowdown: {line}",
+            flood.name
+        );
     }
     Ok(line)
 }

@@ -38,35 +38,35 @@ const BOUND: &str = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 
-/// Measures a control plane with hollow nodes
+/// Benchmark a control plane with hollow (simulated) nodes
 #[derive(Debug, Parser)]
 #[command(name = "plane-bench")]
 pub struct Flags {
-    /// Where the daemons and `hollow` are
+    /// Directory that contains the control-plane binaries and `hollow`
     #[arg(long, value_name = "DIR")]
     bin: PathBuf,
-    /// Where the store's data is put; it is removed afterwards
+    /// Directory for the store's temporary data
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// How many nodes there are; each number is measured by itself
+    /// Comma-separated node counts; each is benchmarked separately
     #[arg(long, value_delimiter = ',', default_value = "100,1000,5000")]
     nodes: Vec<usize>,
-    /// Deployments that are made at once
+    /// Number of Deployments to create at once
     #[arg(long, default_value_t = 1_000)]
     deployments: usize,
-    /// Pods of each
+    /// Number of replicas per Deployment
     #[arg(long, default_value_t = 10)]
     replicas: usize,
-    /// Of `binding`, `loads` or the name of one, `deployments`, `replicasets`, `failover` and `flood`; all unless it is given
+    /// Benchmarks to run: binding, loads (or one workload), deployments, replicasets, failover, flood (default: all)
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// How long a row may take, in seconds
+    /// Timeout for each benchmark, in seconds
     #[arg(long, default_value_t = 600)]
     seconds: u64,
-    /// Fail unless a user's p99 under each flood is less than this many times that without
+    /// Fail if a flood raises an authenticated client's p99 latency by this factor or more
     #[arg(long, value_name = "RATIO")]
     max_slowdown: Option<f64>,
-    /// Writes a chart of how the time for a pod grows with the nodes here, as SVG
+    /// Write an SVG chart of time per pod against node count to this file
     #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
 }
@@ -86,7 +86,7 @@ pub async fn run(flags: Flags) -> Result<()> {
     let wanted = |name: &str| flags.only.is_empty() || flags.only.iter().any(|only| only == name);
     for only in &flags.only {
         let mut known = ROWS.iter().map(|(name, _)| *name).chain(LOADS.iter().map(|load| load.name)).chain(["loads"]);
-        ensure!(known.any(|name| name == only), "--only: there is no row {only:?}");
+        ensure!(known.any(|name| name == only), "--only: unknown benchmark {only:?}");
     }
     unless_stopped(async {
         let mut points = Vec::new();
@@ -99,7 +99,7 @@ pub async fn run(flags: Flags) -> Result<()> {
             }
         }
         let Some(file) = &flags.chart else { return Ok(()) };
-        ensure!(!points.is_empty(), "--chart: none of these rows counts pods a second");
+        ensure!(!points.is_empty(), "--chart: no selected benchmark measures pods per second");
         let chart = growth::svg("time of the whole control plane for one pod, in µs", "nodes", &points);
         std::fs::write(file, chart).with_context(|| format!("cannot write {}", file.display()))
     })
@@ -131,7 +131,7 @@ impl<'a> Plane<'a> {
             .start_daemon(&flags.bin.join("hollow"), &[format!("--nodes={nodes}"), "--prefix=node".to_owned()])?;
         let plane = Plane { flags, server, connections, hollow: Some(hollow) };
         let ready = |node: &Value| node["status"]["allocatable"]["pods"].is_string();
-        plane.until("/api/v1/nodes", nodes, ready).await.context("the nodes do not register")?;
+        plane.until("/api/v1/nodes", nodes, ready).await.context("the nodes failed to register")?;
         Ok(plane)
     }
 
@@ -150,14 +150,18 @@ impl<'a> Plane<'a> {
     async fn count(&self, watch: &str, count: usize) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
         let all = seen::added(&self.connections[0], watch, count);
-        tokio::time::timeout(limit, all).await.with_context(|| format!("not all of {watch} within {limit:?}"))?
+        tokio::time::timeout(limit, all)
+            .await
+            .with_context(|| format!("timed out after {limit:?} waiting for {watch}"))?
     }
 
     /// Waits until so many objects of a collection are as they should be.
     async fn until(&self, path: &str, count: usize, holds: fn(&Value) -> bool) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
         let all = seen::until(&self.connections[0], path, count, holds);
-        tokio::time::timeout(limit, all).await.with_context(|| format!("not all of {path} within {limit:?}"))?
+        tokio::time::timeout(limit, all)
+            .await
+            .with_context(|| format!("timed out after {limit:?} waiting for {path}"))?
     }
 
     async fn post_all(&self, path: &str, count: usize, object: impl Fn(usize) -> Value) -> Result<()> {
@@ -185,7 +189,10 @@ impl<'a> Plane<'a> {
             if now <= std::mem::replace(&mut before, now) {
                 return Ok(now);
             }
-            ensure!(begun.elapsed().as_secs() < self.flags.seconds, "the daemons do not come to rest");
+            ensure!(
+                begun.elapsed().as_secs() < self.flags.seconds,
+                "timed out waiting for the control plane to become idle"
+            );
             tokio::time::sleep(QUIET).await;
         }
     }

@@ -59,5 +59,5 @@ async fn follow(
             }
         }
     }
-    bail!("the watch of {path} has ended with {so_far} of {count}")
+    bail!("the watch of {path} closed after {so_far} of {count} objects")
 }

@@ -21,20 +21,20 @@ use serde_json::{Value, json};
 use crate::growth::{self, Point};
 use loads::{LOADS, Load, Pods, scaled};
 
-/// Measures how many pods a second the scheduler decides about
+/// Benchmark scheduler throughput in pods per second
 #[derive(Debug, Parser)]
 #[command(name = "scheduler-bench")]
 pub struct Flags {
-    /// How many nodes there are
+    /// Comma-separated node counts; each is benchmarked separately
     #[arg(long, value_delimiter = ',', default_value = "100,1000,5000")]
     pub nodes: Vec<usize>,
-    /// Only the loads of these names
+    /// Comma-separated workloads to run (default: all)
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Seed of the choice among equal nodes
+    /// Random seed for breaking ties between nodes with equal scores
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Writes a chart of how the time for a pod grows with the nodes here, as SVG
+    /// Write an SVG chart of scheduling time per pod against node count to this file
     #[arg(long, value_name = "FILE")]
     pub chart: Option<PathBuf>,
 }
@@ -123,7 +123,7 @@ fn place(
                 confirm(core, &binding, now);
             }
             Some(Effect::Report(report)) => report.victims.iter().for_each(|victim| core.pod_deleted(victim, now)),
-            Some(_) => anyhow::bail!("no load has claims, nor extenders"),
+            Some(_) => anyhow::bail!("the benchmark does not support PVCs, ResourceClaims or extenders"),
             None => break,
         }
     }

@@ -79,7 +79,7 @@ impl ApiServer {
                 failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
             };
             let answer = self.store.txn(&txn).await?;
-            let revision = revision_of(&answer).context("a transaction tells no revision")?;
+            let revision = revision_of(&answer).context("the transaction response has no revision")?;
             self.seen[n].fetch_max(revision, Ordering::Relaxed);
             if answer.succeeded {
                 return Ok(());

@@ -109,7 +109,7 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
     }
     let known = || KINDS.iter().map(|k| k.name).collect::<Vec<_>>().join(", ");
     let find = |name: &String| KINDS.iter().find(|k| k.name == name);
-    names.iter().map(|name| find(name).with_context(|| format!("{name} is none of {}", known()))).collect()
+    names.iter().map(|name| find(name).with_context(|| format!("{name} is not one of {}", known()))).collect()
 }
 
 /// Bytes that do not compress.

@@ -39,8 +39,8 @@ impl Client for Swapper {
             failure: Vec::new(),
         };
         let answer = self.store.txn(&txn).await?;
-        ensure!(answer.succeeded, "nobody else writes this key, and yet it changed");
-        self.mod_revision = answer.header.context("an answer without a header")?.revision;
+        ensure!(answer.succeeded, "unexpected conflict on a key with a single writer");
+        self.mod_revision = answer.header.context("the response has no header")?.revision;
         Ok(1)
     }
 }

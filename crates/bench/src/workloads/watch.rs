@@ -43,7 +43,7 @@ impl Watcher {
         call.send(&request);
         match call.message().await? {
             Some(WatchResponse { created: true, canceled: false, .. }) => {}
-            other => bail!("instead of a watch there came {other:?}"),
+            other => bail!("expected a watch creation response, got {other:?}"),
         }
         Ok(Watcher(call))
     }
@@ -73,7 +73,7 @@ impl Client for Writer {
             () = self.arrivals.complete() => Ok(1),
             Some(ended) = self.reading.join_next() => {
                 ended??;
-                bail!("a watcher has ended")
+                bail!("a watcher exited unexpectedly")
             }
         }
     }

@@ -33,8 +33,8 @@ impl Engine {
             file.map_err(anyhow::Error::from).and_then(|file| Ok(builder().create_with_backend(Storage::new(file))?));
         let db = db.with_context(|| {
             format!(
-                "cannot open the checkpoint {}. If it is damaged, check the disk; then remove the member from its cluster \
-                 and add it again with an empty data directory; a lone member can only be restored from a snapshot",
+                "cannot open the checkpoint {}. If it is corrupt, check the disk, then remove the member and add it \
+                 again with an empty data directory. A single-member cluster must be restored from a snapshot",
                 path.display()
             )
         })?;

@@ -44,8 +44,8 @@ pub fn head(db: &Database) -> Result<Option<kvraft::Head>> {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
         opened => opened.context("cannot read the checkpoint")?,
     };
-    let head = meta.get(HEAD)?.context("the checkpoint has no head")?;
-    kvraft::Head::decode(head.value()).context("the checkpoint's head is damaged").map(Some)
+    let head = meta.get(HEAD)?.context("the checkpoint is corrupt: its header is missing")?;
+    kvraft::Head::decode(head.value()).context("the checkpoint is corrupt: cannot decode its header").map(Some)
 }
 
 /// Returns the bytes of the entries.
@@ -63,7 +63,7 @@ fn read_all(records: &ReadOnlyTable<Key, &'static [u8]>, batches: SyncSender<Bat
             return Ok(bytes);
         }
     }
-    ensure!(read == records.len()?, "the checkpoint is damaged: it lacks records");
+    ensure!(read == records.len()?, "the checkpoint is corrupt: records are missing");
     let _ = batches.send(batch);
     Ok(bytes)
 }

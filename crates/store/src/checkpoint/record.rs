@@ -45,7 +45,7 @@ fn decode(mut encoded: &[u8]) -> Result<KeyValue> {
             (4, WireType::Varint) => kv.version = decode_varint(&mut encoded)?.cast_signed(),
             (5, WireType::LengthDelimited) => kv.value = take(&mut encoded)?,
             (6, WireType::Varint) => kv.lease = decode_varint(&mut encoded)?.cast_signed(),
-            (field, _) => bail!("field {field} is not known"),
+            (field, _) => bail!("unknown protobuf field {field}"),
         }
     }
     Ok(kv)
@@ -53,7 +53,7 @@ fn decode(mut encoded: &[u8]) -> Result<KeyValue> {
 
 fn take(encoded: &mut &[u8]) -> Result<Bytes> {
     let length = usize::try_from(decode_varint(encoded)?)?;
-    let (taken, rest) = encoded.split_at_checked(length).context("it is cut short")?;
+    let (taken, rest) = encoded.split_at_checked(length).context("the record is truncated")?;
     *encoded = rest;
     Ok(Bytes::copy_from_slice(taken))
 }
@@ -76,14 +76,14 @@ pub struct Joiner {
 impl Joiner {
     /// Takes the next piece and returns the record that it completes.
     pub fn join(&mut self, (main, sub, number): Key, piece: &[u8]) -> Result<Option<(Revision, KeyValue)>> {
-        ensure!(number == self.next, "the checkpoint is damaged: a piece of the record at revision {main} is missing");
+        ensure!(number == self.next, "the checkpoint is corrupt: part of the record at revision {main} is missing");
         self.encoded.extend_from_slice(piece);
         self.next += 1;
         if piece.len() >= PIECE_BYTES {
             return Ok(None);
         }
         let revision = Revision { main, sub };
-        let kv = decode(&self.encoded).context("a record of the checkpoint is no key-value")?;
+        let kv = decode(&self.encoded).context("the checkpoint is corrupt: cannot decode a key-value record")?;
         self.encoded.clear();
         self.next = 0;
         Ok(Some((revision, kv)))

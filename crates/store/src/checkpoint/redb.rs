@@ -66,7 +66,7 @@ impl Redb {
         let path = dir.join("state.redb");
         let aside = aside(&path);
         remove_if_there(&aside)?;
-        let there = path.try_exists().with_context(|| format!("cannot look for {}", path.display()))?;
+        let there = path.try_exists().with_context(|| format!("cannot check whether {} exists", path.display()))?;
         let engine = if there { Engine::open(&path)? } else { take_place(Engine::open(&aside)?, &aside, &path)? };
         Ok(Redb { path, engine, entry_bytes: 0 })
     }
@@ -81,7 +81,7 @@ impl Redb {
         let aside = aside(&self.path);
         remove_if_there(&aside)?;
         let mut fresh = Engine::open(&aside)?;
-        copy(self.engine.db(), &mut fresh).context("cannot rewrite the checkpoint")?;
+        copy(self.engine.db(), &mut fresh).context("cannot defragment the checkpoint")?;
         self.engine = take_place(fresh, &aside, &self.path)?;
         Ok(())
     }
@@ -126,7 +126,7 @@ impl Checkpoint for Redb {
         let start = Instant::now();
         self.rewrite()?;
         let (bytes, took_ms) = (self.size_on_disk(), start.elapsed().as_millis());
-        tracing::info!(before, bytes, took_ms, "gave back space that the checkpoint no longer needs");
+        tracing::info!(before, bytes, took_ms, "defragmented the checkpoint to release disk space");
         Ok(())
     }
 

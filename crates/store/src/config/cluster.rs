@@ -12,7 +12,8 @@ pub fn initial(name: &str, text: &str, own_urls: &[String]) -> Result<Vec<(Strin
         return Ok(members);
     }
     for part in split(text) {
-        let (name, url) = part.split_once('=').with_context(|| format!("--initial-cluster: {part} is not name=url"))?;
+        let (name, url) =
+            part.split_once('=').with_context(|| format!("--initial-cluster: {part} must have the form name=url"))?;
         parse_url("initial-cluster", url)?;
         let url = url.trim_end_matches('/').to_owned();
         match members.iter_mut().find(|(known, _)| known == name) {

@@ -23,7 +23,7 @@ pub fn read(path: &Path) -> Result<Settings> {
     if let Some(tls) = settings.client_transport_security.take() {
         let tls = tls.check(CLIENTS)?;
         // Who believes that it narrows down who may connect must not be left in that belief.
-        ensure!(tls.allowed_cn.is_none(), "{CLIENTS}: allowed-cn is for members only");
+        ensure!(tls.allowed_cn.is_none(), "{CLIENTS}: allowed-cn is only supported in peer-transport-security");
         settings.cert_file = tls.cert_file;
         settings.key_file = tls.key_file;
         settings.trusted_ca_file = tls.trusted_ca_file;
@@ -140,7 +140,10 @@ mod tests {
             ("nmae:\n", "nmae"),
             ("proxy: on\n", "proxy"),
             ("client-transport-security:\n  auto-tls: true\n", "auto-tls"),
-            ("client-transport-security:\n  allowed-cn: ann\n", "allowed-cn is for members only"),
+            (
+                "client-transport-security:\n  allowed-cn: ann\n",
+                "allowed-cn is only supported in peer-transport-security",
+            ),
             ("cors:\nsnapshot-count: many\n", "line 2"),
         ] {
             let error = said(wrong).expect_err(wrong);

@@ -98,7 +98,10 @@ pub fn check_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<
         let name = variable_of(flag);
         let value = variable(&name).unwrap_or_default();
         let value = value.to_string_lossy();
-        ensure!(value.is_empty() || asks_for_nothing(flag, &value), "{name}={value}: there is no --{flag} here");
+        ensure!(
+            value.is_empty() || asks_for_nothing(flag, &value),
+            "{name}={value}: etcd's --{flag} is not supported; unset the variable"
+        );
     }
     Ok(())
 }
@@ -114,9 +117,9 @@ pub(super) fn variable_of(flag: &str) -> String {
 impl Settings {
     pub(super) fn check_foreign(&self) -> Result<()> {
         let Settings { logger, enable_v2, enable_pprof, .. } = self;
-        ensure!(LOGGERS.contains(&logger.as_str()), "--logger={logger} is none of {}", LOGGERS.join(", "));
-        ensure!(!enable_v2, "--enable-v2=true: etcd's old API is not served");
-        ensure!(!enable_pprof, "--enable-pprof=true: there are no profiles of Go's to serve");
+        ensure!(LOGGERS.contains(&logger.as_str()), "--logger={logger} must be one of {}", LOGGERS.join(", "));
+        ensure!(!enable_v2, "--enable-v2=true: the etcd v2 API is not supported");
+        ensure!(!enable_pprof, "--enable-pprof=true: Go pprof profiling is not supported");
         Ok(())
     }
 
@@ -127,7 +130,8 @@ impl Settings {
                 "stdout" | "/dev/stdout" => stdout = true,
                 "stderr" | "/dev/stderr" | "default" => stderr = true,
                 other => bail!(
-                    "--log-outputs={other} is none of default, stderr, stdout: whoever starts kube-store sends these on"
+                    "--log-outputs={other} must be one of default, stderr, stdout; to log to a file, redirect the \
+                     output"
                 ),
             }
         }
@@ -228,7 +232,7 @@ mod tests {
             ("ETCD_UNSAFE_NO_FSYNC", "true"),
         ] {
             let why = check(name, value).expect_err(name);
-            assert!(why.starts_with(&format!("{name}={value}: there is no --")), "{why}");
+            assert!(why.starts_with(&format!("{name}={value}: etcd's --")), "{why}");
         }
     }
 }

@@ -24,7 +24,7 @@ fn mistakes_are_named() {
     check(&["--auto-compaction-retention", "5m"], Ok(()));
     check(&["--auto-compaction-mode", "revision", "--auto-compaction-retention", "5m"], Err("mode revision"));
     check(&["--watch-progress-notify-interval", "0s"], Ok(()));
-    check(&["--watch-progress-notify-interval", "5"], Err("is no duration"));
+    check(&["--watch-progress-notify-interval", "5"], Err("is not a duration"));
     check(&["--grpc-keepalive-interval=0"], Ok(()));
     check(&["--max-request-bytes", "0"], Err("--max-request-bytes"));
     check(&["--bcrypt-cost", "3"], Err("--bcrypt-cost"));
@@ -34,11 +34,11 @@ fn mistakes_are_named() {
     check(&["--initial-cluster", "default=http://127.0.0.1:1"], Err("--initial-advertise-peer-urls"));
     check(&["--initial-cluster", "default=http://a:1,b=http://a:1/"], Err("has duplicate url http://a:1"));
     check(&["--listen-client-urls", "http://10.0.0.1:2379"], Err("--advertise-client-urls is required"));
-    check(&["--initial-cluster", "default"], Err("--initial-cluster: default is not name=url"));
-    check(&["--initial-cluster-state", "old"], Err("neither new nor existing"));
+    check(&["--initial-cluster", "default"], Err("--initial-cluster: default must have the form name=url"));
+    check(&["--initial-cluster-state", "old"], Err("must be new or existing"));
     check(&["--election-timeout", "200"], Err("5 times"));
     check(&["--quota-backend-bytes", "-1"], Ok(()));
-    check(&["--log-level", "loud"], Err("--log-level=loud is none of debug, info"));
+    check(&["--log-level", "loud"], Err("--log-level=loud must be one of debug, info"));
     check(&["--pre-vote"], Ok(()));
     check(&["--pre-vote=1", "--strict-reconfig-check=F", "--feature-gates=InitialCorruptCheck=True"], Ok(()));
     check(&["--pre-vote=false"], Err("--pre-vote=false"));
@@ -48,7 +48,7 @@ fn mistakes_are_named() {
     check(&["--peer-cert-allowed-cn", "member"], Err("--peer-cert-allowed-cn needs --peer-cert-file"));
     check(&["--max-concurrent-streams", "0"], Err("--max-concurrent-streams"));
     check(&["--grpc-keepalive-interval", "0s"], Ok(()));
-    check(&["--grpc-keepalive-timeout", "1"], Err("--grpc-keepalive-timeout=1 is no duration"));
+    check(&["--grpc-keepalive-timeout", "1"], Err("--grpc-keepalive-timeout=1 is not a duration"));
     check(&["--feature-gates", "InitialCorruptCheck=true"], Ok(()));
     check(&["--feature-gates", "InitialCorruptCheck"], Err("missing bool value"));
     check(&["--feature-gates", "InitialCorruptCheck=yes"], Err("use true or false"));
@@ -87,7 +87,7 @@ fn the_file_speaks_etcds_keys() {
     let tls = config.tls.expect("configured");
     assert_eq!((config.name.as_str(), config.log_level.as_str(), tls.client_cert_auth), ("one", "warn", true));
     std::fs::write(file.path(), "client-transport-security:\n  allowed-cn: ann\n").expect("writable");
-    check(&["--config-file", path], Err("allowed-cn is for members only"));
+    check(&["--config-file", path], Err("allowed-cn is only supported in peer-transport-security"));
     std::fs::write(file.path(), "nmae: one\n").expect("writable");
     check(&["--config-file", path], Err("nmae"));
 }

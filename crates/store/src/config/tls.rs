@@ -25,7 +25,7 @@ pub struct FileTls {
 impl FileTls {
     /// What is empty is not set.
     pub fn check(self, section: &str) -> Result<FileTls> {
-        ensure!(self.auto_tls != Some(true), "{section}: auto-tls: there are no certificates but those of files");
+        ensure!(self.auto_tls != Some(true), "{section}: auto-tls is not supported; set cert-file and key-file");
         let set = |file: Option<PathBuf>| file.filter(|file| !file.as_os_str().is_empty());
         Ok(FileTls {
             cert_file: set(self.cert_file),
@@ -81,7 +81,7 @@ pub fn of_peers(settings: &Settings) -> Result<Option<Tls>> {
     let urls = [&settings.listen_peer_urls, &settings.initial_advertise_peer_urls, &settings.initial_cluster];
     let trusts = tls.as_ref().is_none_or(|tls| tls.ca.is_some());
     let needs = urls.iter().any(|urls| urls.contains("https://"));
-    ensure!(trusts || !needs, "--peer-cert-file needs --peer-trusted-ca-file: members verify each other");
+    ensure!(trusts || !needs, "--peer-cert-file needs --peer-trusted-ca-file to verify peer certificates");
     let tls = tls.filter(|tls| tls.ca.is_some());
     let named = settings.peer_cert_allowed_cn.is_none() || tls.is_some();
     ensure!(named, "--peer-cert-allowed-cn needs --peer-cert-file and --peer-key-file");

@@ -67,15 +67,17 @@ impl Hello {
         let (Some(cluster), Some(from), Some(to)) =
             (number(metadata, CLUSTER), number(metadata, FROM), number(metadata, TO))
         else {
-            return Err(Status::invalid_argument("the caller does not say who it is"));
+            return Err(Status::invalid_argument("the peer request has no valid cluster ID or member IDs"));
         };
         if cluster != self.cluster_id {
-            let text =
-                format!("{CLUSTER_MISMATCH}: the caller is of cluster {cluster:x}, this is {:x}", self.cluster_id);
+            let text = format!(
+                "{CLUSTER_MISMATCH}: the sender is in cluster {cluster:x}, the receiver in {:x}",
+                self.cluster_id
+            );
             return Err(Status::failed_precondition(text));
         }
         if to != self.from {
-            let text = format!("member ID mismatch: the caller means {to:x}, this is {:x}", self.from);
+            let text = format!("member ID mismatch: the request is for {to:x}, but reached {:x}", self.from);
             return Err(Status::failed_precondition(text));
         }
         if removed(from) {

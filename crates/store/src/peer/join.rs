@@ -73,7 +73,7 @@ fn check_clock(now_ms: u64, found: &MembersResponse) -> Result<()> {
     let apart = Duration::from_millis(found.clock_ms.abs_diff(now_ms));
     ensure!(
         found.clock_ms == 0 || apart <= MAX_CLOCK_SKEW,
-        "clock mismatch: this machine's clock and that of a member are {} s apart: synchronize them, and start again",
+        "clock mismatch: the clocks of this machine and a cluster member are {} s apart; synchronize them and restart",
         apart.as_secs()
     );
     Ok(())
@@ -84,7 +84,7 @@ fn assert_not_begun(joiner: &Joiner<'_>, found: &MembersResponse) -> Result<()> 
     let own = found.members.iter().find(|m| m.peer_ur_ls.iter().any(|url| joiner.own_urls.contains(url)));
     let Some(own) = own.filter(|m| !m.name.is_empty()) else { return Ok(()) };
     let (id, data) = (own.id, "its data directory is empty");
-    bail!("member {id:x} has already been bootstrapped, and {data}: remove the member, and add it again")
+    bail!("member {id:x} has already been bootstrapped, but {data}: remove the member and add it again")
 }
 
 /// etcd's rule: the flags must name the members that there are.
@@ -92,13 +92,13 @@ fn check(joiner: &Joiner, found: &MembersResponse) -> Result<()> {
     let own = |urls: &[String]| urls.iter().any(|url| joiner.own_urls.contains(url));
     ensure!(
         found.members.iter().any(|m| own(&m.peer_ur_ls)),
-        "the cluster does not know this member's peer URLs ({}): add it first, with `etcdctl member add`",
+        "this member's peer URLs ({}) are not in the cluster's member list: add it first with `etcdctl member add`",
         joiner.own_urls.join(",")
     );
     assert_not_begun(joiner, found)?;
     ensure!(
         found.members.len() == joiner.initial_cluster.len(),
-        "error validating peerURLs: the cluster has {} members, --initial-cluster names {}",
+        "error validating peerURLs: the cluster has {} members, but --initial-cluster lists {}",
         found.members.len(),
         joiner.initial_cluster.len()
     );

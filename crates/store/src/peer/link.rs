@@ -116,7 +116,7 @@ impl Runner {
     fn failed(&mut self, status: &Status) {
         if self.failures.is_multiple_of(SAY_EVERY) {
             let peer = format!("{:x}", self.client.to);
-            tracing::warn!(peer, why = status.message(), "lost the connection to a peer; trying again");
+            tracing::warn!(peer, why = status.message(), "connection to a Raft peer failed; retrying");
         }
         self.failures += 1;
         // What the stream had taken is lost with it.
@@ -137,7 +137,7 @@ impl Runner {
             let messages = tokio::select! {
                 biased;
                 ended = &mut call => {
-                    return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer ended the connection")));
+                    return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer closed the connection")));
                 }
                 there = &mut asked, if !answered => {
                     answered = true;
@@ -162,7 +162,7 @@ impl Runner {
             self.gauges.sent_bytes.inc_by(u64::try_from(batch.encoded_len()).unwrap_or(u64::MAX));
             tokio::select! {
                 ended = &mut call => {
-                    return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer ended the connection")));
+                    return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer closed the connection")));
                 }
                 // When nobody takes it any more, the call has ended and says so.
                 _ = batches.send(batch) => {}

@@ -125,11 +125,11 @@ impl Outbound for Arc<Peers> {
         let inputs = self.inputs.clone();
         self.runtime.spawn(async move {
             let Some(sent) = unwanted.run_until_cancelled(snapshots::send(client, outgoing)).await else {
-                tracing::info!(to = format!("{to:x}"), "a snapshot is not wanted any more");
+                tracing::info!(to = format!("{to:x}"), "canceled sending a snapshot that is no longer needed");
                 return;
             };
             if let Err(error) = &sent {
-                tracing::warn!(to = format!("{to:x}"), %error, "a snapshot did not arrive");
+                tracing::warn!(to = format!("{to:x}"), %error, "failed to send a snapshot to a peer");
             }
             let _ = inputs.send(Input::SnapshotSent { to, term, arrived: sent.is_ok() });
         });

@@ -70,7 +70,7 @@ impl Service {
     fn check(&self, metadata: &MetadataMap) -> Result<u64, Status> {
         let checked = self.hello.check(metadata, |id| self.shared.state.read().is_gone(id));
         if let Err(refusal) = &checked {
-            tracing::warn!(why = refusal.message(), "refused a peer");
+            tracing::warn!(why = refusal.message(), "rejected a request from a Raft peer");
         }
         checked
     }

@@ -19,7 +19,7 @@ use crate::state::State;
 pub async fn send(mut client: PeerClient, outgoing: Outgoing) -> Result<(), Status> {
     let Outgoing { message, captured } = outgoing;
     let index = captured.head.applied_index;
-    tracing::info!(to = format!("{:x}", client.to), index, "sending a snapshot");
+    tracing::info!(to = format!("{:x}", client.to), index, "sending a snapshot to a peer");
     let announced = SnapshotPiece { message: Some(wire::to_wire(message)), ..SnapshotPiece::default() };
     let pieces = Writer::new(&captured.head, captured.records.clone());
     drop(captured);
@@ -48,9 +48,10 @@ impl Incoming {
     where
         S: Stream<Item = Result<SnapshotPiece, Status>> + Unpin,
     {
-        let first = pieces.next().await.ok_or_else(|| Status::invalid_argument("an empty snapshot"))??;
+        let first = pieces.next().await.ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))??;
         let message = first.message.and_then(wire::from_wire);
-        let message = message.ok_or_else(|| Status::invalid_argument("a snapshot that nothing announces"))?;
+        let message = message
+            .ok_or_else(|| Status::invalid_argument("the snapshot stream does not start with a Raft message"))?;
         let outdated = self.begin(message.term)?;
         let receiving = async {
             let turn = self.turn.clone().lock_owned().await;
@@ -85,13 +86,13 @@ async fn read(mut pieces: impl Stream<Item = Result<SnapshotPiece, Status>> + Un
         reader.take(&piece?.blob).map_err(damaged)?;
     }
     let state = tokio::task::spawn_blocking(move || reader.finish()).await;
-    let state = state.map_err(|_| Status::internal("the snapshot was not read"))?.map_err(damaged)?;
+    let state = state.map_err(|_| Status::internal("the snapshot decoding task failed"))?.map_err(damaged)?;
     failpoint!("snapshot-received");
     Ok(state)
 }
 
 fn superseded() -> Status {
-    Status::aborted("a newer snapshot takes the place of this one")
+    Status::aborted("superseded by a newer snapshot")
 }
 
 fn damaged(error: anyhow::Error) -> Status {

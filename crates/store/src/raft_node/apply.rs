@@ -68,14 +68,15 @@ impl Core {
             EntryType::EntryNormal => self.apply_command(entry, state, answers),
             EntryType::EntryConfChangeV2 => self.apply_conf_change(entry, state, answers),
             EntryType::EntryConfChange => {
-                bail!("entry {} of the log is of a kind that this version does not write", entry.index)
+                bail!("Raft log entry {} has the unsupported type EntryConfChange", entry.index)
             }
         }
     }
 
     /// One that does not fit the members by now is answered with why, and changes nothing anywhere.
     fn apply_conf_change(&mut self, entry: Entry, state: &mut State, answers: &mut Answers) -> Result<()> {
-        let change = ConfChange::decode(Bytes::from(entry.data)).context("a change of members is malformed")?;
+        let change =
+            ConfChange::decode(Bytes::from(entry.data)).context("malformed membership change in the Raft log")?;
         if change.changes.is_empty() {
             return self.leave_joint(&change, state);
         }
@@ -94,7 +95,7 @@ impl Core {
         if state.conf.voters_outgoing.is_empty() {
             return Ok(());
         }
-        self.change_conf(&members::to_raft(change), state).context("Raft does not leave a joint configuration")?;
+        self.change_conf(&members::to_raft(change), state).context("failed to leave the Raft joint configuration")?;
         if state.is_gone(self.config.member_id) {
             self.note_removed();
         }
@@ -138,10 +139,10 @@ impl Core {
         let wanted = authorized(change, state)?;
         members::check(state, &wanted)?;
         self.change_conf(&members::to_raft(change), state).map_err(|error| {
-            tracing::warn!(%error, "a change of members was refused by Raft");
+            tracing::warn!(%error, "Raft rejected a membership change");
             Refusal::NotEnoughStarted
         })?;
-        tracing::info!(kind = ?wanted.kind(), member = ?wanted.member, also = wanted.and.len(), "members changed");
+        tracing::info!(kind = ?wanted.kind(), member = ?wanted.member, also = wanted.and.len(), "membership changed");
         members::apply(state, &wanted);
         if members::removes(&wanted, self.config.member_id) && state.is_gone(self.config.member_id) {
             self.note_removed();
@@ -197,13 +198,13 @@ fn authorized(change: &ConfChange, state: &State) -> Result<MemberChange, Refusa
 }
 
 fn decode(data: Vec<u8>) -> Result<Op> {
-    let command = Command::decode(Bytes::from(data)).context("an entry of the log is not a command")?;
+    let command = Command::decode(Bytes::from(data)).context("cannot decode the command in a Raft log entry")?;
     let known = command.op.as_ref().and_then(attributed).is_some_and(|op| match op {
         Op::Auth(change) => change.change.is_some(),
         Op::Attributed(_) => false,
         _ => true,
     });
-    command.op.filter(|_| known).context("an entry of the log was written by a newer version")
+    command.op.filter(|_| known).context("a Raft log entry was written by a newer version: upgrade this member")
 }
 
 #[cfg(test)]

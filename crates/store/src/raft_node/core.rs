@@ -237,7 +237,7 @@ impl Core {
         let view = LogView::new(applied, conf, hard_state, entries, config.kept);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&raft_config(&config, applied.index), view, &logger)
-            .context("the log and the checkpoint do not fit together")?;
+            .context("cannot start Raft: the WAL does not match the checkpoint")?;
         Ok(Core {
             config,
             node,

@@ -62,7 +62,7 @@ impl Core {
         let hangs = self.disk.hangs(self.ticks, elections.saturating_mul(HUNG_ELECTIONS));
         if leads && (hangs || behind) && self.hand_over() {
             self.disk.kept_up = self.ticks;
-            tracing::warn!("the disk has written nothing for long; another member is to lead");
+            tracing::warn!("transferring Raft leadership because this member's disk is stalled or too slow");
         }
     }
 

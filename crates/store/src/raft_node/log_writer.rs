@@ -68,11 +68,11 @@ impl LogWriter {
             match last {
                 Some(Write::Cut(mark)) => {
                     let removed = self.gauges.log_disk.during(MAY_TAKE, || self.wal.cut(mark))?;
-                    tracing::debug!(index = mark.index, removed, "the log was cut behind a checkpoint");
+                    tracing::debug!(index = mark.index, removed, "purged WAL segments covered by a checkpoint");
                 }
                 Some(Write::Jump(mark)) => {
                     self.gauges.log_disk.during(MAY_TAKE, || self.wal.jump(mark))?;
-                    tracing::debug!(index = mark.index, "the log begins anew behind a snapshot");
+                    tracing::debug!(index = mark.index, "reset the WAL after installing a snapshot");
                 }
                 _ => {}
             }

@@ -52,7 +52,7 @@ impl Core {
             self.shared.lessor.hand_over();
         }
         if let Err(error) = self.node.step(message) {
-            tracing::trace!(%error, "a peer's message was of no use");
+            tracing::trace!(%error, "ignored a Raft message from a peer");
         }
         Ok(())
     }
@@ -64,8 +64,8 @@ impl Core {
         let (has, promised) = (raft.raft_log.last_index(), message.commit);
         ensure!(
             message.to != self.config.member_id || !of_leader || promised <= has,
-            "the log is damaged: it ends at entry {has}, and this member has acknowledged entry {promised}: remove the \
-             member and add it again"
+            "the WAL is corrupt: it ends at entry {has}, but this member acknowledged entry {promised}; remove the \
+             member and add it again with an empty data directory"
         );
         Ok(())
     }
@@ -89,8 +89,8 @@ impl Core {
         let Some((index, term)) = said.take_while(committed).find(differs) else { return Ok(()) };
         let leader = message.from;
         bail!(
-            "entry {index} is committed here, and another one (of term {term}) in the log of the leader, {leader:x}: one of the \
-             two has lost what was acknowledged. Compare what they hold; then remove the one that lacks something and add it \
+            "committed Raft entry {index} conflicts with an entry of term {term} on leader {leader:x}: one of the two \
+             members lost acknowledged writes. Compare their data, then remove the member that lost writes and add it \
              again with an empty data directory"
         )
     }

@@ -113,7 +113,7 @@ impl Node {
         // Panicking, too.
         let _ended = self.failed.clone().drop_guard();
         if let Err(error) = self.drive().await {
-            tracing::error!(error = format!("{error:#}"), "the store cannot go on");
+            tracing::error!(error = format!("{error:#}"), "the Raft node failed; shutting down the store");
             self.core.set_failed();
         }
     }
@@ -173,7 +173,7 @@ impl Node {
             let _ = self.jobs.send(job);
         }
         if effects.removed && self.removed_at.is_none() {
-            tracing::warn!("this member was removed from its cluster; it stops");
+            tracing::warn!("this member was removed from its cluster; shutting down");
             self.removed_at = Some(Instant::now());
             self.peers.set_removed();
         }
@@ -199,7 +199,7 @@ impl Node {
                 return error;
             }
         }
-        anyhow::anyhow!("the log thread is gone")
+        anyhow::anyhow!("the WAL writer thread exited unexpectedly")
     }
 
     /// Waits for one input and takes what else has arrived.

@@ -81,7 +81,7 @@ impl Core {
     fn tell_whether_behind(&mut self) {
         let behind = self.is_behind();
         if self.shared.status.set_held(behind) && behind {
-            tracing::warn!("the disk is too slow for checkpoints; nothing more is written until one is done");
+            tracing::warn!("the disk is too slow for checkpoints; pausing writes until a checkpoint completes");
         }
     }
 

@@ -274,7 +274,7 @@ impl Core {
     /// The snapshot's state takes the place of this member's at once; it is promised once its checkpoint is durable.
     fn install(&mut self, install: Install) -> Result<()> {
         let arrived = self.arrived_snapshot.take().filter(|(mark, _)| *mark == install.mark);
-        let (_, Arrived { state, turn }) = arrived.context("Raft took a snapshot that has not arrived")?;
+        let (_, Arrived { state, turn }) = arrived.context("Raft accepted a snapshot whose data was not received")?;
         let install = Install { turn, ..install };
         let head = Head { installed: true, ..state.head() };
         let (written, written_bytes) = (state.kv.records(), state.kv.size_bytes());
@@ -310,7 +310,7 @@ impl Core {
     fn role_changed(&mut self, role: StateRole, leader: u64) {
         let term = self.node.raft.term;
         let leader_text = format!("{leader:x}");
-        tracing::info!(?role, leader = leader_text, term, "role in the cluster changed");
+        tracing::info!(?role, leader = leader_text, term, "Raft role or leader changed");
         if leader != raft::INVALID_ID && leader != self.shared.status.leader() {
             self.shared.status.leader_changed();
         }

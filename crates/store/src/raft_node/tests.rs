@@ -327,7 +327,7 @@ fn a_member_without_what_it_has_acknowledged_ends() {
     let mut message = Message { from: 2, to: 1, term: 1, commit: 2, ..Message::default() };
     message.set_msg_type(MessageType::MsgHeartbeat);
     let refused = core.take(Input::Messages(vec![message])).expect_err("it cannot have that");
-    assert!(refused.to_string().contains("ends at entry 1, and this member has acknowledged entry 2"), "{refused}");
+    assert!(refused.to_string().contains("ends at entry 1, but this member acknowledged entry 2"), "{refused}");
 }
 
 /// Raft looks at entries behind the commit only.

@@ -40,7 +40,7 @@ impl RaftThread {
                 closing.cancelled().await;
             });
         })?;
-        let runtime = runtime.recv().context("the raft thread has ended")?;
+        let runtime = runtime.recv().context("the Raft thread exited during startup")?;
         Ok(RaftThread { runtime: runtime.map_err(anyhow::Error::msg)?, node, closed, thread })
     }
 
@@ -92,6 +92,6 @@ impl Closing {
 
 fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
-        tracing::error!("a thread of the node panicked");
+        tracing::error!("a Raft, WAL or checkpoint thread panicked");
     }
 }

@@ -85,7 +85,7 @@ impl Maintenance {
             return;
         }
         if let Err(why) = self.0.read_index().await {
-            tracing::warn!(%why, "the snapshot is of what this member has, which may not be the newest");
+            tracing::warn!(%why, "linearizable read failed; the snapshot uses this member's data, which may be stale");
         }
     }
 
@@ -138,7 +138,7 @@ pub async fn hash(shared: &Shared, revision: i64) -> Result<pb::HashKvResponse, 
         }
         hasher.finalize()
     });
-    let hash = hashed.await.map_err(|_| Status::internal("the hash was not finished"))?;
+    let hash = hashed.await.map_err(|_| Status::internal("the hash computation task failed"))?;
     let header = Some(shared.header(now));
     Ok(pb::HashKvResponse { header, hash, compact_revision, hash_revision })
 }

@@ -99,7 +99,11 @@ impl Context {
             alarm: pb::AlarmType::Nospace.into(),
         };
         self.propose(Asker::Member, Op::Alarm(alarm)).await?;
-        tracing::warn!(quota = self.limits.quota_bytes, "the quota is used up: alarm raised");
+        tracing::warn!(
+            quota = self.limits.quota_bytes,
+            "database space exceeded, NOSPACE alarm raised; compact or raise --quota-backend-bytes, then run `etcdctl \
+             alarm disarm`"
+        );
         Ok(Refusal::NoSpace)
     }
 }

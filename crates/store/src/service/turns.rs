@@ -160,7 +160,7 @@ impl Queue {
     async fn leave_surely(&self, place: &Place) {
         let shared = &self.context.shared;
         while let Err(error) = self.leave(&place.key, place.revision).await {
-            tracing::debug!(%error, "a place in line is not given up yet");
+            tracing::debug!(%error, "failed to delete the key of a lock or election waiter; retrying");
             tokio::select! {
                 () = tokio::time::sleep(LEAVE_RETRY) => {}
                 () = self.context.drain.cancelled() => return,

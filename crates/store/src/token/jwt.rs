@@ -72,10 +72,11 @@ impl Jwt {
         let unknown = options.keys().find(|name| !OPTIONS.contains(name));
         ensure!(unknown.is_none(), "unknown option {}", unknown.copied().unwrap_or_default());
         let method = *options.get("sign-method").context("the option sign-method is missing")?;
-        let algorithm: Algorithm = method.parse().ok().with_context(|| format!("sign-method={method} is not known"))?;
+        let algorithm: Algorithm =
+            method.parse().ok().with_context(|| format!("sign-method={method} is not supported"))?;
         let ttl = match options.get("ttl") {
             None => DEFAULT_TTL,
-            Some(ttl) => duration(ttl).with_context(|| format!("ttl={ttl} is no duration"))?,
+            Some(ttl) => duration(ttl).with_context(|| format!("ttl={ttl} is not a duration such as 10m"))?,
         };
         let read = |name: &str| {
             let file = options.get(name).map(|path| std::fs::read(path).with_context(|| format!("cannot read {path}")));
@@ -103,7 +104,8 @@ impl Jwt {
         if self.sign.is_none() {
             return Ok(());
         }
-        let probe = self.sign("", 0, now_seconds() + 60).context("priv-key cannot sign by sign-method")?;
+        let probe =
+            self.sign("", 0, now_seconds() + 60).context("cannot sign a token with this priv-key and sign-method")?;
         ensure!(self.decode(&probe).is_some(), "public and private keys don't match");
         Ok(())
     }
@@ -139,14 +141,15 @@ fn keys(algorithm: Algorithm, private: Option<Vec<u8>>, public: Option<Vec<u8>>)
         let secret = private.context("priv-key is missing")?;
         return Ok((Some(EncodingKey::from_secret(&secret)), DecodingKey::from_secret(&secret)));
     }
-    let sign =
-        private.map(|pem| private_key(algorithm, &pem).context("priv-key is no key for sign-method")).transpose()?;
+    let sign = private
+        .map(|pem| private_key(algorithm, &pem).context("priv-key is not a valid key for sign-method"))
+        .transpose()?;
     let verify = match (public, &sign) {
-        (Some(pem), _) => public_key(family, &pem).context("pub-key is no key for sign-method")?,
+        (Some(pem), _) => public_key(family, &pem).context("pub-key is not a valid key for sign-method")?,
         (None, Some(sign)) => Jwk::from_encoding_key(sign, algorithm)
             .and_then(|jwk| DecodingKey::from_jwk(&jwk))
-            .context("priv-key is no key for sign-method")?,
-        (None, None) => bail!("neither pub-key nor priv-key is given"),
+            .context("priv-key is not a valid key for sign-method")?,
+        (None, None) => bail!("pub-key or priv-key is required"),
     };
     Ok((sign, verify))
 }

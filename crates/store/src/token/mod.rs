@@ -34,7 +34,7 @@ impl Config {
                 Ok(Config::Simple { ttl })
             }
             "jwt" => Ok(Config::Jwt(Jwt::load(options).with_context(|| format!("--auth-token={text}"))?)),
-            kind => bail!("--auth-token={kind} is neither simple nor jwt"),
+            kind => bail!("--auth-token={kind} must be simple or jwt"),
         }
     }
 }
@@ -74,13 +74,13 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        check("complex", "neither simple nor jwt");
+        check("complex", "must be simple or jwt");
         check("simple,ttl=5m", "no options");
         check("jwt", "sign-method");
         check("jwt,sign-method", "has no value");
         check("jwt,sign-method=RS256,sign-method=RS256", "given twice");
         check("jwt,sign-method=none", "sign-method=none");
-        check("jwt,sign-method=RS256", "neither pub-key nor priv-key");
+        check("jwt,sign-method=RS256", "pub-key or priv-key is required");
         check("jwt,sign-method=RS256,pub-key=/nowhere", "/nowhere");
         check("jwt,sign-method=RS256,key=x", "unknown option key");
         check("jwt,sign-method=RS256,ttl=soon", "ttl=soon");

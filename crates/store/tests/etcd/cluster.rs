@@ -447,7 +447,7 @@ async fn the_last_one_left_goes_on_alone() {
 fn nobody_goes_on_alone_with_nothing() {
     let mut server = Server::new(&["--force-new-cluster"]);
     server.launch();
-    server.await_line("there is no log in");
+    server.await_line("requires existing data, but there is no WAL in");
     assert!(!server.await_end().success());
 }
 
@@ -458,6 +458,6 @@ async fn strangers_are_told_so() {
     let initial = format!("default={},m0={}", stranger.peer_url(), cluster.servers[0].peer_url());
     stranger.add_flags(&["--initial-cluster", &initial, "--initial-cluster-state", "existing"]);
     stranger.launch();
-    stranger.await_line("the cluster does not know this member's peer URLs");
+    stranger.await_line("are not in the cluster's member list");
     assert!(!stranger.await_end().success());
 }

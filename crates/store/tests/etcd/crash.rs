@@ -89,5 +89,5 @@ async fn a_damaged_log_is_refused_with_advice() {
     let output = server.command().output().expect("runs");
     let words = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success());
-    assert!(words.contains("damaged at byte") && words.contains("snapshot"), "{words}");
+    assert!(words.contains("corrupt at byte") && words.contains("snapshot"), "{words}");
 }

@@ -44,9 +44,9 @@ async fn a_log_that_is_gone_is_missed_before_the_first_checkpoint() {
     for path in fs::read_dir(&wal).expect("a log") {
         fs::remove_file(path.expect("readable").path()).expect("removable");
     }
-    check(&server, "not the log, which has what was written since");
+    check(&server, "contains a checkpoint, but there is no WAL");
     fs::remove_dir(&wal).expect("empty");
-    check(&server, "not the log, which has what was written since");
+    check(&server, "contains a checkpoint, but there is no WAL");
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn a_log_that_ends_before_its_checkpoint_is_damaged() {
     const HEAD_BYTES: u64 = 4 << 10;
     let zeros = vec![0; usize::try_from(length - HEAD_BYTES).expect("16 MiB")];
     file.write_all_at(&zeros, HEAD_BYTES).expect("writable");
-    check(&server, "is damaged: it ends at entry");
+    check(&server, "is corrupt: it ends at entry");
 }
 
 /// A store with one value, as a file.
@@ -155,7 +155,7 @@ async fn who_lost_its_data_is_no_member_any_more_though_all_were_down() {
 
     // It finds nobody who could tell it, and founds the cluster again.
     cluster.servers[wiped].launch();
-    cluster.servers[wiped].await_line("began as a member");
+    cluster.servers[wiped].await_line("bootstrapped a new member");
     cluster.servers[away].launch();
     cluster.servers[wiped].await_line("the member's data directory is not the one that it had");
     cluster.servers[wiped].await_end();
@@ -215,13 +215,13 @@ fn half_a_restore_is_no_member() {
     let server = Server::new(&[]);
     fs::create_dir_all(server.path("data/member")).expect("writable");
     fs::write(server.path("data/member/restoring"), "").expect("writable");
-    check(&server, "is what an interrupted restore left: remove it, and restore again");
+    check(&server, "contains an interrupted restore: remove the directory and restore again");
 }
 
 #[test]
 fn etcds_data_is_not_taken_for_an_empty_directory() {
     let server = Server::new(&[]);
     fs::create_dir_all(server.path("data/member/snap")).expect("writable");
-    check(&server, "holds the data of etcd");
+    check(&server, "contains etcd data");
     assert!(!server.path("data/member/wal").exists());
 }

@@ -30,14 +30,14 @@ pub fn hung_leader<'a>(scene: &'a mut Scene<'_>) -> LocalBoxFuture<'a, Result<()
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        timeout(CALM, deposed).await.context("a leader whose disk hangs goes on leading")?;
+        timeout(CALM, deposed).await.context("the leader with a stalled disk did not step down")?;
         let written = scene.write(other, 100).await?;
         let said = async {
-            while !cluster.members[old].words().contains("the disk hangs") {
+            while !cluster.members[old].words().contains("disk write is stalled") {
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        timeout(CALM, said).await.context("it is not said that the disk hangs")?;
+        timeout(CALM, said).await.context("the stalled disk was not logged")?;
         cluster.members[old].disk.thaw()?;
         let read = scene.read(old, At::Latest).await?;
         ensure!(read >= written, "the revision went back from {written} to {read}");

@@ -25,7 +25,10 @@ pub fn wiped<'a>(scene: &'a mut Scene<'_>) -> LocalBoxFuture<'a, Result<()>> {
                 "a member whose data is gone comes back as if nothing were ({state}): {ended:?}"
             );
         }
-        ensure!(cluster.members[n].words().contains("has already been bootstrapped"), "it does not say why");
+        ensure!(
+            cluster.members[n].words().contains("has already been bootstrapped"),
+            "the member did not log why it exited"
+        );
         cluster.replace(n).await
     }
     .boxed_local()

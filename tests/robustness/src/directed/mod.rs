@@ -187,7 +187,9 @@ impl Scene<'_> {
         self.cluster.assert_agreement(revision).await?;
         self.last.send_replace(revision);
         let mut history = History { ticks_per_second: TICKS_PER_SECOND, ..History::default() };
-        while let Some(ended) = timeout(CALM, self.watchers.join_next()).await.context("a watch is told nothing")? {
+        while let Some(ended) =
+            timeout(CALM, self.watchers.join_next()).await.context("timed out waiting for watch events")?
+        {
             history.watches.extend(ended.context("a watcher panicked")??);
         }
         history.operations = self.recorder.take();

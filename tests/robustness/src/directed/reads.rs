@@ -45,8 +45,8 @@ pub fn stale_after_a_pause<'a>(scene: &'a mut Scene<'_>) -> LocalBoxFuture<'a, R
             };
             let (read, moved) = tokio::join!(futures::future::join_all(reads), meanwhile);
             moved?;
-            ensure!(read.len() == READERS, "every reader ends");
-            ensure!(cluster.await_leader().await? != old, "nobody was elected while the leader slept");
+            ensure!(read.len() == READERS, "not all readers finished");
+            ensure!(cluster.await_leader().await? != old, "no new leader was elected while the leader was paused");
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ pub fn lags_by_bytes<'a>(scene: &'a mut Scene<'_>) -> LocalBoxFuture<'a, Result<
         scene.write_large(leader, MANY_LARGE / 4, LARGE).await?;
         scene.read(behind, At::Latest).await?;
         let after = term().await?;
-        ensure!(after == before, "the leader of term {before} lost its place: term {after}");
+        ensure!(after == before, "unexpected election: the term changed from {before} to {after}");
         Ok(())
     }
     .boxed_local()

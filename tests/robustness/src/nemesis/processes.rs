@@ -128,7 +128,7 @@ impl Lane<'_> {
         let ended = member.await_end(ENDING).await?;
         if let Some(status) = ended {
             cluster.journal.count("ended on a full disk", &name(n));
-            ensure!(!status.success(), "{} ended as if all were well on a full disk", name(n));
+            ensure!(!status.success(), "{} exited with status 0 although its disk was full", name(n));
             // Nor can it start; or it can and has nothing to write yet.
             cluster.launch(n)?;
             self.wait(500, 2_000).await;
