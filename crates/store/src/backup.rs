@@ -212,7 +212,7 @@ fn auth(database: &Database) -> Result<kvraft::Auth> {
         match &key[..] {
             b"authEnabled" => auth.enabled = *value == [1],
             b"authRevision" => {
-                auth.revision = value.try_get_u64().context("malformed authRevision in the auth bucket")?
+                auth.revision = value.try_get_u64().context("malformed authRevision in the auth bucket")?;
             }
             _ => bail!("unknown key {key:?} in the auth bucket"),
         }
