@@ -22,7 +22,7 @@ const RENEW_AFTER: Duration = Duration::from_secs(2880);
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
-#[error("cannot get a token for the service account {account}")]
+#[error("failed to get a token for ServiceAccount {account}")]
 struct NoToken {
     account: String,
     #[source]
@@ -87,7 +87,7 @@ impl Account {
         let (token, renew) = match (self.ask().await, known) {
             (Ok(token), _) => (token, RENEW_AFTER),
             (Err(error), Some((token, _))) => {
-                tracing::warn!(account = self.name, error, "cannot renew a token; will try again");
+                tracing::warn!(account = self.name, error, "failed to renew ServiceAccount token; will retry");
                 (token, ASK_AGAIN)
             }
             (Err(source), None) => return Err(NoToken { account: self.name.clone(), source }.into()),

@@ -18,7 +18,7 @@ use crate::pool::{Narrow, Pool};
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
 pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
     connect_to(kubeconfig::read(kubeconfig)?, user_agent)
-        .with_context(|| format!("cannot use {}", kubeconfig.display()))
+        .with_context(|| format!("failed to create an API client from kubeconfig {}", kubeconfig.display()))
 }
 
 /// The same identity for others of the cluster, such as kubelets: requests name whom they are for by a whole URL.

@@ -18,10 +18,11 @@ static OF_USERS: Semaphore = Semaphore::const_new(2);
 #[derive(Debug, clap::Args)]
 #[group(id = "delegation")]
 pub struct Args {
-    /// Kubeconfig to create TokenReviews with. Without it the secure port takes no bearer tokens, and all certificates of --client-ca-file
+    /// Kubeconfig file used to create TokenReviews. If unset, the secure port rejects bearer tokens and allows any
+    /// client certificate signed by --client-ca-file
     #[arg(long)]
     authentication_kubeconfig: Option<PathBuf>,
-    /// Kubeconfig to create SubjectAccessReviews with; --authentication-kubeconfig without it
+    /// Kubeconfig file used to create SubjectAccessReviews. Defaults to --authentication-kubeconfig
     #[arg(long, requires = "authentication_kubeconfig")]
     authorization_kubeconfig: Option<PathBuf>,
 }
@@ -35,7 +36,10 @@ impl Args {
             let (tokens, rights) = (tokens.clone(), rights.clone());
             Box::pin(async move {
                 review(&tokens, &rights, shown, path).await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "cannot have a client reviewed");
+                    tracing::warn!(
+                        %error,
+                        "delegated authentication or authorization request to the API server failed"
+                    );
                     StatusCode::INTERNAL_SERVER_ERROR
                 })
             })

@@ -231,7 +231,7 @@ where
         tokio::spawn(async move {
             let following = AssertUnwindSafe(reflector.run(&sender, asked)).catch_unwind();
             if let Some(Err(_)) = token.run_until_cancelled(following).await {
-                tracing::error!("an informer has panicked; the daemon would go on deaf");
+                tracing::error!("informer panicked; exiting because its cache would no longer be updated");
                 std::process::exit(1);
             }
             drop(sender);

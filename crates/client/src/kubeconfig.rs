@@ -13,9 +13,9 @@ const SERVERS: &str = "coxswain.io/servers";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot read {}", .0.display())]
+    #[error("cannot read kubeconfig {}", .0.display())]
     Read(PathBuf, #[source] std::io::Error),
-    #[error("{} is not a kubeconfig: {}", .0.display(), .1)]
+    #[error("{} is not a valid kubeconfig: {}", .0.display(), .1)]
     Parse(PathBuf, String),
     #[error("{}: {}", .0.display(), .1)]
     Invalid(PathBuf, String),
@@ -144,17 +144,18 @@ pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
     let invalid = |why: String| Error::Invalid(path.to_owned(), why);
     let context = file.contexts.iter().find(|c| c.name == file.current_context);
     let context =
-        &context.ok_or_else(|| invalid(format!("no context {:?} (current-context)", file.current_context)))?.context;
+        &context.ok_or_else(|| invalid(format!("current-context {:?} not found", file.current_context)))?.context;
     let cluster = file.clusters.iter().find(|c| c.name == context.cluster);
-    let cluster = &cluster.ok_or_else(|| invalid(format!("no cluster {:?}", context.cluster)))?.cluster;
+    let cluster = &cluster.ok_or_else(|| invalid(format!("cluster {:?} not found", context.cluster)))?.cluster;
     if cluster.insecure_skip_tls_verify {
-        return Err(invalid("insecure-skip-tls-verify is not supported: give a certificate-authority".into()));
+        return Err(invalid("insecure-skip-tls-verify is not supported: set certificate-authority instead".into()));
     }
     let nobody = User::default();
     let user = file.users.iter().find(|u| u.name == context.user).map(|u| &u.user);
     let user = user.or(context.user.is_empty().then_some(&nobody));
-    let user = user.ok_or_else(|| invalid(format!("no user {:?}", context.user)))?;
-    let server = cluster.server.parse().map_err(|e| invalid(format!("server {:?}: {e}", cluster.server)))?;
+    let user = user.ok_or_else(|| invalid(format!("user {:?} not found", context.user)))?;
+    let server =
+        cluster.server.parse().map_err(|e| invalid(format!("invalid server URL {:?}: {e}", cluster.server)))?;
 
     let mut sources = Sources { base: path.parent().unwrap_or(Path::new(".")), files: vec![path.to_owned()] };
     let ca = sources.pem(cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
@@ -165,7 +166,7 @@ pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
         server,
         namespace: context.namespace.clone().unwrap_or_else(|| "default".to_owned()),
         ca: ca.unwrap_or_default(),
-        others: others(cluster).map_err(|e| invalid(format!("the extension {SERVERS}: {e}")))?,
+        others: others(cluster).map_err(|e| invalid(format!("invalid extension {SERVERS}: {e}")))?,
         identity,
         token,
         files: sources.files,
@@ -209,7 +210,7 @@ impl Sources<'_> {
             identity: match (cert, key) {
                 (Some(cert), Some(key)) => Some(identity(&cert, &key)?),
                 (None, None) => None,
-                _ => return Err("client-certificate and client-key belong together".into()),
+                _ => return Err("client-certificate and client-key must be set together".into()),
             },
             token: user.token.clone().or(token.map(|token| String::from_utf8_lossy(&token).trim().to_owned())),
         })
@@ -218,7 +219,7 @@ impl Sources<'_> {
     /// Inline data wins over a file, as in kubectl.
     fn pem(&mut self, data: Option<&str>, file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
         if let Some(data) = data.filter(|d| !d.is_empty()) {
-            return STANDARD.decode(data.trim()).map(Some).map_err(|e| format!("not base64: {e}"));
+            return STANDARD.decode(data.trim()).map(Some).map_err(|e| format!("invalid base64: {e}"));
         }
         let Some(file) = file else { return Ok(None) };
         let file = self.base.join(file);
@@ -230,7 +231,7 @@ impl Sources<'_> {
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let certs: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|e| e.to_string())?;
-    if certs.is_empty() { Err("holds no certificate".into()) } else { Ok(certs) }
+    if certs.is_empty() { Err("no PEM certificate found".into()) } else { Ok(certs) }
 }
 
 fn identity(cert: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {

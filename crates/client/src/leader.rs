@@ -149,7 +149,7 @@ where
         match attempt(&api, &election, &mut observed).await {
             Ok(true) => break,
             Ok(false) => {}
-            Err(error) => tracing::debug!(%error, "leader election"),
+            Err(error) => tracing::debug!(%error, "failed to acquire leader election Lease; will retry"),
         }
         tokio::select! { () = token.cancelled() => return false, () = stand_by(&api, &election, &mut observed) => {} }
     }
@@ -226,7 +226,7 @@ async fn stand_by(api: &Api<Lease>, election: &Election, observed: &mut Observed
 async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
     let sent = |observed: &Observed| observed.sent.expect("the lease has been written");
     let (mut renewed, mut prompt) = (sent(observed), 0);
-    let mut why = "no answer in time".to_owned();
+    let mut why = "timed out renewing the Lease".to_owned();
     while renewed.elapsed() < election.stretched(election.renew_deadline) {
         let left = || election.stretched(election.renew_deadline).saturating_sub(renewed.elapsed());
         tokio::time::sleep(election.retry_period.min(left())).await;
@@ -241,7 +241,7 @@ async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
                 election.extend_tenure(observed);
             }
             Ok(Ok(false)) => {
-                why = "somebody else holds it".to_owned();
+                why = "another instance holds the Lease".to_owned();
                 break;
             }
             // Also when somebody else wrote to it: whose it is then is seen the next time.
@@ -297,8 +297,8 @@ async fn release(api: &Api<Lease>, election: &Election) {
     // Upstream's bound: the API server may be between two leaders of its store. Where there is none this ends at once.
     match tokio::time::timeout(election.renew_deadline, give_back).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(lease = election.name, %error, "the lease was not given back"),
-        Err(_) => tracing::warn!(lease = election.name, "the lease was not given back in time"),
+        Ok(Err(error)) => tracing::warn!(lease = election.name, %error, "failed to release leader election Lease"),
+        Err(_) => tracing::warn!(lease = election.name, "timed out releasing leader election Lease"),
     }
 }
 

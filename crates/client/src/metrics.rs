@@ -36,11 +36,11 @@ pub fn register(registry: &daemon::metrics::Metrics) {
         leading: Family::default(),
     });
     registry.register(|r| {
-        r.register("rest_client_requests", "Requests that were sent", all.requests.clone());
-        r.register("rest_client_request_duration_seconds", "Until their answers began", all.duration.clone());
-        r.register("rest_client_request_size_bytes", "Their bodies", all.sent.clone());
-        r.register("rest_client_response_size_bytes", "Answers that told their size", all.received.clone());
-        r.register("leader_election_master_status", "1 while this process holds the Lease", all.leading.clone());
+        r.register("rest_client_requests", "Number of HTTP requests sent to the API server", all.requests.clone());
+        r.register("rest_client_request_duration_seconds", "API request latency in seconds", all.duration.clone());
+        r.register("rest_client_request_size_bytes", "API request body size in bytes", all.sent.clone());
+        r.register("rest_client_response_size_bytes", "API response size in bytes, if known", all.received.clone());
+        r.register("leader_election_master_status", "1 if this process is the leader, else 0", all.leading.clone());
     });
 }
 

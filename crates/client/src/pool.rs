@@ -95,7 +95,9 @@ impl Pool {
         if let Some(path) = files.first() {
             match Watch::new(files.iter().map(PathBuf::as_path)) {
                 Ok(watch) => drop(tokio::spawn(follow(path.clone(), narrow, Arc::downgrade(&pool), watch))),
-                Err(error) => tracing::warn!(%error, "cannot watch the kubeconfig"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to watch kubeconfig for changes; restart to apply any change");
+                }
             }
         }
         Ok(Self(pool))
@@ -131,7 +133,7 @@ impl Pool {
 }
 
 fn tls(config: &Kubeconfig) -> anyhow::Result<ClientConfig> {
-    let servers = Servers::new(config.ca.clone()).context("certificate-authority")?;
+    let servers = Servers::new(config.ca.clone()).context("invalid certificate-authority")?;
     let builder = ClientConfig::builder_with_provider(daemon::tls::provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -146,7 +148,7 @@ async fn follow(path: PathBuf, narrow: Narrow, pool: Weak<Mutex<State>>, mut wat
     while watch.changed().await.is_ok() {
         let Some(pool) = pool.upgrade() else { return };
         if let Err(error) = reload(&path, narrow, &pool) {
-            tracing::warn!(error = format!("{error:#}"), "keeping the kubeconfig in use");
+            tracing::warn!(error = format!("{error:#}"), "failed to reload kubeconfig; keeping the previous one");
         }
     }
 }
@@ -156,7 +158,7 @@ fn reload(path: &std::path::Path, narrow: Narrow, state: &Mutex<State>) -> anyho
     let (new, mut state) = (narrow(kubeconfig::read(path)?), state.lock());
     if said(&new) != said(&state.config) || new.token != state.config.token {
         *state = State::new(new, state.turn)?;
-        tracing::info!(kubeconfig = %path.display(), "reloaded");
+        tracing::info!(kubeconfig = %path.display(), "reloaded kubeconfig");
     }
     Ok(())
 }

@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Debug, clap::Args)]
 #[group(id = "rate")]
 pub struct Args {
-    /// Writes a second, of the scheduler or of each controller; unlimited without it
+    /// Maximum API write requests per second, for the scheduler or for each controller. Unlimited if unset
     #[arg(long)]
     kube_api_qps: Option<f64>,
-    /// How many of them may come at once
+    /// Maximum burst of API write requests when --kube-api-qps is set. Defaults to --kube-api-qps
     #[arg(long)]
     kube_api_burst: Option<usize>,
 }

@@ -110,7 +110,7 @@ impl Recorder {
         let wanted =
             Wanted { action, about: about.clone(), same, at: Timestamp::now(), given_up_at: Instant::now() + PATIENCE };
         if self.sender.try_send(Arc::new(wanted)).is_err() {
-            tracing::warn!(reason, "event dropped: too many wait to be written");
+            tracing::warn!(reason, "dropped Event because the event queue is full");
         }
     }
 }
@@ -133,7 +133,7 @@ impl Writer {
     async fn run(mut self, mut receiver: mpsc::Receiver<Arc<Wanted>>) {
         while let Some(wanted) = receiver.recv().await {
             if let Err(error) = self.write(&wanted).await {
-                tracing::debug!(%error, reason = wanted.same.reason, "event not written");
+                tracing::debug!(%error, reason = wanted.same.reason, "failed to write Event");
             }
         }
     }
@@ -225,7 +225,7 @@ async fn persist<F: Future<Output = kube::Result<Event>>>(
             answered => return answered,
         };
         if Instant::now() >= wanted.given_up_at {
-            tracing::warn!(%error, reason = wanted.same.reason, "event dropped: no API server has taken it");
+            tracing::warn!(%error, reason = wanted.same.reason, "dropped Event after repeated failures to write it");
             return Err(error);
         }
         tokio::time::sleep(RETRY).await;

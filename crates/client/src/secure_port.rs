@@ -33,19 +33,20 @@ pub const SETTLED: &[(&str, &[&str])] = &[
 #[derive(Debug, clap::Args)]
 #[group(id = "secure-port")]
 pub struct Args {
-    /// Address on which health and metrics are served
+    /// IP address on which to serve health checks and metrics over HTTPS
     #[arg(long, default_value = "0.0.0.0")]
     bind_address: IpAddr,
-    /// Certificate for HTTPS; self-signed when not given
+    /// TLS certificate file for HTTPS. If unset, a self-signed certificate is generated
     #[arg(long, requires = "tls_private_key_file")]
     tls_cert_file: Option<PathBuf>,
-    /// Private key matching --tls-cert-file
+    /// Private key file matching --tls-cert-file
     #[arg(long, requires = "tls_cert_file")]
     tls_private_key_file: Option<PathBuf>,
-    /// Authorities of the certificates by which clients ask for metrics
+    /// CA bundle used to verify client certificates on the secure port
     #[arg(long)]
     client_ca_file: Option<PathBuf>,
-    /// Paths that anybody may read, besides those of health; one that ends in `*` stands for all that begin so
+    /// Comma-separated HTTP paths that skip authorization, in addition to the health endpoints. A trailing `*` matches
+    /// any suffix
     #[arg(long, value_delimiter = ',')]
     authorization_always_allow_paths: Vec<String>,
     #[command(flatten)]
@@ -71,7 +72,9 @@ impl Args {
         crate::metrics::register(health.metrics());
         let certificate: Arc<dyn ResolvesServerCert> = match (&self.tls_cert_file, &self.tls_private_key_file) {
             (Some(cert), Some(key)) => ReloadingCert::load(cert, key)?,
-            _ => Arc::new(self_signed(name, self.bind_address).context("cannot make a self-signed certificate")?),
+            _ => {
+                Arc::new(self_signed(name, self.bind_address).context("failed to generate a self-signed certificate")?)
+            }
         };
         let clients = self.client_ca_file.as_deref().map_or(ClientAuth::None, ClientAuth::Optional);
         let config = tls::server_config_under(&self.spoken.policy()?, certificate, clients, &["h2", "http/1.1"])?;

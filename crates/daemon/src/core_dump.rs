@@ -9,7 +9,7 @@ const FILTER: &str = "/proc/self/coredump_filter";
 /// To be called once there is a log. A kernel that makes no dumps has no filter, so failing is no reason to stop.
 pub fn omit_memory() {
     if let Err(error) = std::fs::write(FILTER, "0") {
-        tracing::warn!(%error, "cannot write {FILTER}: a core dump may hold secrets");
+        tracing::warn!(%error, "failed to write {FILTER}; core dumps may contain secrets");
     }
 }
 

@@ -9,10 +9,10 @@ use clap::Arg;
 /// values are refused. Without any, the flag tunes something that does not exist here, and takes all.
 pub fn settled(table: &[(&'static str, &'static [&'static str])]) -> Vec<Arg> {
     let flag = |&(name, values): &(&'static str, &'static [&'static str])| {
-        let flag =
-            Arg::new(name).long(name).value_name("VALUE").help_heading("Settled here, and taken as far as they agree");
+        let flag = Arg::new(name).long(name).value_name("VALUE").help_heading("Upstream compatibility flags");
+        let flag = flag.help("Accepted for compatibility with upstream, with the listed values only; has no effect");
         match values {
-            [] => flag,
+            [] => flag.help("Accepted for compatibility with upstream; has no effect"),
             ["true" | "false", ..] => {
                 flag.value_parser(values.to_vec()).num_args(0..=1).require_equals(true).default_missing_value("true")
             }
@@ -31,7 +31,7 @@ pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAdd
     let connected = others.filter(|other| other.is_ipv6() == is_ipv6).any(|other| socket.connect(other).is_ok());
     let own = socket.local_addr()?.ip();
     let is_local = matches!(own, IpAddr::V6(own) if own.is_unicast_link_local());
-    ensure!(connected && !is_local, "this host has no default route of {}", if is_ipv6 { "IPv6" } else { "IPv4" });
+    ensure!(connected && !is_local, "this host has no {} default route", if is_ipv6 { "IPv6" } else { "IPv4" });
     Ok(own)
 }
 

@@ -14,12 +14,12 @@ impl Gates {
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').ok_or_else(|| format!("missing bool value for {pair}"))?;
             let gate = known.iter().find(|gate| **gate == name.trim());
-            let gate =
-                gate.ok_or_else(|| format!("unrecognized feature gate: {name}; there are {}", known.join(", ")))?;
+            let gate = gate
+                .ok_or_else(|| format!("unrecognized feature gate: {name}; supported gates: {}", known.join(", ")))?;
             match value.trim() {
                 "true" => on.insert(*gate),
                 "false" => on.remove(gate),
-                _ => return Err(format!("invalid value of {pair}: write true or false")),
+                _ => return Err(format!("invalid value of {pair}: must be true or false")),
             };
         }
         Ok(Self(on))
@@ -39,7 +39,7 @@ mod tests {
         let on = |text| Gates::parse(text, &["A", "B"]).map(|gates| (gates.is_on("A"), gates.is_on("B")));
         assert_eq!(on(""), Ok((false, false)));
         assert_eq!(on("A=true, B=true,A=false"), Ok((false, true)));
-        assert_eq!(on("C=true"), Err("unrecognized feature gate: C; there are A, B".into()));
+        assert_eq!(on("C=true"), Err("unrecognized feature gate: C; supported gates: A, B".into()));
         assert_eq!(on("A"), Err("missing bool value for A".into()));
     }
 }

@@ -357,7 +357,7 @@ where
         }
     });
     if let Err(error) = builder.serve_connection(io, service).await {
-        tracing::debug!(%error, "side port connection");
+        tracing::debug!(%error, "health and metrics connection failed");
     }
 }
 

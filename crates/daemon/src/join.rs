@@ -32,7 +32,7 @@ pub async fn both(one: impl Future<Output = ()>, other: impl Future<Output = ()>
         () = &mut other => tokio::time::timeout(LINGER, one).await,
     };
     if ended.is_err() {
-        tracing::debug!("one side of a stream has ended, the other does not");
+        tracing::debug!("timed out waiting for a half-closed stream to finish");
     }
 }
 
@@ -45,7 +45,7 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
             Ok(0) => break,
             Ok(count) => count,
             Err(error) => {
-                tracing::debug!(%error, "a stream broke");
+                tracing::debug!(%error, "failed to read from proxied stream");
                 break;
             }
         };

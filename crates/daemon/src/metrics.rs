@@ -25,7 +25,7 @@ impl Default for Metrics {
         registry.register_collector(Box::new(Process));
         let build = Family::<_, Gauge>::default();
         build.get_or_create(&[("major", "1"), ("minor", "36"), ("git_version", crate::VERSION)]).set(1);
-        registry.register("kubernetes_build_info", "The version, in its labels", build);
+        registry.register("kubernetes_build_info", "Always 1, with version information in the labels", build);
         Self(Arc::new(Mutex::new(registry)))
     }
 }
@@ -60,8 +60,8 @@ impl Indicators {
 
     pub fn encode(&self) -> String {
         let mut registry = Registry::default();
-        registry.register("kubernetes_healthcheck", "1 if a check passed when it was last asked", self.last.clone());
-        registry.register("kubernetes_healthchecks", "How often it was asked", self.all.clone());
+        registry.register("kubernetes_healthcheck", "Result of the last health check: 1 if passed", self.last.clone());
+        registry.register("kubernetes_healthchecks", "Number of health checks run", self.all.clone());
         Metrics(Arc::new(Mutex::new(registry))).encode()
     }
 }

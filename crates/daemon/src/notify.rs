@@ -4,7 +4,7 @@ use sd_notify::NotifyState;
 
 fn send(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "could not notify the service manager");
+        tracing::warn!(%error, "failed to send notification to systemd");
     }
 }
 

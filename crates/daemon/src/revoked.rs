@@ -23,7 +23,8 @@ pub struct Revoked(HashSet<(Vec<u8>, Vec<u8>)>);
 impl Revoked {
     /// The lists in a file, of PEM or one in DER.
     pub fn read(path: &Path) -> Result<Revoked, Error> {
-        let failed = |source| Error::Read { what: "revoked certificates", path: path.to_owned(), source };
+        let failed =
+            |source| Error::Read { what: "the certificate revocation list (CRL)", path: path.to_owned(), source };
         let bytes = std::fs::read(path).map_err(|error| failed(pem::Error::Io(error)))?;
         let mut lists: Vec<_> =
             CertificateRevocationListDer::pem_slice_iter(&bytes).collect::<Result<_, _>>().map_err(failed)?;
@@ -40,15 +41,15 @@ impl Revoked {
     fn add(&mut self, list: &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let (rest, list) = CertificateRevocationList::from_der(list)?;
         if !rest.is_empty() {
-            return Err("there is something behind the list".into());
+            return Err("unexpected trailing data after the CRL".into());
         }
         if list.extensions().iter().any(|extension| extension.oid.to_id_string() == DELTA) {
-            return Err("a delta list tells only what has changed since another one".into());
+            return Err("delta CRLs are not supported: use a complete CRL".into());
         }
         let issuer = list.issuer().as_raw();
         for gone in list.iter_revoked_certificates() {
             if gone.extensions().iter().any(|extension| extension.oid.to_id_string() == CERTIFICATE_ISSUER) {
-                return Err("an indirect list names certificates of other issuers, which is not supported".into());
+                return Err("indirect CRLs are not supported: use one CRL per issuer".into());
             }
             self.0.insert((issuer.to_vec(), gone.raw_serial().to_vec()));
         }

@@ -16,7 +16,7 @@ pub fn token() -> std::io::Result<CancellationToken> {
         tracing::info!("shutting down");
         cancelled.cancel();
         tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
-        tracing::warn!("second signal: leaving without draining");
+        tracing::warn!("received a second shutdown signal; exiting without graceful shutdown");
         std::process::exit(130);
     });
     Ok(token)

@@ -14,10 +14,11 @@ pub enum LogFormat {
 /// Flags that set how much is logged and how. `RUST_LOG` wins over `-v`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct LogArgs {
-    /// Log verbosity: 0 info, 2 our own debug, 4 debug of everything, 6 and more trace
+    /// Log verbosity: 0 for info, 2 for debug, 4 for debug including libraries, 6 or higher for trace. RUST_LOG
+    /// overrides this flag
     #[arg(short = 'v', long = "v", default_value_t = 0, value_name = "LEVEL")]
     pub verbosity: u8,
-    /// How log lines are written
+    /// Log output format
     #[arg(long, value_enum, default_value_t)]
     pub logging_format: LogFormat,
 }

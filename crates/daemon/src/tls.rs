@@ -26,12 +26,13 @@ pub enum Error {
         #[source]
         source: pem::Error,
     },
-    #[error("{} holds no certificate", path.display())]
+    #[error("no PEM certificate found in {}", path.display())]
     Empty { path: PathBuf },
-    #[error("the certificate {} and the key {} do not belong together", cert.display(), key.display())]
+    #[error("certificate {} does not match private key {}", cert.display(), key.display())]
     Pair { cert: PathBuf, key: PathBuf },
     #[error(
-        "the private key {} is of no kind that is supported: RSA of 2048 bits or more, ECDSA with P-256 or P-384, Ed25519",
+        "private key {} has an unsupported type: use RSA of 2048 bits or more, ECDSA with P-256 or P-384, or \
+             Ed25519",
         path.display()
     )]
     Key {
@@ -39,19 +40,19 @@ pub enum Error {
         #[source]
         source: rustls::Error,
     },
-    #[error("{} holds a certificate that cannot be read", path.display())]
+    #[error("failed to parse a certificate in {}", path.display())]
     Authority {
         path: PathBuf,
         #[source]
         source: rustls::Error,
     },
-    #[error("{} holds no list of revoked certificates that can be used", path.display())]
+    #[error("no usable certificate revocation list (CRL) in {}", path.display())]
     Revoked {
         path: PathBuf,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("cannot set up TLS")]
+    #[error("failed to configure TLS")]
     Config(#[from] rustls::Error),
 }
 
@@ -106,7 +107,12 @@ impl ReloadingCert {
         let this = Arc::new(Self { cert: cert.to_owned(), key: key.to_owned(), current });
         match Watch::new([cert, key]) {
             Ok(watch) => drop(tokio::spawn(follow(Arc::downgrade(&this), watch))),
-            Err(error) => tracing::warn!(%error, cert = %cert.display(), "cannot watch the certificate's files"),
+            Err(error) => {
+                tracing::warn!(
+                    %error, cert = %cert.display(),
+                    "failed to watch TLS certificate files; restart to apply any change"
+                );
+            }
         }
         Ok(this)
     }
@@ -115,10 +121,10 @@ impl ReloadingCert {
         match certified_key(&self.cert, &self.key) {
             Ok(new) if new.cert == self.current.load().cert => {}
             Ok(new) => {
-                tracing::info!(cert = %self.cert.display(), "certificate reloaded");
+                tracing::info!(cert = %self.cert.display(), "TLS certificate reloaded");
                 self.current.store(Arc::new(new));
             }
-            Err(error) => tracing::warn!(%error, "keeping the certificate in use"),
+            Err(error) => tracing::warn!(%error, "failed to reload TLS certificate; keeping the previous one"),
         }
     }
 }

@@ -51,11 +51,11 @@ pub enum Error {
     Version(String),
     #[error("the minimum TLS version is above the maximum")]
     Order,
-    #[error("unexpected TLS cipher suite {name:?}, there are {known}")]
+    #[error("unexpected TLS cipher suite {name:?}, supported suites: {known}")]
     Suite { name: String, known: String },
-    #[error("TLS 1.3 has suites of its own, which cannot be chosen: cipher suites need TLS1.2")]
+    #[error("cipher suites cannot be configured when only TLS1.3 is enabled")]
     NoEffect,
-    #[error("none of the cipher suites is one of TLS 1.2, beyond which no version is allowed")]
+    #[error("the maximum TLS version is TLS1.2, but no TLS 1.2 cipher suite is listed")]
     NothingLeft,
 }
 
@@ -90,9 +90,10 @@ impl Policy {
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "tls-policy")]
 pub struct Args {
+    /// Minimum TLS version to accept
     #[arg(long, default_value = "VersionTLS12", value_parser = ["VersionTLS12", "VersionTLS13"])]
     tls_min_version: String,
-    /// Of TLS 1.2, by Go's names; those that are weak are never spoken
+    /// Comma-separated TLS 1.2 cipher suites to allow, using Go's names. Insecure suites are never enabled
     #[arg(long, value_delimiter = ',')]
     tls_cipher_suites: Vec<String>,
 }
@@ -103,7 +104,7 @@ impl Args {
             "VersionTLS13" => Policy::new("TLS1.3", "", []),
             _ => Policy::new("", "", self.tls_cipher_suites.iter().map(String::as_str)),
         };
-        policy.context("--tls-cipher-suites")
+        policy.context("invalid --tls-cipher-suites")
     }
 }
 

@@ -61,7 +61,12 @@ impl<V: ?Sized + Send + Sync + 'static> Reloading<V> {
         let Files { ca, crl } = &this.files;
         match Watch::new([ca.as_path()].into_iter().chain(crl.as_deref())) {
             Ok(watch) => drop(tokio::spawn(follow(Arc::downgrade(&this), watch))),
-            Err(error) => tracing::warn!(%error, authorities = %ca.display(), "cannot watch the authorities' file"),
+            Err(error) => {
+                tracing::warn!(
+                    %error, authorities = %ca.display(),
+                    "failed to watch CA file; restart to apply any change"
+                );
+            }
         }
         Ok(this)
     }
@@ -69,13 +74,13 @@ impl<V: ?Sized + Send + Sync + 'static> Reloading<V> {
     fn reload(&self) {
         match (self.make)(&self.files) {
             Ok(new) => {
-                tracing::debug!(authorities = %self.files.ca.display(), "authorities reloaded");
+                tracing::debug!(authorities = %self.files.ca.display(), "CA bundle reloaded");
                 self.current.store(Arc::new(new));
                 self.generation.fetch_add(1, Ordering::Release);
             }
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::from(error));
-                tracing::warn!(error, "keeping the authorities in use, and what they had revoked");
+                tracing::warn!(error, "failed to reload CA bundle or CRL; keeping the previous ones");
             }
         }
     }

@@ -75,7 +75,7 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
         }
         let error = self.watch(BRIEF, Some(revision)).await.err();
         if !self.has_reached(revision) {
-            tracing::info!(?error, kind = std::any::type_name::<K>(), "a cache may be behind; listing anew");
+            tracing::info!(?error, kind = std::any::type_name::<K>(), "informer cache may be stale; relisting");
             self.version = None;
         }
     }
@@ -139,7 +139,7 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
         match &error {
             kube::Error::Api(status) if status.code == 410 => self.version = None,
             kube::Error::Api(status) if status.code == 403 || (status.code == 404 && self.errors == 0) => {
-                tracing::warn!(%error, kind, "cannot list or watch")
+                tracing::warn!(%error, kind, "failed to list or watch resource; will retry");
             }
             _ => tracing::debug!(%error, kind, "watch interrupted"),
         }
