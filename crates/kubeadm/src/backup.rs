@@ -33,7 +33,7 @@ pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
     let damaged = crate::doctor::damaged_keys(host);
     anyhow::ensure!(
         damaged.is_empty(),
-        "such a backup could not be restored: {}; see kubeadm doctor",
+        "cannot create a restorable backup: {}; run `kubeadm doctor` for the fix",
         damaged.join("; ")
     );
     Members::of(host)?.snapshot(&scratch())?;
@@ -84,9 +84,9 @@ fn entry<T>(
         let found = archive
             .entries()?
             .find(|entry| entry.as_ref().map_or(true, |entry| *entry.path_bytes() == *name.as_bytes()));
-        read(&mut found.context("it is not there")??)
+        read(&mut found.context("file not found in the archive")??)
     };
-    inner().with_context(|| format!("cannot read {name} of the backup {}", backup.display()))
+    inner().with_context(|| format!("cannot read {name} from backup {}", backup.display()))
 }
 
 /// All of it but the snapshot.
@@ -123,7 +123,7 @@ pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
         let (length, mut said) = (entry.size().saturating_sub(digest::SHA256_OUTPUT_LEN as u64), Vec::new());
         let found = sha256(entry.by_ref().take(length))?;
         entry.read_to_end(&mut said)?;
-        anyhow::ensure!(found.as_ref() == said, "it was cut short or damaged since it was saved");
+        anyhow::ensure!(found.as_ref() == said, "checksum mismatch: the snapshot is truncated or corrupt");
         Ok(())
     })
 }
@@ -161,7 +161,8 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     files::write_with(&scratch(), PRIVATE, |file| {
         entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
     })?;
-    let mut args = daemons::of(host).next().context("the store is the first daemon")?.args(host)?;
+    let mut args =
+        daemons::of(host).next().context("internal error: kube-store is not configured on this host")?.args(host)?;
     args.push(format!("--initial-cluster={}={}", host.name(), daemons::peer_url(host)));
     args.extend(["restore".to_owned(), scratch().display().to_string()]);
     let bump = jiff::Timestamp::now().as_second() * WRITES_PER_SECOND;

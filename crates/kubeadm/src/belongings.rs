@@ -22,7 +22,7 @@ pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
 fn fits(path: &Path) -> bool {
     let length = path.metadata().ok().filter(|found| found.is_file()).map(|found| found.len());
     if length > Some(MAX_BYTES) {
-        eprintln!("warning: {} is too long for the backup", path.display());
+        eprintln!("warning: {} is larger than 4 MiB and is not included in the backup", path.display());
     }
     length.is_some_and(|length| length <= MAX_BYTES)
 }

@@ -78,7 +78,8 @@ impl Wanted {
             let (path, bundle) = (self.dirs.kubeconfigs.join(file), bundle(Ca::Cluster)?);
             let pair = match kept(files::salvage(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
                 Some(pair) => pair,
-                None => issue(Ca::Cluster, leaf).with_context(|| format!("kubeconfig {file}"))?,
+                None => issue(Ca::Cluster, leaf)
+                    .with_context(|| format!("cannot issue the client certificate for {file}"))?,
             };
             let text = pki::kubeconfig::render_among(
                 &self.cluster,
@@ -98,7 +99,7 @@ impl Wanted {
             let old = files::salvage(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
                 let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
-                write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("certificate {path}"))?)?;
+                write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("cannot issue certificate {path}"))?)?;
                 written.push(suffixed(&base, "crt"));
             }
             Ok(())
@@ -140,12 +141,12 @@ pub fn signer(
 
 pub(crate) fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
     let base = certs.join(ca.path());
-    let name = format!("the certificate authority {}.crt", base.display());
+    let name = format!("CA certificate {}.crt", base.display());
     let pair =
         read_pair(&base)?.with_context(|| format!("{name} is missing: run `kubeadm init phase certs all` first"))?;
     let authority = Authority::load(&pair).context(name.clone())?;
     if inspect::facts(authority.cert_pem())?.expired(now) {
-        bail!("{name} has expired: a new one must be made by hand");
+        bail!("{name} has expired and must be replaced manually");
     }
     Ok(authority)
 }
@@ -163,7 +164,7 @@ pub(crate) fn ensure_authorities(
         if read_pair(&base)?.is_none() {
             let (cert, key) = (suffixed(&base, "crt"), suffixed(&base, "key"));
             if key.exists() {
-                bail!("{} is there, but its certificate {} is missing", key.display(), cert.display());
+                bail!("{} exists, but its certificate {} is missing", key.display(), cert.display());
             }
             write_pair(&base, &Authority::create_for(ca.common_name(), lifetime, now)?)?;
             written.push(cert);
@@ -272,7 +273,7 @@ pub(crate) fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> a
     if files::read(&key)?.is_some() {
         anyhow::ensure!(
             public.exists(),
-            "{1} is missing: openssl pkey -pubout -in {0} -out {1}",
+            "{1} is missing: recreate it with `openssl pkey -pubout -in {0} -out {1}`",
             key.display(),
             public.display()
         );
@@ -291,7 +292,7 @@ pub(crate) fn read_pair(base: &Path) -> anyhow::Result<Option<Pair>> {
     match (files::read(&cert)?, files::read(&key)?) {
         (Some(cert_pem), Some(key_pem)) => Ok(Some(Pair { cert_pem, key_pem })),
         (None, _) => Ok(None),
-        (Some(_), None) => bail!("{} is there, but its key {} is missing", cert.display(), key.display()),
+        (Some(_), None) => bail!("{} exists, but its key {} is missing", cert.display(), key.display()),
     }
 }
 

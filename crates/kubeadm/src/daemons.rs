@@ -80,7 +80,8 @@ impl Daemon {
             let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
             ensure!(
                 is_name && !value.contains('\''),
-                "{}: the variable {name:?} needs a plain name, and no ' in its value",
+                "{}: invalid extraEnvs entry {name:?}: the name may contain only letters, digits and underscores, and \
+                 the value must not contain single quotes",
                 self.name
             );
             text += &format!("{name}='{value}'\n");
@@ -96,7 +97,7 @@ impl Daemon {
         let all: Vec<String> = ours.chain(added.iter().map(flag)).collect();
         for arg in &all {
             let is_plain = !arg.contains(|c: char| c.is_whitespace() || "\"'\\".contains(c));
-            ensure!(is_plain, "{}: {arg:?} must not have blanks, quotes or backslashes", self.name);
+            ensure!(is_plain, "{}: argument {arg:?} must not contain whitespace, quotes or backslashes", self.name);
         }
         Ok(all)
     }

@@ -25,11 +25,11 @@ const MAX_SKEW_SECONDS: i64 = 5;
 /// Half of the time between two heartbeats of the store.
 const MAX_SYNC: Duration = Duration::from_millis(50);
 
-const FOREIGN: &str =
-    "it is of another cluster, as after a restore: `kubeadm reset` the control planes of the one that is given up";
-const BEHIND: &str = "it has been restored, and this host has not followed yet: systemctl restart kube-certs, here";
-const UNLISTED: &str =
-    "this host is not among them: `kubeadm reset` it if it was removed, or run its join again if that was interrupted";
+const FOREIGN: &str = "belongs to a different cluster, possibly after a restore: run `kubeadm reset` on the \
+    control-plane nodes of the obsolete cluster";
+const BEHIND: &str = "the cluster was restored and this node has not resynced: run `systemctl restart kube-certs` here";
+const UNLISTED: &str = "this host is not a registered API server: run `kubeadm reset` if it was removed, or rerun \
+    `kubeadm join` if the join was interrupted";
 /// Connections, of which each may take a second to fail.
 const AT_ONCE: usize = 128;
 
@@ -53,68 +53,91 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
 }
 
 const CHECKS: [Check; 27] = [
-    check("IsPrivilegedUser", When::Always, root, "run it with sudo"),
-    check("Systemd", When::Always, systemd, "boot with systemd, and install the package that hack/package builds"),
+    check("IsPrivilegedUser", When::Always, root, "run kubeadm as root, for example with sudo"),
+    check("Systemd", When::Always, systemd, "boot the host with systemd and install the coxswain package"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
     check(
         "CRI",
         When::Always,
         runtime,
-        "apt install containerd runc; systemctl start containerd, with its cri plugin on",
+        "run `apt install containerd runc`, enable containerd's CRI plugin, and run `systemctl start containerd`",
     ),
-    check("Swap", When::Always, swap, "swapoff -a, or give a KubeletConfiguration with failSwapOn: false"),
+    check("Swap", When::Always, swap, "run `swapoff -a`, or set failSwapOn: false in the KubeletConfiguration"),
     check(
         "Address",
         When::Always,
         address,
-        "give an address of this host as --apiserver-advertise-address or --node-ip",
+        "set --apiserver-advertise-address or --node-ip to an IP address of this host",
     ),
     check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
-    check("Ports", When::Before, free_ports, "stop what `ss -ltnp` shows there"),
-    check("DirAvailable", When::Before, no_data, "kubeadm reset, if nothing of it is needed"),
+    check("Ports", When::Before, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),
+    check("DirAvailable", When::Before, no_data, "if the data is no longer needed, delete it with `kubeadm reset`"),
     check(
         "Files",
         When::Running,
         named_files,
-        "kube-certs makes certificates and kubeconfigs, if it has admin.conf or kubelet.conf to begin with (else: kubeadm reset, and join again); copy others from a control plane or a backup",
+        "kube-certs recreates certificates and kubeconfigs if admin.conf or kubelet.conf exists (otherwise run \
+         `kubeadm reset` and join again); copy other files from a control-plane node or a backup",
     ),
-    check("Daemons", When::Running, units, "see journalctl -u NAME, then systemctl reset-failed NAME and restart it"),
-    check("Release", When::Running, release, "run kubeadm upgrade apply, or upgrade rollback, to its end"),
-    check("Enabled", When::Running, enabled, "systemctl enable NAME"),
-    check("Listening", When::Running, listening, "see journalctl -u NAME"),
-    check("Health", When::Running, health, "see journalctl -u NAME; after an upgrade: kubeadm upgrade rollback"),
+    check(
+        "Daemons",
+        When::Running,
+        units,
+        "check `journalctl -u UNIT`, then run `systemctl reset-failed UNIT` and `systemctl restart UNIT`",
+    ),
+    check("Release", When::Running, release, "rerun `kubeadm upgrade apply` or `kubeadm upgrade rollback`"),
+    check("Enabled", When::Running, enabled, "run `systemctl enable UNIT`"),
+    check("Listening", When::Running, listening, "check `journalctl -u UNIT`"),
+    check("Health", When::Running, health, "check `journalctl -u UNIT`; to undo an upgrade: kubeadm upgrade rollback"),
     check(
         "Certificates",
         When::Running,
         certificates,
-        "see journalctl -u kube-certs; a worker whose Node was deleted must join again; for `ca`: kubeadm certs rotate-ca",
+        "check `journalctl -u kube-certs`; a worker whose Node was deleted must join again; to replace `ca`, run \
+         `kubeadm certs rotate-ca`",
     ),
     check(
         "Keys",
         When::Running,
         keys,
-        "an authority's, `sa` or encryption.yaml: copy it from a control plane or a backup; else kubeadm certs renew all",
+        "copy CA files, sa.key, sa.pub or encryption.yaml from another control-plane node or a backup; for other \
+         keys, run `kubeadm certs renew all`",
     ),
     check(
         "FileModes",
         When::Running,
         modes,
-        "chown root: them; chmod go-rwx what may be read, go-w what may be changed",
+        "run `chown root:` on the listed paths, `chmod go-rwx` on the readable ones and `chmod go-w` on the others",
     ),
-    check("Store", When::Running, store, "start that host, or kubeadm remove-node NAME if it is gone"),
-    check("APIServers", When::Running, servers, "run kubeadm doctor there, or kubeadm remove-node NAME if it is gone"),
-    check("Reach", When::Running, reach, "run kubeadm doctor there; open that port in the firewalls between the hosts"),
-    check("Clock", When::Running, clock, "timedatectl set-ntp true, on both hosts"),
-    check("Node", When::Running, node, "see kubectl describe node, and journalctl -u kubelet"),
-    check("Disk", When::Running, disk, "give /var/lib/kube-store a faster disk, or one of its own"),
+    check("Store", When::Running, store, "start the failed member, or run `kubeadm remove-node NAME` if it is lost"),
+    check(
+        "APIServers",
+        When::Running,
+        servers,
+        "run `kubeadm doctor` on the listed node, or `kubeadm remove-node NAME` here if it is permanently lost",
+    ),
+    check(
+        "Reach",
+        When::Running,
+        reach,
+        "run `kubeadm doctor` on the listed node, and open the port in any firewall between the nodes",
+    ),
+    check("Clock", When::Running, clock, "run `timedatectl set-ntp true` on both hosts"),
+    check("Node", When::Running, node, "check `kubectl describe node` and `journalctl -u kubelet`"),
+    check("Disk", When::Running, disk, "put /var/lib/kube-store on a faster or dedicated disk"),
     check(
         "Sysctls",
         When::Running,
         sysctls,
-        "modprobe br_netfilter; systemctl restart kube-podnet; see who resets them",
+        "run `modprobe br_netfilter; systemctl restart kube-podnet`, and check /etc/sysctl.d for conflicting values",
     ),
-    check("Rules", When::Running, rules, "systemctl restart kube-proxy kube-podnet; see which firewall flushes them"),
-    check("Firewall", When::Running, firewall, "have it accept what comes from the pod subnet, and what goes there"),
+    check(
+        "Rules",
+        When::Running,
+        rules,
+        "run `systemctl restart kube-proxy kube-podnet`, and check whether a firewall service flushes their rules",
+    ),
+    check("Firewall", When::Running, firewall, "allow forwarding to and from the pod subnet in the host firewall"),
 ];
 
 /// Prints a line for each check. Those that are `ignored`, or all by `all`, may fail.
@@ -127,7 +150,7 @@ pub fn run(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
             Ok(_) => {}
             Err(error) => {
                 println!(
-                    "{}  {:<17} {error:#}\n{:24}mend: {}",
+                    "{}  {:<17} {error:#}\n{:24}fix: {}",
                     if is_ignored { "warn" } else { "FAIL" },
                     check.name,
                     "",
@@ -137,7 +160,7 @@ pub fn run(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
             }
         }
     }
-    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    ensure!(failed.is_empty(), "checks failed: {}", failed.join(", "));
     Ok(())
 }
 
@@ -154,20 +177,20 @@ fn none_of(faults: impl IntoIterator<Item = String>, good: impl Into<String>) ->
 }
 
 fn root(_: &Host) -> anyhow::Result<String> {
-    none_of((!nix::unistd::geteuid().is_root()).then(|| "this is not root".to_owned()), "root")
+    none_of((!nix::unistd::geteuid().is_root()).then(|| "user is not running as root".to_owned()), "running as root")
 }
 
 fn systemd(_: &Host) -> anyhow::Result<String> {
-    ensure!(Path::new("/run/systemd/system").exists(), "systemd does not run");
-    system::systemctl("cat", &daemons::all()).map(|_| "knows the units".to_owned())
+    ensure!(Path::new("/run/systemd/system").exists(), "systemd is not running");
+    system::systemctl("cat", &daemons::all()).map(|_| "all units are installed".to_owned())
 }
 
 fn programs(_: &Host) -> anyhow::Result<String> {
     let missing = ["iptables-restore", "nft"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
     let has_plugins = ["/usr/lib/cni/bridge", "/opt/cni/bin/bridge"].iter().any(|path| Path::new(path).exists());
     none_of(
-        missing.chain((!has_plugins).then_some("CNI's bridge")).map(|name| format!("{name} is missing")),
-        "all there",
+        missing.chain((!has_plugins).then_some("the CNI bridge plugin")).map(|name| format!("{name} is missing")),
+        "all required programs are installed",
     )
 }
 
@@ -177,28 +200,28 @@ fn runtime(host: &Host) -> anyhow::Result<String> {
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
     if configuration.contains("SystemdCgroup = true") {
         system::run("busctl", &["status", "org.freedesktop.systemd1"])
-            .context("cgroups are left to systemd: apt install dbus")?;
+            .context("containerd uses the systemd cgroup driver, which requires D-Bus: run `apt install dbus`")?;
     }
     let missing = crate::runtime::missing_programs(socket)?;
-    none_of(missing.iter().map(|program| format!("containerd does not find {program}")), version)
+    none_of(missing.iter().map(|program| format!("containerd cannot find {program}")), version)
 }
 
 fn swap(host: &Host) -> anyhow::Result<String> {
     let is_on = files::text("/proc/swaps").is_ok_and(|table| table.lines().count() > 1);
     none_of(
-        (is_on && host.kubelet["failSwapOn"] != false).then(|| "swap is on".to_owned()),
-        if is_on { "allowed" } else { "off" },
+        (is_on && host.kubelet["failSwapOn"] != false).then(|| "swap is enabled".to_owned()),
+        if is_on { "enabled, allowed by failSwapOn: false" } else { "disabled" },
     )
 }
 
 /// The kubelet would not start.
 fn kernel(host: &Host) -> anyhow::Result<String> {
     if host.kubelet["protectKernelDefaults"] != true {
-        return Ok("the kubelet expects nothing of it".to_owned());
+        return Ok("skipped: protectKernelDefaults is not enabled".to_owned());
     }
     let expected = include_str!("../../../deploy/kubeadm/cis.conf").lines().filter_map(|line| line.split_once(" = "));
     let amiss = expected.filter(|(key, value)| sysctl(key).is_some_and(|found| found != *value));
-    none_of(amiss.map(|(key, value)| format!("{key} is not {value}")), "as protectKernelDefaults expects it")
+    none_of(amiss.map(|(key, value)| format!("sysctl {key} must be {value}")), "sysctls match protectKernelDefaults")
 }
 
 fn sysctl(key: &str) -> Option<String> {
@@ -212,12 +235,13 @@ fn named_files(host: &Host) -> anyhow::Result<String> {
     let named = args.iter().filter_map(|arg| Some(arg.split_once('=')?.1)).flat_map(|value| value.split(','));
     let all = BTreeSet::from_iter(named.filter(is_read));
     let missing = all.iter().filter(|path| !Path::new(path).exists());
-    none_of(missing.map(|path| format!("{path} is missing")), format!("all {} that flags name", all.len()))
+    none_of(missing.map(|path| format!("{path} is missing")), format!("all {} required files exist", all.len()))
 }
 
 fn address(host: &Host) -> anyhow::Result<String> {
     let is_foreign = |ip: &std::net::IpAddr| ip.is_loopback() || TcpListener::bind((*ip, 0)).is_err();
-    let foreign = host.addresses().filter(is_foreign).map(|ip| format!("{ip} is not this host's"));
+    let foreign =
+        host.addresses().filter(is_foreign).map(|ip| format!("{ip} is not a non-loopback address of this host"));
     none_of(foreign, Vec::from_iter(host.addresses().map(|ip| ip.to_string())).join(", "))
 }
 
@@ -240,7 +264,7 @@ fn free_ports(host: &Host) -> anyhow::Result<String> {
     // DNS leaves the loopback to the host's own resolver.
     let is_taken = |at: &[SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_served);
     let taken = ports(host).into_iter().filter(|(_, at)| is_taken(at));
-    none_of(taken.map(|(name, at)| format!("port {} of {name} is in use", at[0].port())), "")
+    none_of(taken.map(|(name, at)| format!("port {}, required by {name}, is in use", at[0].port())), "")
 }
 
 fn is_served(address: &SocketAddr) -> bool {
@@ -262,12 +286,15 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
 
 fn release(_: &Host) -> anyhow::Result<String> {
     let current = release::behind(paths::CURRENT).unwrap_or_default();
-    none_of(release::left().map(|left| format!("the way from {left} to {current} was interrupted")), current.clone())
+    none_of(
+        release::left().map(|left| format!("the upgrade or rollback from {left} to {current} was interrupted")),
+        current.clone(),
+    )
 }
 
 fn enabled(host: &Host) -> anyhow::Result<String> {
     let off = daemons::of(host).filter(|daemon| system::systemctl("is-enabled", &[daemon.name]).is_err());
-    none_of(off.map(|daemon| format!("{} would not start at a boot", daemon.name)), "all start at a boot")
+    none_of(off.map(|daemon| format!("{} is not enabled at boot", daemon.name)), "all units are enabled")
 }
 
 /// Of those that run, and have not been told to keep it to themselves.
@@ -278,7 +305,7 @@ pub fn health(host: &Host) -> anyhow::Result<String> {
         let error = Api::stranger(&url).and_then(|server| server.get(health.path)).err()?;
         Some(format!("{}: {}", daemon.name, one_line(&format!("{error:#}"))))
     };
-    none_of(daemons::of(host).filter_map(fault), "all do their work")
+    none_of(daemons::of(host).filter_map(fault), "all health checks pass")
 }
 
 /// Of a page of health checks, those that have failed.
@@ -289,7 +316,10 @@ fn one_line(said: &str) -> String {
 
 fn listening(host: &Host) -> anyhow::Result<String> {
     let silent = ports(host).into_iter().filter(|(_, at)| !at.iter().any(is_served));
-    none_of(silent.map(|(name, at)| format!("{name} does not listen on port {}", at[0].port())), "on all ports")
+    none_of(
+        silent.map(|(name, at)| format!("{name} is not listening on port {}", at[0].port())),
+        "all components are listening",
+    )
 }
 
 fn certificates(_: &Host) -> anyhow::Result<String> {
@@ -297,25 +327,25 @@ fn certificates(_: &Host) -> anyhow::Result<String> {
     let is_late =
         |facts: &pki::Facts| now > facts.not_before + facts.not_after.duration_since(facts.not_before) * 2 / 3;
     let late = all.iter().filter(|one| is_late(&one.facts) || now < one.facts.not_before);
-    let first = all.iter().min_by_key(|one| one.facts.not_after).context("there are none")?;
+    let first = all.iter().min_by_key(|one| one.facts.not_after).context("no certificates found")?;
     let said = |one: &certs::Expiration| {
         let (name, from, to) = (&one.name, one.facts.not_before, one.facts.not_after);
         match (now < from, now < to) {
             (true, _) => format!("{name} is not valid before {from}"),
-            (_, true) => format!("{name} is overdue, and expires at {to}"),
-            _ => format!("{name} has expired at {to}"),
+            (_, true) => format!("{name} is overdue for renewal and expires at {to}"),
+            _ => format!("{name} expired at {to}"),
         }
     };
     none_of(
         late.map(said),
-        format!("{}; the first to expire is {}, at {}", all.len(), first.name, first.facts.not_after),
+        format!("{} valid; the next to expire is {}, at {}", all.len(), first.name, first.facts.not_after),
     )
 }
 
 fn keys(host: &Host) -> anyhow::Result<String> {
     let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().filter_map(|one| unpaired(&one.path));
     let of_cluster = if host.is_control_plane { damaged_keys(host) } else { Vec::new() };
-    none_of(of_cluster.into_iter().chain(leaves), "each certificate has its key")
+    none_of(of_cluster.into_iter().chain(leaves), "all certificates match their private keys")
 }
 
 /// Among those that cannot be made anew.
@@ -327,7 +357,7 @@ pub fn damaged_keys(host: &Host) -> Vec<String> {
 
 fn unpaired(name: &str) -> Option<String> {
     match certs::read_pair(&Path::new(paths::PKI).join(name)) {
-        Ok(Some(pair)) => (!certs::has_its_key(&pair)).then(|| format!("{name}.key is not the key of {name}.crt")),
+        Ok(Some(pair)) => (!certs::has_its_key(&pair)).then(|| format!("{name}.key does not match {name}.crt")),
         Ok(None) => Some(format!("{name}.crt is missing")),
         Err(error) => Some(format!("{error:#}")),
     }
@@ -339,19 +369,25 @@ fn encryption(host: &Host) -> anyhow::Result<()> {
     let path = host.api_flag("encryption-provider-config").unwrap_or(paths::ENCRYPTION);
     let text = files::text(path)?;
     let all: Value = daemon::config::yaml(&text).unwrap_or_default();
-    ensure!(all["resources"][0]["providers"][0].is_object(), "{path} is no EncryptionConfiguration");
+    ensure!(all["resources"][0]["providers"][0].is_object(), "{path} is not a valid EncryptionConfiguration");
     for provider in each(&all["resources"]).flat_map(|rule| each(&rule["providers"])) {
         for (kind, lengths) in [("secretbox", &[32][..]), ("aesgcm", &[16, 32]), ("aescbc", &[16, 24, 32])] {
             let decoded = |key: &Value| BASE64_STANDARD.decode(key["secret"].as_str().unwrap_or_default());
             let is_whole = |key: &Value| decoded(key).is_ok_and(|bytes| lengths.contains(&bytes.len()));
             let Some(keys) = provider.get(kind).map(|given| &given["keys"]) else { continue };
-            ensure!(keys[0].is_object() && each(keys).all(is_whole), "a key of {kind} in {path} is damaged");
+            ensure!(
+                keys[0].is_object() && each(keys).all(is_whole),
+                "provider {kind} in {path} has a missing or invalid key"
+            );
         }
     }
     let digest = sealed::hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
     let metrics = Api::at(host, host.address()).and_then(|api| api.get("/metrics")).unwrap_or_default();
     let in_force = metrics.as_str().unwrap_or_default().lines().find(|line| line.starts_with(IN_FORCE));
-    ensure!(in_force.is_none_or(|line| line.contains(&digest)), "kube-apiserver has not taken {path}: see its journal");
+    ensure!(
+        in_force.is_none_or(|line| line.contains(&digest)),
+        "kube-apiserver has not loaded the current {path}: check `journalctl -u kube-apiserver`"
+    );
     Ok(())
 }
 
@@ -362,7 +398,7 @@ fn account_keys() -> anyhow::Result<()> {
         pki::key::public(text.as_bytes()).context(name)
     };
     let (signing, believed) = (public("sa.key")?, public("sa.pub")?);
-    ensure!(signing.iter().any(|key| believed.contains(key)), "sa.key is not the key of sa.pub");
+    ensure!(signing.iter().any(|key| believed.contains(key)), "sa.key does not match sa.pub");
     Ok(())
 }
 
@@ -376,21 +412,21 @@ fn modes(_: &Host) -> anyhow::Result<String> {
         let is_private = path == Path::new(paths::STORE) || has_secrets && !path.starts_with(paths::etc("manifests"));
         let may = if is_private && found.mode() & 0o077 != 0 { "read" } else { "change" };
         (may == "read" || found.mode() & 0o022 != 0 || found.uid() != 0)
-            .then(|| format!("others may {may} {}", path.display()))
+            .then(|| format!("non-root users can {may} {}", path.display()))
     };
     let all = BTreeSet::from_iter(dirs.chain(within).chain([paths::STORE.into()]));
-    none_of(all.into_iter().filter_map(fault), "keys, flags and data are root's alone")
+    none_of(all.into_iter().filter_map(fault), "ownership and permissions are correct")
 }
 
 pub fn store(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
-        return Ok("none here".to_owned());
+        return Ok("skipped: not a control-plane node".to_owned());
     }
     if let Some(external) = &host.cluster.etcd.external {
         let check = |url| Members::connect(url, external)?.check();
         let faults =
             external.endpoints.iter().filter_map(|url| check(url).err().map(|error| format!("{url}: {error:#}")));
-        return none_of(faults, "all external endpoints answer");
+        return none_of(faults, "all external etcd endpoints are healthy");
     }
     let mut own = Members::at(host.address().ip())?;
     let (all, cluster) = (own.list()?, own.cluster().ok());
@@ -400,13 +436,13 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
         Ok(())
     };
     let name = |member: &etcd_client::Member| match member.name() {
-        "" => format!("one that has never started, at {}", member.peer_urls().concat()),
+        "" => format!("unstarted member at {}", member.peer_urls().concat()),
         name => name.to_owned(),
     };
     let faults = all.iter().filter_map(|member| {
         check(&member.peer_urls().concat()).err().map(|error| format!("{}: {error}", name(member)))
     });
-    none_of(faults, format!("{} members, of which {} may fail", all.len(), all.len().saturating_sub(1) / 2))
+    none_of(faults, format!("{} members, failure tolerance {}", all.len(), all.len().saturating_sub(1) / 2))
 }
 
 fn servers(host: &Host) -> anyhow::Result<String> {
@@ -440,8 +476,10 @@ fn reach(host: &Host) -> anyhow::Result<String> {
     }
     let fault = |(name, at): &(String, SocketAddr)| {
         let ask = |_| readiness::ask(host.address().ip(), *at, &host.cluster.networking.dns_domain).is_ok();
-        let by_udp = || (at.port() == 53 && !(0..2).any(ask)).then(|| format!("{name} answers no DNS at {at}, by UDP"));
-        if is_served(at) { by_udp() } else { Some(format!("{name} is not reached at {at}")) }
+        let by_udp = || {
+            (at.port() == 53 && !(0..2).any(ask)).then(|| format!("{name} does not answer DNS queries at {at} (UDP)"))
+        };
+        if is_served(at) { by_udp() } else { Some(format!("{name} is unreachable at {at}")) }
     };
     let faults = all.chunks(AT_ONCE).flat_map(|some| {
         std::thread::scope(|scope| {
@@ -449,7 +487,7 @@ fn reach(host: &Host) -> anyhow::Result<String> {
             Vec::from_iter(asked.into_iter().filter_map(|thread| thread.join().ok().flatten()))
         })
     });
-    none_of(faults, format!("{} ports of other hosts", all.len()))
+    none_of(faults, format!("{} ports on other nodes are reachable", all.len()))
 }
 
 /// Of a node that says it is Ready.
@@ -470,9 +508,9 @@ fn clock(host: &Host) -> anyhow::Result<String> {
         .into_iter()
         .filter_map(skew)
         .max_by_key(|(_, skew)| *skew)
-        .context("not known, for no API server answers: mend that first")?;
+        .context("cannot measure clock skew because no API server is reachable: fix the APIServers check first")?;
     none_of(
-        (most > MAX_SKEW_SECONDS).then(|| format!("{most} s apart from {name}")),
+        (most > MAX_SKEW_SECONDS).then(|| format!("clock differs from {name} by {most} s")),
         format!("within {} s of the API servers", most + 1),
     )
 }
@@ -484,7 +522,7 @@ pub fn node(host: &Host) -> anyhow::Result<String> {
 
 fn disk(host: &Host) -> anyhow::Result<String> {
     if !host.has_store() {
-        return Ok("no store here".to_owned());
+        return Ok("skipped: no store member on this node".to_owned());
     }
     let path = Path::new(paths::STORE).join(".doctor");
     let mut file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
@@ -495,13 +533,13 @@ fn disk(host: &Host) -> anyhow::Result<String> {
     };
     let mut times = (0..21).map(sync).collect::<Result<Vec<_>, _>>()?;
     times.sort();
-    let said = format!("a sync takes {:.1?} in the median, {:.1?} at most", times[10], times[20]);
+    let said = format!("fdatasync latency: median {:.1?}, maximum {:.1?}", times[10], times[20]);
     none_of((times[10] > MAX_SYNC).then(|| said.clone()), said)
 }
 
 fn sysctls(host: &Host) -> anyhow::Result<String> {
     if host.cluster.podnet.is_off() {
-        return Ok("kube-podnet is off".to_owned());
+        return Ok("skipped: kube-podnet is disabled".to_owned());
     }
     let is_off = |key: &&str| sysctl(key).is_none_or(|value| value != "1");
     let of_family = |is_ipv6| match is_ipv6 {
@@ -509,7 +547,7 @@ fn sysctls(host: &Host) -> anyhow::Result<String> {
         false => ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"],
     };
     let off = host.cluster.networking.pod_subnet.families().into_iter().flat_map(of_family).filter(is_off);
-    none_of(off.map(|key| format!("{key} is not 1")), "packets are forwarded and filtered")
+    none_of(off.map(|key| format!("sysctl {key} must be 1")), "IP forwarding and bridge netfilter are enabled")
 }
 
 /// Its iptables, and its family for nft.
@@ -521,8 +559,8 @@ fn firewall(host: &Host) -> anyhow::Result<String> {
     let (tool, family) = filters(host);
     let closed = crate::firewall::closed_chains(tool, family);
     none_of(
-        closed.iter().map(|chain| format!("the chain {chain} drops all that pods send")),
-        "no chain stops all forwarding",
+        closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic")),
+        "no chain drops all forwarded traffic",
     )
 }
 
@@ -546,11 +584,11 @@ fn rules(host: &Host) -> anyhow::Result<String> {
     };
     let masquerades = || has("POSTROUTING", "-j COX-PODNET-MASQ") && has("COX-PODNET-MASQ", "-j MASQUERADE");
     let faults = [
-        (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("no rule leads to the Service kubernetes"),
-        (!host.cluster.podnet.is_off() && !masquerades()).then_some("what pods send out is not masqueraded"),
-        (has("KUBE-SERVICES", &api) && !forwards("KUBE-FORWARD")).then_some("no rule forwards to Services"),
-        (!host.cluster.podnet.is_off() && !has_cni()).then_some("the configuration for CNI is gone"),
-        (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("no rule forwards to pods"),
+        (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("NAT rules for the kubernetes Service are missing"),
+        (!host.cluster.podnet.is_off() && !masquerades()).then_some("pod masquerade rules are missing"),
+        (has("KUBE-SERVICES", &api) && !forwards("KUBE-FORWARD")).then_some("Service FORWARD rules are missing"),
+        (!host.cluster.podnet.is_off() && !has_cni()).then_some("the CNI configuration is missing"),
+        (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("pod FORWARD rules are missing"),
     ];
-    none_of(faults.into_iter().flatten().map(str::to_owned), "those of the daemons that run here are in place")
+    none_of(faults.into_iter().flatten().map(str::to_owned), "all required network rules are present")
 }

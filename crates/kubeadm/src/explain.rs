@@ -12,10 +12,10 @@ pub struct PodArgs {
     /// The pod's namespace
     #[arg(long, short, default_value = "default")]
     namespace: String,
-    /// Who asks, and whom
+    /// Kubeconfig file used to connect to the API server
     #[arg(long, env = "KUBECONFIG", default_value = "/etc/kubernetes/admin.conf")]
     kubeconfig: PathBuf,
-    /// The scheduler's configuration, if it has one
+    /// KubeSchedulerConfiguration file that the scheduler uses, if any
     #[arg(long)]
     config: Option<PathBuf>,
 }
@@ -25,8 +25,8 @@ pub fn pod(args: &PodArgs) -> anyhow::Result<()> {
     let asked = scheduler::explain::explain(&args.kubeconfig, args.config.as_deref(), &args.namespace, &args.name);
     let explained = runtime.block_on(asked)?;
     let head = match &explained.node {
-        Some(node) => format!("{} is on {node}. If it were to be placed now:", args.name),
-        None => format!("{} has no node.", args.name),
+        Some(node) => format!("Pod {} is bound to node {node}. If it were scheduled now:", args.name),
+        None => format!("Pod {} is not scheduled.", args.name),
     };
     print!("{}", text(head, &explained.explanation));
     Ok(())
@@ -34,9 +34,9 @@ pub fn pod(args: &PodArgs) -> anyhow::Result<()> {
 
 #[derive(Debug, Args)]
 pub struct DecisionArgs {
-    /// A file of the scheduler's --record-decisions-dir
+    /// Recorded decision file from kube-scheduler's --record-decisions-dir
     file: PathBuf,
-    /// The scheduler's configuration, if it had one
+    /// KubeSchedulerConfiguration file that the scheduler used when it recorded the decision, if any
     #[arg(long)]
     config: Option<PathBuf>,
 }
@@ -50,7 +50,7 @@ pub fn decision(args: &DecisionArgs) -> anyhow::Result<()> {
 fn text(head: String, explanation: &Explanation) -> String {
     let mut lines = vec![head];
     let said = |(plugin, why): &Objection| format!("{plugin}: {why}");
-    lines.extend(explanation.anywhere.iter().map(|objection| format!("anywhere  {}", said(objection))));
+    lines.extend(explanation.anywhere.iter().map(|objection| format!("all nodes  {}", said(objection))));
     let widest = explanation.nodes.iter().map(|opinion| opinion.node.len()).max().unwrap_or(0);
     for opinion in &explanation.nodes {
         let (mark, verdict) = match (&opinion.against[..], &opinion.scores[..]) {

@@ -27,7 +27,7 @@ pub fn write_with(
     let inner = || -> anyhow::Result<()> {
         // The rename would put a file in the place of `/dev/stdout`, whatever that leads to.
         let is_special = parent == Path::new("/dev") || path.metadata().is_ok_and(|found| !found.is_file());
-        anyhow::ensure!(!is_special, "it is no regular file");
+        anyhow::ensure!(!is_special, "not a regular file");
         fs::create_dir_all(parent)?;
         let _ = fs::remove_file(&beside);
         let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;

@@ -21,8 +21,8 @@ pub struct Members(Client);
 
 fn within<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
     let answer = RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
-    match answer.context("the store does not answer")? {
-        Err(etcd_client::Error::GRpcStatus(status)) => bail!("the store says: {}", status.message()),
+    match answer.context("store request timed out")? {
+        Err(etcd_client::Error::GRpcStatus(status)) => bail!("store request failed: {}", status.message()),
         answer => Ok(answer?),
     }
 }
@@ -71,7 +71,7 @@ impl Members {
         addresses: impl IntoIterator<Item = A>,
         connect: impl Fn(&A) -> anyhow::Result<Self>,
     ) -> anyhow::Result<Self> {
-        let mut last = Err(anyhow::anyhow!("no other control plane is known"));
+        let mut last = Err(anyhow::anyhow!("no other control-plane node is known"));
         for address in addresses {
             last = connect(&address)
                 .and_then(|mut members| members.check().map(|()| members))
@@ -109,7 +109,8 @@ impl Members {
         let is_elsewhere = all.iter().any(|member| member.name() == name && !is_here(member));
         ensure!(
             !is_elsewhere,
-            "a control plane {name} is at another address: `kubeadm remove-node {name}`, if it is gone"
+            "store member {name} already exists at a different address: run `kubeadm remove-node {name}` if that node \
+             is permanently lost"
         );
         if let Some(before) = all.iter().find(|member| is_here(member)) {
             within(self.0.member_remove(before.id()))?;
@@ -126,7 +127,7 @@ impl Members {
 
     pub fn promote(&mut self, host: &Host) -> anyhow::Result<()> {
         let own = self.list()?.into_iter().find(|member| is_at(member, host));
-        match own.context("this host is no member of the store: `kubeadm reset`, and join again")? {
+        match own.context("this host is not a store member: run `kubeadm reset` and join again")? {
             learner if learner.is_learner() => within(self.0.member_promote(learner.id())).map(drop),
             _ => Ok(()),
         }

@@ -33,7 +33,7 @@ impl Plan {
         known.dedup();
         anyhow::ensure!(
             known.iter().any(|phase| is_within(phase, named)),
-            "there is no phase {named}, only {}",
+            "unknown phase {named}; valid phases are {}",
             known.join(", ")
         );
         Ok(())

@@ -25,9 +25,10 @@ pub struct Release {
 impl Release {
     /// Of the programs that came with this one.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
-        let from = std::env::current_exe()?.parent().context("a program is in a directory")?.to_owned();
-        let version =
-            files::text(from.join("version")).context("this kubeadm is not of a package: see hack/package")?;
+        let from =
+            std::env::current_exe()?.parent().context("cannot find the directory of the kubeadm binary")?.to_owned();
+        let version = files::text(from.join("version"))
+            .context("this kubeadm binary was not installed from the coxswain package (build one with hack/package)")?;
         Self::new(host, from, version.trim())
     }
 
@@ -85,7 +86,7 @@ impl Release {
                 .or_else(|_| fs::copy(&from, &to).and_then(|_| fs::File::open(&to)?.sync_all()));
             copied.with_context(|| format!("cannot copy {}", from.display()))?;
         }
-        fs::rename(&draft, self.path()).with_context(|| format!("cannot make {}", self.path().display()))
+        fs::rename(&draft, self.path()).with_context(|| format!("cannot create {}", self.path().display()))
     }
 }
 
@@ -108,7 +109,7 @@ pub fn point(link: &str, release: &str) -> anyhow::Result<()> {
     let draft = files::suffixed(link.as_ref(), "new");
     files::remove(&draft)?;
     let turned = std::os::unix::fs::symlink(release, &draft).and_then(|()| fs::rename(&draft, link));
-    turned.and_then(|()| fs::File::open(RELEASES)?.sync_all()).with_context(|| format!("cannot make {link}"))
+    turned.and_then(|()| fs::File::open(RELEASES)?.sync_all()).with_context(|| format!("cannot create symlink {link}"))
 }
 
 /// Removes the releases that no link leads to.

@@ -28,7 +28,11 @@ impl Heir {
         let stays = |(other, at): (String, SocketAddr)| {
             Api::at(host, at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| Self { api, at })
         };
-        Shared::known()?.servers.into_iter().find_map(stays).context("no other control plane answers")
+        Shared::known()?
+            .servers
+            .into_iter()
+            .find_map(stays)
+            .context("no API server is ready on the remaining control-plane nodes")
     }
 
     fn server(&self, name: &str) -> anyhow::Result<Option<SocketAddr>> {
@@ -53,7 +57,7 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
         heir.succeed(host, name)?;
     }
     let was_node = heir.api.delete(&format!("/api/v1/nodes/{name}"))?;
-    ensure!(was_member || was_server || was_node, "there is no node {name}");
+    ensure!(was_member || was_server || was_node, "node {name} not found");
     Ok(())
 }
 
@@ -70,7 +74,7 @@ pub fn leave(host: &Host) -> anyhow::Result<()> {
     }
     let node = until(PATIENCE, || heir.api.find(&path))?.unwrap_or_default();
     if let Some(other) = namesake(host, server, &node) {
-        eprintln!("warning: {name} is the host at {other} now, and stays in the cluster");
+        eprintln!("warning: node {name} now belongs to the host at {other} and was not removed from the cluster");
         return Ok(());
     }
     heir.api.delete(&path).map(drop)

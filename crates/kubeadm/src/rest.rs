@@ -59,7 +59,7 @@ impl Api {
         kind: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<http::Response<Value>> {
-        tracing::debug!(%method, path, "asking");
+        tracing::debug!(%method, path, "sending API request");
         let body = Body::from(body.map(Value::to_string).unwrap_or_default().into_bytes());
         let request = Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, kind).body(body)?;
         let answer = async {
@@ -85,7 +85,7 @@ impl Api {
     }
 
     fn write(&self, method: Method, path: &str, kind: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(method, path, kind, Some(body))?.with_context(|| format!("{path} is not found"))
+        self.send(method, path, kind, Some(body))?.with_context(|| format!("{path} not found"))
     }
 
     pub fn find(&self, path: &str) -> anyhow::Result<Option<Value>> {
@@ -93,7 +93,7 @@ impl Api {
     }
 
     pub fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.find(path)?.with_context(|| format!("{path} is not found"))
+        self.find(path)?.with_context(|| format!("{path} not found"))
     }
 
     pub fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
@@ -130,7 +130,7 @@ impl Api {
     /// By the server's clock, to the second.
     pub fn time(&self) -> anyhow::Result<Timestamp> {
         let answer = self.exchange(Method::GET, "/livez", "application/json", None)?;
-        let date = answer.headers().get(header::DATE).context("the server tells no time")?;
+        let date = answer.headers().get(header::DATE).context("the API server response has no Date header")?;
         Ok(jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date.as_bytes())?)
     }
 

@@ -31,20 +31,20 @@ const PATIENCE: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Stage {
-    /// Make a new authority, and have every host trust it beside the old one
+    /// Generate a new CA and make every node trust both the old and the new CA
     Trust,
-    /// Have it sign, and every host renew its certificates
+    /// Sign with the new CA and renew the certificates of every node
     Sign,
-    /// Trust the old one no more
+    /// Remove the old CA from every node's trust bundle
     Finish,
 }
 
 impl Stage {
     fn work(self) -> &'static str {
         match self {
-            Self::Trust => "make a new authority, and have every host trust it beside the old one",
-            Self::Sign => "have the new authority sign, and every host renew its certificates",
-            Self::Finish => "have every host trust the old authority no more",
+            Self::Trust => "generate a new CA and make every node trust both the old and the new CA",
+            Self::Sign => "sign with the new CA and renew the certificates of every node",
+            Self::Finish => "remove the old CA from every node's trust bundle",
         }
     }
 }
@@ -69,13 +69,13 @@ fn next(mut state: Files, stage: Stage, lifetime: jiff::SignedDuration, now: Tim
             format!("{old}{}", new.cert_pem)
         }
         (Stage::Sign, [old, new], true) => {
-            let key = state.remove(NEXT_KEY).context("it is there")?;
+            let key = state.remove(NEXT_KEY).context("the private key of the new CA is missing")?;
             state.insert(KEY.to_owned(), key);
             format!("{new}{old}")
         }
         (Stage::Finish, [new, ..], false) => new.clone(),
         (Stage::Trust, _, true) | (Stage::Sign, [_, _], false) => return Ok(state),
-        _ => bail!("the stages are trust, sign and finish, in this order"),
+        _ => bail!("CA rotation stages must run in this order: trust, sign, finish"),
     };
     state.insert(BUNDLE.to_owned(), bundle);
     Ok(state)
@@ -88,7 +88,8 @@ fn all_follow(host: &Host, bundle: &str) -> anyhow::Result<()> {
     let names: Vec<&str> = nodes.iter().filter_map(|node| node["metadata"]["name"].as_str()).collect();
     ensure!(
         names.is_empty(),
-        "{} must follow first: see `journalctl -u kube-certs` there, or remove what is gone",
+        "nodes have not applied the current CA bundle: {}; check `journalctl -u kube-certs` on them, or run `kubeadm \
+         remove-node NAME` for any that is permanently lost",
         names.join(", ")
     );
     Ok(())
@@ -104,7 +105,11 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         all_follow(host, &before[BUNDLE])?;
     }
     if dry_run {
-        let work = if after == before { "wait for every host to follow: this stage is reached" } else { stage.work() };
+        let work = if after == before {
+            "wait for all nodes to apply this stage, which has already been started"
+        } else {
+            stage.work()
+        };
         println!("[rotate-ca] would {work}");
         return Ok(());
     }
@@ -122,9 +127,9 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))?;
     }
     if matches!(stage, Stage::Finish) {
-        println!("[rotate-ca] take a new backup: workers would not trust a cluster that is restored from an older one");
+        println!("[rotate-ca] take a new backup: older backups use the old CA, which nodes no longer trust");
     }
-    println!("[rotate-ca] every host has followed");
+    println!("[rotate-ca] all nodes have applied this stage");
     Ok(())
 }
 

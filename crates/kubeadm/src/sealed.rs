@@ -43,9 +43,13 @@ pub fn secret(name: &str, files: &Files, with: &str) -> Value {
 pub fn open(secret: &Value, with: &str) -> anyhow::Result<Files> {
     let name = secret["metadata"]["name"].as_str().unwrap_or_default();
     let mut data = BASE64_STANDARD.decode(secret["data"]["files"].as_str().unwrap_or_default())?;
-    let (nonce, sealed) = data.split_first_chunk_mut().with_context(|| format!("the Secret {name} is empty"))?;
+    let (nonce, sealed) =
+        data.split_first_chunk_mut().with_context(|| format!("Secret kube-system/{name} is empty or truncated"))?;
     let plain = key(with).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), sealed);
-    Ok(serde_json::from_slice(plain.map_err(|_| anyhow!("the Secret {name} was sealed with another key"))?)?)
+    Ok(serde_json::from_slice(
+        plain
+            .map_err(|_| anyhow!("cannot decrypt Secret kube-system/{name}: it was encrypted with a different key"))?,
+    )?)
 }
 
 /// What all control planes have alike.

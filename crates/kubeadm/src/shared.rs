@@ -38,7 +38,10 @@ fn copy() -> PathBuf {
 impl Shared {
     pub fn of(map: &Value) -> anyhow::Result<Self> {
         let text = |key: &str| {
-            map["data"][key].as_str().map(str::to_owned).with_context(|| format!("kubeadm-config has no {key}"))
+            map["data"][key]
+                .as_str()
+                .map(str::to_owned)
+                .with_context(|| format!("ConfigMap kubeadm-config has no key {key}"))
         };
         let mut servers = Servers::new();
         for (key, address) in map["data"].as_object().into_iter().flatten() {
@@ -47,8 +50,8 @@ impl Shared {
             }
         }
         // A host that took these would never hear of their mend.
-        anyhow::ensure!(!servers.is_empty(), "kubeadm-config names no server");
-        pki::inspect::facts(&text("ca.crt")?).context("ca.crt of kubeadm-config")?;
+        anyhow::ensure!(!servers.is_empty(), "ConfigMap kubeadm-config lists no API server");
+        pki::inspect::facts(&text("ca.crt")?).context("invalid ca.crt in ConfigMap kubeadm-config")?;
         Ok(Self { servers, bundle: text("ca.crt")?, epoch: text("epoch")?, former: Vec::new() })
     }
 
@@ -60,7 +63,7 @@ impl Shared {
     pub fn known() -> anyhow::Result<Self> {
         let read = |text: String| {
             serde_json::from_str(&text)
-                .with_context(|| format!("{} is damaged; kube-certs makes it anew", copy().display()))
+                .with_context(|| format!("{} is corrupt; the kube-certs service recreates it", copy().display()))
         };
         files::salvage(&copy())?.map_or_else(|| Ok(Self::default()), read)
     }
@@ -68,7 +71,9 @@ impl Shared {
     /// For the keeper alone, which asks the cluster again. Others would act as if there were no servers.
     pub fn known_or_none() -> Self {
         Self::known()
-            .inspect_err(|error| tracing::warn!(error = format!("{error:#}"), "beginning anew"))
+            .inspect_err(|error| {
+                tracing::warn!(error = format!("{error:#}"), "cannot read cached cluster state, refetching it")
+            })
             .unwrap_or_default()
     }
 
@@ -100,12 +105,12 @@ pub fn pins(bundle: &str) -> Vec<String> {
 /// A host as the cluster's configuration makes it.
 pub fn configured(host: &Host, map: &Value) -> anyhow::Result<Host> {
     let text = |key: &str| map["data"][key].as_str().unwrap_or_default();
-    let cluster =
-        daemon::config::yaml(text("ClusterConfiguration")).context("ClusterConfiguration of kubeadm-config")?;
-    let kubelet =
-        daemon::config::yaml(text("KubeletConfiguration")).context("KubeletConfiguration of kubeadm-config")?;
+    let cluster = daemon::config::yaml(text("ClusterConfiguration"))
+        .context("invalid ClusterConfiguration in ConfigMap kubeadm-config")?;
+    let kubelet = daemon::config::yaml(text("KubeletConfiguration"))
+        .context("invalid KubeletConfiguration in ConfigMap kubeadm-config")?;
     let proxy = map["data"]["KubeProxyConfiguration"].as_str().map(daemon::config::yaml).transpose();
-    let proxy = proxy.context("KubeProxyConfiguration of kubeadm-config")?.unwrap_or_default();
+    let proxy = proxy.context("invalid KubeProxyConfiguration in ConfigMap kubeadm-config")?.unwrap_or_default();
     Ok(Host { cluster, kubelet, proxy, ..host.clone() })
 }
 

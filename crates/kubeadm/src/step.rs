@@ -26,8 +26,8 @@ use crate::{addons, backup, daemons, removal, sealed};
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-const STAYS: &str =
-    "this host keeps its data, and is back after a reboot; --skip-phases remove-etcd-member resets it all the same";
+const STAYS: &str = "cannot remove this node from the cluster, so its data was kept and its components start again \
+    at the next boot; to reset it anyway, add --skip-phases remove-etcd-member";
 
 pub enum Step {
     Check(When, Vec<String>),
@@ -78,51 +78,53 @@ pub enum Step {
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Check(..) => write!(f, "check the host"),
-            Self::MakeAuthorities => write!(f, "make the authorities and keys that are missing in {}", paths::ETC),
-            Self::MakeEncryptionKey => write!(f, "make a key for Secrets, unless {} has one", paths::ENCRYPTION),
-            Self::ReachStore => write!(f, "ask the external store whether it serves"),
-            Self::TakeSecrets(_) => write!(f, "write the cluster's authorities and keys to {}", paths::ETC),
-            Self::Trust(shared) => write!(f, "trust {}", shared::pins(&shared.bundle).join(",")),
-            Self::Certificates(None) => write!(f, "make this host's certificates and kubeconfigs"),
-            Self::Certificates(Some(_)) => write!(f, "ask the cluster for this host's certificates"),
-            Self::Install(release) => write!(f, "put programs and flags into {}", release.path().display()),
-            Self::Link(link, release) => write!(f, "point {link} at {release}"),
-            Self::Prune => write!(f, "remove older releases and snapshots"),
-            Self::FoundStore => write!(f, "make this host the store's first member"),
-            Self::NeverFoundAgain => write!(f, "keep the store from beginning anew, should it lose its data"),
+            Self::Check(..) => write!(f, "run preflight checks"),
+            Self::MakeAuthorities => write!(f, "generate missing CAs and ServiceAccount keys in {}", paths::ETC),
+            Self::MakeEncryptionKey => {
+                write!(f, "generate the Secret encryption key in {} if missing", paths::ENCRYPTION)
+            }
+            Self::ReachStore => write!(f, "check the external etcd cluster"),
+            Self::TakeSecrets(_) => write!(f, "write the cluster's CAs and keys to {}", paths::ETC),
+            Self::Trust(shared) => write!(f, "trust the cluster CA {}", shared::pins(&shared.bundle).join(",")),
+            Self::Certificates(None) => write!(f, "generate this node's certificates and kubeconfigs"),
+            Self::Certificates(Some(_)) => write!(f, "request this node's certificates from the cluster"),
+            Self::Install(release) => write!(f, "install binaries and configuration in {}", release.path().display()),
+            Self::Link(link, release) => write!(f, "set symlink {link} to {release}"),
+            Self::Prune => write!(f, "remove old releases and upgrade backups"),
+            Self::FoundStore => write!(f, "configure this node as the first store member"),
+            Self::NeverFoundAgain => write!(f, "prevent the store from bootstrapping an empty cluster after data loss"),
             Self::Pause(units) => write!(f, "stop {}", units.join(", ")),
-            Self::BeginRestore(_) => write!(f, "note in {} which backup this is", paths::RESTORING),
-            Self::RestoreFiles(_) => write!(f, "put back those of the administrator's files that are missing"),
-            Self::RestoreStore(backup) => write!(f, "fill {} from {}", paths::STORE, backup.display()),
-            Self::AddMember => write!(f, "add this host to the store, as a learner"),
-            Self::PromoteMember => write!(f, "give it a vote when it has caught up"),
+            Self::BeginRestore(_) => write!(f, "record the backup's checksum in {}", paths::RESTORING),
+            Self::RestoreFiles(_) => write!(f, "restore missing user-provided files from the backup"),
+            Self::RestoreStore(backup) => write!(f, "restore {} from {}", paths::STORE, backup.display()),
+            Self::AddMember => write!(f, "add this node to the store as a learner"),
+            Self::PromoteMember => write!(f, "promote the learner to a voting member once it is in sync"),
             Self::Start(units) => write!(f, "enable and start {}", units.join(", ")),
             Self::Restart(unit) => write!(f, "restart {unit}"),
             Self::Stop(units) => write!(f, "disable and stop {}", units.join(", ")),
-            Self::AwaitApi => write!(f, "wait for this host's store and API server"),
-            Self::CheckMembers => write!(f, "ask all members of the store whether they serve"),
-            Self::AwaitNode => write!(f, "wait for the daemons, and for the node to be Ready"),
+            Self::AwaitApi => write!(f, "wait for the store and this node's API server to be ready"),
+            Self::CheckMembers => write!(f, "check the health of all store members"),
+            Self::AwaitNode => write!(f, "wait for the components to be healthy and the node to be Ready"),
             Self::FoundCluster(_) | Self::UploadConfig => {
-                write!(f, "keep the configuration in kube-system/kubeadm-config")
+                write!(f, "upload the configuration to ConfigMap kube-system/kubeadm-config")
             }
-            Self::TakeBackConfig(_) => write!(f, "take the configuration back, if this host has made it the cluster's"),
-            Self::Addons(_) => write!(f, "apply roles, cluster-info, and the Services of DNS and metrics"),
-            Self::Announce => write!(f, "tell all hosts of this API server"),
-            Self::MarkNode => write!(f, "label the node as a control plane"),
-            Self::Token(grant) => write!(f, "make the bootstrap token {}", grant.token.id),
+            Self::TakeBackConfig(_) => write!(f, "revert the configuration in kubeadm-config if this node uploaded it"),
+            Self::Addons(_) => write!(f, "apply RBAC rules, cluster-info, and the DNS and metrics Services"),
+            Self::Announce => write!(f, "register this API server in ConfigMap kube-system/kubeadm-config"),
+            Self::MarkNode => write!(f, "label the node as a control-plane node"),
+            Self::Token(grant) => write!(f, "create bootstrap token {}", grant.token.id),
             Self::UploadCerts(_) => {
-                write!(f, "keep authorities and keys, encrypted, in kube-system/kubeadm-certs for two hours")
+                write!(f, "upload the encrypted CAs and keys to Secret kube-system/kubeadm-certs for two hours")
             }
             Self::SaveKeys(path) => {
-                write!(f, "save the keys to what stays in the external store in {}", path.display())
+                write!(f, "back up the keys for the data left in external etcd to {}", path.display())
             }
-            Self::Backup(path) => write!(f, "save the cluster in {}", path.display()),
+            Self::Backup(path) => write!(f, "back up the cluster to {}", path.display()),
             Self::RemoveNode(name) => {
-                write!(f, "take {name} out of the API servers, the store's members and the nodes")
+                write!(f, "remove {name} from the store members and the API server list, and delete its Node")
             }
-            Self::RemovePods => write!(f, "stop and remove all pods of this host"),
-            Self::RemoveRules => write!(f, "remove the rules, routes and links of Services and pods"),
+            Self::RemovePods => write!(f, "stop and remove all pods on this node"),
+            Self::RemoveRules => write!(f, "remove the firewall rules, routes and interfaces for Services and pods"),
             Self::Remove(paths) => write!(f, "remove {}", paths.join(", ")),
             Self::Try(step) => step.fmt(f),
         }
@@ -162,13 +164,13 @@ impl Step {
             Self::Restart(unit) => restart(unit),
             Self::Stop(units) => systemctl("disable --now", units).map(drop),
             Self::AwaitApi => until(timeouts.control_plane_component_health_check.unsigned_abs(), || serves(host))
-                .context("see journalctl -u kube-store -u kube-apiserver"),
+                .context("the store or API server is not ready (check `journalctl -u kube-store -u kube-apiserver`)"),
             Self::CheckMembers => until(PATIENCE / 12, || doctor::store(host)).map(drop).context(
-                "bring that member back, or kubeadm remove-node it; --skip-phases preflight goes on all the same",
+                "a store member is unhealthy: recover it, remove it with `kubeadm remove-node NAME`, or skip this \
+                 check with --skip-phases preflight",
             ),
-            Self::AwaitNode => {
-                until(timeouts.kubelet_health_check.unsigned_abs(), || works(host)).context("see kubeadm doctor")
-            }
+            Self::AwaitNode => until(timeouts.kubelet_health_check.unsigned_abs(), || works(host))
+                .context("the node did not become healthy (run `kubeadm doctor` for details)"),
             Self::FoundCluster(anew) => {
                 asked(&|api| if *anew || api.find(shared::PATH)?.is_none() { shared::found(api, host) } else { Ok(()) })
             }
@@ -220,7 +222,8 @@ fn reach_store(host: &Host) -> anyhow::Result<()> {
     let is_used = Members::of(host)?.has(&format!("/{prefix}/namespaces/kube-system"))?;
     ensure!(
         !is_used || std::path::Path::new(paths::ENCRYPTION).exists(),
-        "the external store has a cluster under /{prefix}: go on with it by `kubeadm restore`, or delete it there"
+        "external etcd already contains a cluster under /{prefix}: recover it with `kubeadm restore`, or delete that \
+         prefix from etcd"
     );
     Ok(())
 }
@@ -251,7 +254,7 @@ fn restart(unit: &str) -> anyhow::Result<()> {
     system::forget_starts(&[unit]);
     let restarted = system::run("timeout", &[&PATIENCE.as_secs().to_string(), "systemctl", "restart", unit]);
     let log = || system::run("journalctl", &["--lines=8", "--output=cat", "--unit", unit]).unwrap_or_default();
-    restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} does not start:\n{}", log().trim_end()))
+    restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} failed to start:\n{}", log().trim_end()))
 }
 
 fn serves(host: &Host) -> anyhow::Result<()> {
@@ -266,7 +269,7 @@ fn works(host: &Host) -> anyhow::Result<()> {
     let lease = Api::own(host)?
         .get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", host.name()))?;
     let heard: Timestamp = lease["spec"]["renewTime"].as_str().unwrap_or_default().parse()?;
-    ensure!(heard.as_second() >= started, "the kubelet has not reached the API");
+    ensure!(heard.as_second() >= started, "the kubelet has not renewed its node Lease since it started");
     // Another network's plugin can only be installed afterwards.
     if !host.cluster.podnet.is_off() {
         doctor::node(host)?;

@@ -39,11 +39,11 @@ impl std::str::FromStr for Subnets {
     fn from_str(text: &str) -> Result<Self, String> {
         let each = text
             .split(',')
-            .map(|one| one.trim().parse().map_err(|_| format!("{one:?} is no range such as 10.0.0.0/16")));
+            .map(|one| one.trim().parse().map_err(|_| format!("{one:?} is not a valid CIDR, such as 10.0.0.0/16")));
         let all = Self(each.collect::<Result<_, _>>()?);
         match all.families()[..] {
             [_] | [true, false] | [false, true] => Ok(all),
-            _ => Err("give one range, or one of each IP family".to_owned()),
+            _ => Err("expected one CIDR, or one of each IP family for dual-stack".to_owned()),
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 
 /// What a program prints; its complaint is the error.
 pub(crate) fn run(program: &str, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> {
-    tracing::debug!(program, "running");
+    tracing::debug!(program, "running external command");
     let output = Command::new(program)
         .args(args)
         .stdin(Stdio::null())
@@ -59,13 +59,13 @@ pub(crate) fn until<T>(patience: Duration, mut attempt: impl FnMut() -> anyhow::
     loop {
         match attempt() {
             Err(_) if started.elapsed() < patience => std::thread::sleep(POLL),
-            done => return done.with_context(|| format!("not within {} s", patience.as_secs())),
+            done => return done.with_context(|| format!("timed out after {} s", patience.as_secs())),
         }
     }
 }
 
 pub(crate) fn hostname() -> anyhow::Result<String> {
-    Ok(nix::unistd::gethostname().context("cannot read the host's name")?.to_string_lossy().to_lowercase())
+    Ok(nix::unistd::gethostname().context("cannot read the hostname")?.to_string_lossy().to_lowercase())
 }
 
 pub(crate) fn runtime_version(socket: &str) -> anyhow::Result<String> {
@@ -79,8 +79,9 @@ pub(crate) fn runtime_version(socket: &str) -> anyhow::Result<String> {
 pub(crate) fn sandbox_image() -> anyhow::Result<String> {
     let dump = run("containerd", &["config", "dump"])?;
     let mut settings = dump.lines().filter_map(|line| line.trim().split_once(" = "));
-    let (_, image) =
-        settings.find(|(name, _)| matches!(*name, "sandbox_image" | "sandbox")).context("containerd names no image")?;
+    let (_, image) = settings
+        .find(|(name, _)| matches!(*name, "sandbox_image" | "sandbox"))
+        .context("no sandbox image found in the output of `containerd config dump`")?;
     Ok(image.trim_matches(['"', '\'']).to_owned())
 }
 

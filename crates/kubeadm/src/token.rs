@@ -36,7 +36,7 @@ impl std::str::FromStr for Token {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let fits = |part: &str, length| part.len() == length && part.bytes().all(|byte| LETTERS.contains(&byte));
         let parts = text.split_once('.').filter(|(id, secret)| fits(id, 6) && fits(secret, 16));
-        let (id, secret) = parts.ok_or("a token has the form [a-z0-9]{6}.[a-z0-9]{16}")?;
+        let (id, secret) = parts.ok_or("a bootstrap token must have the form [a-z0-9]{6}.[a-z0-9]{16}")?;
         Ok(Self { id: id.to_owned(), secret: secret.to_owned() })
     }
 }
@@ -57,19 +57,21 @@ impl Token {
     fn trusted(&self, info: &Value, pins: &[String]) -> anyhow::Result<String> {
         let (kubeconfig, id) = (info["data"]["kubeconfig"].as_str().unwrap_or_default(), &self.id);
         let signature = info["data"][format!("jws-kubeconfig-{id}")].as_str();
-        let signature = signature
-            .with_context(|| format!("the cluster knows no token {id}: make one by `kubeadm token create`"))?;
+        let signature = signature.with_context(|| {
+            format!("bootstrap token {id} is unknown or expired: run `kubeadm token create` on a control-plane node")
+        })?;
         ensure!(
             signature == pki::token::detached(kubeconfig, id, &self.secret),
-            "cluster-info is not signed with this token"
+            "the signature of the cluster-info ConfigMap does not match the bootstrap token"
         );
-        let bundle = certs::data(kubeconfig, "certificate-authority").context("cluster-info names no authority")?;
+        let bundle = certs::data(kubeconfig, "certificate-authority")
+            .context("the cluster-info ConfigMap has no CA certificate")?;
         let pins = Vec::from_iter(pins.iter().map(|pin| pin.to_ascii_lowercase()));
         let is_pinned = |pem: &&str| pins.is_empty() || shared::pins(pem).iter().any(|pin| pins.contains(pin));
         let trusted: String = pki::inspect::each(&bundle).filter(is_pinned).collect();
         ensure!(
             !trusted.is_empty(),
-            "the cluster's authority is {}, not the one that was given",
+            "cluster CA hash {} does not match --discovery-token-ca-cert-hash",
             shared::pins(&bundle).join(",")
         );
         Ok(trusted)
@@ -97,14 +99,14 @@ pub struct Grant {
 
 impl Grant {
     pub fn new(asked: &BootstrapToken, now: Timestamp) -> anyhow::Result<Self> {
-        ensure!(!asked.ttl.is_negative(), "a token's ttl must not be negative; 0 is for ever");
+        ensure!(!asked.ttl.is_negative(), "bootstrap token TTL must not be negative; use 0 for no expiration");
         let given = asked.token.as_deref().filter(|text| !text.is_empty());
         let token: Token = given.map_or_else(|| Ok(Token::generate()), str::parse).map_err(anyhow::Error::msg)?;
         let mut data = json!({"token-id": token.id, "token-secret": token.secret, "description": asked.description});
         for usage in &asked.usages {
             ensure!(
                 matches!(&**usage, "signing" | "authentication"),
-                "a token's usages are signing and authentication, not {usage:?}"
+                "invalid bootstrap token usage {usage:?}: must be signing or authentication"
             );
             data[format!("usage-bootstrap-{usage}")] = "true".into();
         }
@@ -117,7 +119,7 @@ impl Grant {
         for group in &groups {
             ensure!(
                 group.strip_prefix("system:bootstrappers:").is_some_and(is_plain),
-                "{group:?} is not system:bootstrappers:NAME"
+                "invalid bootstrap token group {group:?}: must have the form system:bootstrappers:NAME"
             );
         }
         if !groups.is_empty() && data["usage-bootstrap-authentication"] == "true" {
@@ -139,7 +141,7 @@ impl Grant {
 
 /// For control planes that join. It goes with a token that is good for nothing but to expire.
 pub fn upload_certs(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
-    let description = "Until when kubeadm-certs is kept".to_owned();
+    let description = "Proxy for managing TTL for the kubeadm-certs secret".to_owned();
     let timer = BootstrapToken { description, ttl: CERTS_LIFE, usages: Vec::new(), ..Default::default() };
     let owner = api.apply(&Grant::new(&timer, Timestamp::now())?.secret())?["metadata"].take();
     let mut secret = sealed::secret(CERTS, &sealed::own(host)?, key);

@@ -17,20 +17,20 @@ pub use inspect::Facts;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot make a key or certificate")]
+    #[error("cannot generate a key or certificate")]
     Make(#[from] rcgen::Error),
     #[error("{0} is neither an IP address nor a DNS name")]
     Name(String),
-    #[error("not a certificate: {0}")]
+    #[error("invalid certificate: {0}")]
     Parse(String),
-    #[error("not a certificate request: {0}")]
+    #[error("invalid certificate request: {0}")]
     Request(String),
-    #[error("not a key in PEM: RSA of 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519")]
+    #[error("invalid key: expected PEM-encoded RSA (2048 to 4096 bits), ECDSA (P-256 or P-384) or Ed25519")]
     Key,
-    #[error("the key belongs to none of the certificates")]
+    #[error("the private key does not match any of the certificates")]
     Unpaired,
     #[error("the signer has expired: NotAfter={0}")]
     Expired(jiff::Timestamp),
-    #[error("the time is out of the range of X.509")]
+    #[error("the certificate validity period is outside the range that X.509 supports")]
     Time,
 }

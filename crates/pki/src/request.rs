@@ -85,24 +85,24 @@ fn read(pem: &str) -> Result<Request, Error> {
 
 fn decode(der: &[u8]) -> Result<Request, Error> {
     if der.len() > MAX_BYTES {
-        return Err(unreadable(format!("it is longer than {MAX_BYTES} bytes")));
+        return Err(unreadable(format!("larger than {MAX_BYTES} bytes")));
     }
     let (rest, request) = X509CertificationRequest::from_der(der).map_err(unreadable)?;
     if !rest.is_empty() {
-        return Err(unreadable("something follows it"));
+        return Err(unreadable("trailing data after the request"));
     }
     let info = &request.certification_request_info;
     check_key(&info.subject_pki)?;
     request.verify_signature().map_err(unreadable)?;
     let (fields, raw_key) = (members(info.raw)?, info.subject_pki.raw.to_vec());
     if fields.get(2) != Some(&raw_key) || members(&raw_key)?.len() != 2 {
-        return Err(unreadable("its key is malformed"));
+        return Err(unreadable("malformed public key"));
     }
     let strict::Name { common_name, organizations, der: raw_subject } = strict::name(&fields[1])
-        .map_err(|_| unreadable("its subject is malformed, or has a user or group that is not in UTF-8"))?;
+        .map_err(|_| unreadable("malformed subject, or a common name or organization that is not UTF-8"))?;
     let asked = fields.get(3).map(|attributes| strict::alternative_names(attributes)).transpose();
     let mut names = Vec::new();
-    for der in asked.map_err(|_| unreadable("its extensions are malformed or there twice"))?.unwrap_or_default() {
+    for der in asked.map_err(|_| unreadable("malformed or duplicate extensions"))?.unwrap_or_default() {
         names.extend(name(&GeneralName::from_der(&der).map_err(unreadable)?.1)?);
     }
     let hosts = names.iter().filter(|name| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_))).count();
@@ -112,10 +112,10 @@ fn decode(der: &[u8]) -> Result<Request, Error> {
 
 fn check_key(key: &SubjectPublicKeyInfo) -> Result<(), Error> {
     match key.parsed().map_err(unreadable)? {
-        PublicKey::RSA(rsa) if rsa.modulus.len() < 2048 / 8 => Err(unreadable("its key has fewer than 2048 bits")),
+        PublicKey::RSA(rsa) if rsa.modulus.len() < 2048 / 8 => Err(unreadable("RSA key has fewer than 2048 bits")),
         PublicKey::RSA(_) | PublicKey::EC(_) => Ok(()),
         _ if key.algorithm.algorithm == OID_SIG_ED25519 && key.algorithm.parameters.is_none() => Ok(()),
-        _ => Err(unreadable("its key is none of RSA, ECDSA and Ed25519")),
+        _ => Err(unreadable("public key must be RSA, ECDSA or Ed25519")),
     }
 }
 
@@ -124,9 +124,9 @@ fn name(name: &GeneralName) -> Result<Option<SanType>, Error> {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name)
             if name.chars().any(char::is_control) =>
         {
-            return Err(unreadable(format!("its name {name:?} has a control character")));
+            return Err(unreadable(format!("subject alternative name {name:?} contains a control character")));
         }
-        GeneralName::Invalid(..) => return Err(unreadable("one of its names is malformed")),
+        GeneralName::Invalid(..) => return Err(unreadable("malformed subject alternative name")),
         GeneralName::DNSName(name) => SanType::DnsName(name.try_into()?),
         GeneralName::RFC822Name(name) => SanType::Rfc822Name(name.try_into()?),
         GeneralName::URI(name) => SanType::URI(name.try_into()?),
@@ -278,7 +278,7 @@ impl Authority {
         let signed = sequence(&fields);
         // A field whose length lied would have the requester's next bytes read as extensions.
         if members(&signed)? != fields {
-            return Err(unreadable("a field reaches into the next"));
+            return Err(unreadable("a DER field has an incorrect length"));
         }
         let signature = self.issuer.key().sign(&signed)?;
         let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));

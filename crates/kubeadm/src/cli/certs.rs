@@ -17,40 +17,41 @@ use crate::{files, paths, sealed};
 
 #[derive(Debug, Subcommand)]
 pub enum Certs {
-    /// Show until when every certificate is valid
+    /// Show the expiration date of each certificate on this host
     CheckExpiration {
         #[command(flatten)]
         dirs: DirArgs,
         #[command(flatten)]
         output: Output,
     },
-    /// Make this host's certificates anew, now; the daemons go on
+    /// Renew this host's certificates now; components reload them without a restart
     Renew {
-        /// `all`, or a name as check-expiration prints it
+        /// Certificate to renew: `all`, or a name listed by `kubeadm certs check-expiration`
         name: String,
-        /// Print which, and renew none
+        /// List the certificates that would be renewed, without renewing them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Renew them whenever they are due: what the unit kube-certs runs
+    /// Run the automatic certificate renewal daemon (started by kube-certs.service)
     Keep,
-    /// Replace the cluster's authority
+    /// Rotate the cluster CA in three stages: trust, sign, finish
     RotateCa {
+        /// CA rotation stage to run
         stage: Stage,
-        /// Check that it is this stage's turn, print what it does, and change nothing
+        /// Check that the stage can run and print what it would do, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
-    /// Print a key for --certificate-key
+    /// Generate a random key for use with --certificate-key
     CertificateKey,
 }
 
 #[derive(Debug, Args)]
 pub struct DirArgs {
-    /// Where certificates and keys are kept
+    /// Directory of the certificates and private keys
     #[arg(long, default_value = paths::PKI)]
     cert_dir: PathBuf,
-    /// Where kubeconfigs are kept
+    /// Directory of the kubeconfig files
     #[arg(long, default_value = paths::ETC)]
     kubeconfig_dir: PathBuf,
 }
@@ -84,7 +85,10 @@ fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
     wanted.certificates.retain(|one| name == "all" || spoken(&one.path) == spoken(name));
     let mut names = Vec::from_iter(wanted.kubeconfigs.iter().map(|one| one.file.clone()));
     names.extend(wanted.certificates.iter().map(|one| spoken(&one.path)));
-    anyhow::ensure!(!names.is_empty(), "{name} is none of this host's: see `kubeadm certs check-expiration`");
+    anyhow::ensure!(
+        !names.is_empty(),
+        "{name} is not a renewable certificate on this host: see `kubeadm certs check-expiration` for the names"
+    );
     if dry_run {
         println!("[certs] would renew {}", names.join(", "));
         return Ok(());
@@ -102,9 +106,9 @@ pub fn make(host: &Host, dirs: Dirs, sort: &str, name: &str, dry_run: bool) -> a
     wanted.certificates.retain(|one| is_meant("certs", &one.path));
     wanted.kubeconfigs.retain(|one| is_meant("kubeconfig", one.file.trim_end_matches(".conf")));
     let count = authorities.len() + wanted.certificates.len() + wanted.kubeconfigs.len();
-    anyhow::ensure!(count > 0 || is_meant("certs", "sa"), "there is no phase {sort}/{name}");
+    anyhow::ensure!(count > 0 || is_meant("certs", "sa"), "unknown phase {sort}/{name}");
     if dry_run {
-        println!("[{sort}] would make {name}, as far as it is missing or due");
+        println!("[{sort}] would generate {name} if missing or due for renewal");
         return Ok(());
     }
     let mut written = certs::ensure_authorities(&wanted.dirs, &authorities, host.authority_validity(), now)?;
@@ -119,7 +123,7 @@ fn report(written: &[PathBuf]) {
         println!("[certs] wrote {}", path.display());
     }
     if written.is_empty() {
-        println!("[certs] everything is there and valid");
+        println!("[certs] all requested files already exist and are valid");
     }
 }
 
@@ -160,16 +164,18 @@ fn print_expirations(dirs: &Dirs, output: &Output, now: Timestamp) -> anyhow::Re
 
 #[derive(Debug, Subcommand)]
 pub enum Kubeconfig {
-    /// Print one for a user; it cannot be revoked, and is not renewed
+    /// Print a kubeconfig for an additional user; its client certificate cannot be revoked and is not renewed
     User {
+        /// User name, used as the common name (CN) of the client certificate
         #[arg(long)]
         client_name: String,
-        /// The user's groups
+        /// Groups of the user, used as the organizations (O) of the client certificate
         #[arg(long, value_delimiter = ',')]
         org: Vec<String>,
-        /// A ClusterConfiguration with the cluster's name and endpoint [default: this host's]
+        /// ClusterConfiguration file with the cluster name and endpoint [default: this host's configuration]
         #[arg(long)]
         config: Option<PathBuf>,
+        /// Validity period of the client certificate
         #[arg(long, default_value = "8760h")]
         validity_period: SignedDuration,
     },
@@ -179,7 +185,7 @@ impl Kubeconfig {
     pub fn run(self) -> anyhow::Result<()> {
         let (Self::User { client_name, org, config, validity_period }, mut host) = (self, Host::control_plane()?);
         anyhow::ensure!(!client_name.is_empty(), "--client-name must not be empty");
-        anyhow::ensure!(validity_period.is_positive(), "--validity-period must be above 0");
+        anyhow::ensure!(validity_period.is_positive(), "--validity-period must be greater than 0");
         let (own, now) = (host.local.clone(), Timestamp::now());
         host.overlay(config.as_deref(), Purpose::Init)?;
         host.local = own;

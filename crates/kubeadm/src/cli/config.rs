@@ -12,39 +12,43 @@ use crate::{daemons, files, system};
 
 #[derive(Debug, Subcommand)]
 pub enum Config {
-    /// Print a configuration that --config takes
+    /// Print a kubeadm configuration in the format that --config accepts
     Print {
-        /// The defaults of a command, or what this host runs with
+        /// Configuration to print: the defaults of a command, or this host's current configuration
         #[arg(value_parser = ["init-defaults", "join-defaults", "reset-defaults", "current"])]
         which: String,
-        /// Documents to print besides
+        /// Component configurations to include with init-defaults
         #[arg(long, value_delimiter = ',', value_parser = ["KubeletConfiguration", "KubeProxyConfiguration"])]
         component_configs: Vec<String>,
     },
-    /// Check a file, but for the configurations of kubelet and proxy
+    /// Validate a kubeadm configuration file (kubelet and kube-proxy settings are not fully checked)
     Validate {
+        /// Path of the kubeadm configuration file to validate
         #[arg(long)]
         config: PathBuf,
     },
-    /// Write a file of v1beta3 as v1beta4
+    /// Convert a kubeadm configuration file from v1beta3 to v1beta4
     Migrate {
+        /// Path of the kubeadm configuration file to convert
         #[arg(long)]
         old_config: PathBuf,
-        /// [default: the standard output]
+        /// File to write the converted configuration to [default: standard output]
         #[arg(long)]
         new_config: Option<PathBuf>,
     },
-    /// List or pull the one image that a node needs, that of containerd's sandboxes
+    /// List or pull containerd's sandbox (pause) image, the only image that a node requires
     Images(Images),
 }
 
 #[derive(Debug, Args)]
 pub struct Images {
+    /// Whether to print the name of the image or pull it
     #[arg(value_parser = ["list", "pull"])]
     verb: String,
+    /// Path of a kubeadm configuration file to read the CRI socket from
     #[arg(long)]
     config: Option<PathBuf>,
-    /// The runtime's socket [default: containerd's]
+    /// CRI socket of the container runtime [default: unix:///run/containerd/containerd.sock]
     #[arg(long)]
     cri_socket: Option<String>,
     #[command(flatten)]

@@ -20,27 +20,27 @@ const WITHHELD: &str = "<value withheld>";
 
 #[derive(Debug, Args)]
 pub struct Init {
-    /// To carry out a single phase; --dry-run shows them
+    /// Run only the named phase; --dry-run lists the phases
     #[arg(value_name = "phase NAME [PART]")]
     words: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// The bootstrap token [default: a new one]
+    /// Bootstrap token that nodes use to join the cluster [default: randomly generated]
     #[arg(long)]
     token: Option<Token>,
-    /// For how long it holds; 0 is for ever [default: 24h]
+    /// Lifetime of the bootstrap token; 0 means that it never expires [default: 24h]
     #[arg(long, value_parser = duration)]
     token_ttl: Option<SignedDuration>,
-    /// Keep the token out of the output
+    /// Do not print the bootstrap token
     #[arg(long)]
     skip_token_print: bool,
-    /// Keep authorities and keys in the cluster for two hours, encrypted, for control planes that join
+    /// Upload the CAs and keys, encrypted, to the kubeadm-certs Secret for two hours, for joining control-plane nodes
     #[arg(long)]
     upload_certs: bool,
-    /// What they are encrypted with: 64 hex digits [default: a new one]
+    /// Key that encrypts the kubeadm-certs Secret, as 64 hex digits [default: randomly generated]
     #[arg(long, requires = "upload_certs")]
     certificate_key: Option<String>,
-    /// Keep that key out of the output
+    /// Do not print the key that encrypts the uploaded certificates
     #[arg(long)]
     skip_certificate_key_print: bool,
     #[command(flatten)]
@@ -53,21 +53,22 @@ pub struct Init {
 
 #[derive(Debug, Args)]
 struct ClusterArgs {
-    /// An InitConfiguration and a ClusterConfiguration of kubeadm.k8s.io/v1beta4, and those of kubelet and proxy; any of them
+    /// Configuration file with any of InitConfiguration, ClusterConfiguration (kubeadm.k8s.io/v1beta4),
+    /// KubeletConfiguration and KubeProxyConfiguration
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
     local: Local,
-    /// A balancer in front of all API servers; none is needed
+    /// Address (HOST[:PORT]) of a load balancer in front of the API servers; optional, even for high availability
     #[arg(long)]
     control_plane_endpoint: Option<String>,
-    /// Further names and addresses of the API server
+    /// Extra Subject Alternative Names (DNS names or IP addresses) for the API server's serving certificate
     #[arg(long, value_delimiter = ',')]
     apiserver_cert_extra_sans: Vec<String>,
-    /// The range of Service addresses, or one of each IP family [default: 10.96.0.0/12]
+    /// CIDR for Service cluster IPs, or two comma-separated CIDRs for dual-stack [default: 10.96.0.0/12]
     #[arg(long)]
     service_cidr: Option<Subnets>,
-    /// The range of pod addresses, of the same families [default: 10.244.0.0/16]
+    /// CIDR for pod IPs, with the same IP families as --service-cidr [default: 10.244.0.0/16]
     #[arg(long)]
     pod_network_cidr: Option<Subnets>,
     /// The cluster's DNS domain [default: cluster.local]
@@ -113,11 +114,12 @@ impl Init {
         }
         ensure!(
             self.dirs.are_usual(),
-            "other directories are for the phases certs and kubeconfig: the units know {}",
+            "--cert-dir and --kubeconfig-dir apply only to the certs and kubeconfig phases: the systemd units always \
+             use {}",
             paths::ETC
         );
         if let Some(("upload-certs", _)) = named {
-            let key = key.context("give --upload-certs")?;
+            let key = key.context("the upload-certs phase requires --upload-certs")?;
             Plan::default()
                 .then("upload-certs", [Step::UploadCerts(key.clone())])
                 .run(&Host::control_plane()?, run.dry_run)?;
@@ -146,7 +148,7 @@ impl Init {
     fn read(&self, is_single: bool) -> anyhow::Result<(Host, Run)> {
         let installed = if is_single && self.dirs.are_usual() { Host::installed()? } else { None };
         let mut host = installed.unwrap_or_else(|| Host { is_control_plane: true, ..Host::default() });
-        ensure!(host.is_control_plane, "this host is a worker");
+        ensure!(host.is_control_plane, "`kubeadm init` phases cannot run on a worker node");
         let mut run = self.steps.complete(host.overlay(self.cluster.config.as_deref(), Purpose::Init)?);
         run.skip_phases.retain(|phase| !switch_off(&mut host.cluster, phase));
         self.cluster.fill(&mut host).map(|()| (host, run))
@@ -157,7 +159,7 @@ impl Init {
         let key = given.unwrap_or_else(sealed::new_key);
         ensure!(
             key.len() == 64 && key.bytes().all(|c| c.is_ascii_hexdigit()),
-            "--certificate-key is 64 hex digits: see `kubeadm certs certificate-key`"
+            "--certificate-key must be 64 hex digits: generate one with `kubeadm certs certificate-key`"
         );
         Ok(self.upload_certs.then_some(key))
     }
@@ -166,7 +168,7 @@ impl Init {
     fn tokens(&self, run: &Run) -> anyhow::Result<Vec<Grant>> {
         let mut all = run.bootstrap_tokens.clone();
         if all.is_empty() {
-            all.push(config::BootstrapToken { description: "Made by kubeadm init".into(), ..Default::default() });
+            all.push(config::BootstrapToken { description: "Created by kubeadm init".into(), ..Default::default() });
         }
         set(&mut all[0].token, &self.token.as_ref().map(|token| Some(token.text())));
         set(&mut all[0].ttl, &self.token_ttl);
@@ -178,19 +180,23 @@ impl Init {
         let join = if self.skip_token_print { join.replace(&token.text(), WITHHELD) } else { join };
         println!("\nYour Kubernetes control-plane has initialized successfully!\n");
         println!(
-            "This kubeconfig is renewed in its place; a copy is not:\n\n  export KUBECONFIG=/etc/kubernetes/admin.conf\n"
+            "To use the cluster, run the following. This kubeconfig is renewed automatically; copies of it are \
+             not.\n\n  export KUBECONFIG=/etc/kubernetes/admin.conf\n"
         );
         if let Some(key) = key.as_deref().map(|key| if self.skip_certificate_key_print { WITHHELD } else { key }) {
-            println!("Further control planes join by\n\n  {join} --control-plane --certificate-key {key}\n");
+            println!(
+                "To join more control-plane nodes, run the following on each as root:\n\n  {join} --control-plane \
+                 --certificate-key {key}\n"
+            );
         }
-        println!("Workers join by\n\n  {join}");
+        println!("To join worker nodes, run the following on each as root:\n\n  {join}");
         Ok(())
     }
 }
 
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// What `kubeadm backup` or an upgrade has saved
+    /// Backup archive created by `kubeadm backup` or `kubeadm upgrade apply`
     file: PathBuf,
     #[command(flatten)]
     local: Local,
@@ -204,7 +210,8 @@ impl Restore {
         let is_new = files::is_empty(paths::STORE) && !paths::etc("cluster.json").exists();
         ensure!(
             is_new || backup::is_half_restored(&self.file)?,
-            "this host belongs to a cluster, or has begun to restore another backup: `kubeadm reset` every control plane first"
+            "this host already belongs to a cluster or has a partial restore of another backup: run `kubeadm reset` \
+             on every control-plane node first"
         );
         if host.has_store() {
             backup::check_snapshot(&self.file)?;
@@ -217,7 +224,8 @@ impl Restore {
         let run = self.steps.complete(Run::default());
         ensure!(
             host.has_store() || run.skip_phases.iter().any(|phase| phase == "etcd"),
-            "its store is external: restore snapshot.db of the archive with that store's tools, then give --skip-phases etcd"
+            "the backed-up cluster uses external etcd: restore snapshot.db from the archive with etcd's tools, then \
+             rerun with --skip-phases etcd"
         );
         carry_out(
             self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file),

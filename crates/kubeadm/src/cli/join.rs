@@ -17,36 +17,36 @@ use crate::{files, paths, sealed, system};
 
 #[derive(Debug, Args)]
 pub struct Join {
-    /// An API server, after a phase if only that is to be carried out
+    /// Address of an API server of the cluster; put `phase NAME` before it to run only that phase
     #[arg(value_name = "[phase NAME [PART]] HOST:PORT")]
     words: Vec<String>,
     #[arg(skip)]
     endpoint: Option<String>,
-    /// A bootstrap token: see `kubeadm token create --print-join-command`
+    /// Bootstrap token for discovery and TLS bootstrap; create one with `kubeadm token create --print-join-command`
     #[arg(long)]
     token: Option<Token>,
-    /// The token that has signed what the cluster says of itself [default: --token]
+    /// Bootstrap token used to verify the cluster-info ConfigMap [default: --token]
     #[arg(long)]
     discovery_token: Option<Token>,
-    /// Instead: a kubeconfig with the cluster's server and authority, and perhaps a user
+    /// Kubeconfig file with the API server address, the CA and optional credentials; replaces token-based discovery
     #[arg(long, conflicts_with_all = ["discovery_token", "discovery_token_ca_cert_hash"])]
     discovery_file: Option<PathBuf>,
-    /// The token with which the node asks for its certificate [default: that of discovery]
+    /// Bootstrap token used to request the node's client certificate [default: the discovery token]
     #[arg(long)]
     tls_bootstrap_token: Option<Token>,
-    /// sha256:HEX of the key of the cluster's authority
+    /// Expected hash of the cluster CA's public key, as sha256:HEX
     #[arg(long, value_delimiter = ',')]
     discovery_token_ca_cert_hash: Vec<String>,
-    /// Trust whoever knows the token
+    /// Join without --discovery-token-ca-cert-hash; anyone who has the token can then impersonate the cluster
     #[arg(long)]
     discovery_token_unsafe_skip_ca_verification: bool,
-    /// Become a control plane
+    /// Join as a control-plane node instead of a worker node
     #[arg(long)]
     control_plane: bool,
-    /// What the uploaded authorities are encrypted with; without it they must have been copied to this host
+    /// Key that decrypts the kubeadm-certs Secret; without it, copy the CAs and keys to this host first
     #[arg(long)]
     certificate_key: Option<String>,
-    /// A JoinConfiguration of kubeadm.k8s.io/v1beta4; flags count more
+    /// JoinConfiguration file (kubeadm.k8s.io/v1beta4); flags override its values
     #[arg(long)]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -58,12 +58,13 @@ pub struct Join {
 impl Join {
     pub fn run(mut self) -> anyhow::Result<()> {
         self.endpoint = self.words.pop_if(|word| word.contains([':', '.']));
-        let (phase, mut host) = (phase(&self.words).context("an API server is named as HOST:PORT")?, Host::default());
+        let (phase, mut host) =
+            (phase(&self.words).context("the API server address must have the form HOST:PORT")?, Host::default());
         let mut run = self.steps.complete(host.overlay(self.config.as_deref(), Purpose::Join)?);
         if let Some(joining) = run.joining.take() {
             self.complete(joining, &mut host)?;
         }
-        ensure!(self.control_plane || self.certificate_key.is_none(), "--certificate-key needs --control-plane");
+        ensure!(self.control_plane || self.certificate_key.is_none(), "--certificate-key requires --control-plane");
         host.is_control_plane = self.control_plane;
         let token = self.discover(run.timeouts.discovery.unsigned_abs())?;
         let endpoint =
@@ -94,17 +95,26 @@ impl Join {
         if let Some(token) = self.tls_bootstrap_token.as_ref().or(self.token.as_ref()) {
             found.token = Some(token.text());
         }
-        ensure!(found.token.is_some() || found.identity.is_some(), "the file has no user: give --tls-bootstrap-token");
+        ensure!(
+            found.token.is_some() || found.identity.is_some(),
+            "the discovery file has no credentials: set --tls-bootstrap-token"
+        );
         Ok(found)
     }
 
     fn by_token(&self, patience: Duration) -> anyhow::Result<Kubeconfig> {
-        let endpoint = self.endpoint.as_deref().context("give the host:port of an API server, or --discovery-file")?;
-        let token = self.discovery_token.as_ref().or(self.token.as_ref()).context("give --token")?;
+        let endpoint =
+            self.endpoint.as_deref().context("an API server address (HOST:PORT) or --discovery-file is required")?;
+        let token = self
+            .discovery_token
+            .as_ref()
+            .or(self.token.as_ref())
+            .context("--token or --discovery-token is required")?;
         let pins = &self.discovery_token_ca_cert_hash;
         ensure!(
             !pins.is_empty() || self.discovery_token_unsafe_skip_ca_verification,
-            "give --discovery-token-ca-cert-hash, or --discovery-token-unsafe-skip-ca-verification"
+            "token-based discovery requires --discovery-token-ca-cert-hash or \
+             --discovery-token-unsafe-skip-ca-verification"
         );
         system::until(patience, || token.discover(endpoint, pins))
             .context("couldn't validate the identity of the API Server")
@@ -143,13 +153,19 @@ impl Join {
     fn secrets(&self, api: &Api, host: &Host) -> anyhow::Result<sealed::Files> {
         let Some(key) = &self.certificate_key else {
             return sealed::own(host).with_context(|| {
-                format!("give --certificate-key, or copy {} to {}", host.secrets().join(", "), paths::ETC)
+                format!(
+                    "cannot load the cluster's CAs and keys: set --certificate-key, or copy {} from a control-plane \
+                     node to {}",
+                    host.secrets().join(", "),
+                    paths::ETC
+                )
             });
         };
         let secret = api.find(&format!("{SECRETS}/{CERTS}"))?;
         sealed::open(
             &secret.context(
-                "nothing is uploaded: run `kubeadm init phase upload-certs --upload-certs` on a control plane",
+                "Secret kube-system/kubeadm-certs does not exist or has expired: run `kubeadm init phase upload-certs \
+                 --upload-certs` on a control-plane node",
             )?,
             key,
         )
@@ -158,17 +174,27 @@ impl Join {
 
 /// A whole kubeconfig, or one as in `cluster-info`, which has a cluster and nothing else.
 fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
-    ensure!(!path.starts_with("https:"), "fetch {} first, and name the file", path.display());
+    ensure!(
+        !path.starts_with("https:"),
+        "--discovery-file does not accept URLs: download {} and pass the local path",
+        path.display()
+    );
     let file: serde_json::Value = daemon::config::yaml(&files::text(path)?)
         .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_fault(&error)))?;
     if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
         return Ok(client::kubeconfig::read(path)?);
     }
     let field = |name| {
-        file["clusters"][0]["cluster"][name].as_str().with_context(|| format!("{} has no {name}", path.display()))
+        file["clusters"][0]["cluster"][name]
+            .as_str()
+            .with_context(|| format!("discovery file {} has no {name} field", path.display()))
     };
     let bundle = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, field("certificate-authority-data")?)?;
-    ensure!(field("server")?.starts_with("https://"), "the server of {} must be https", path.display());
+    ensure!(
+        field("server")?.starts_with("https://"),
+        "the server in discovery file {} must be an https:// URL",
+        path.display()
+    );
     Kubeconfig::of(field("server")?.parse()?, Some(&bundle), None)
 }
 
@@ -184,18 +210,22 @@ fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
     let is_here = crate::rest::each(&node["status"]["addresses"]).any(|known| known["address"] == *address);
     ensure!(
         is_here || !has_condition(&node, "Ready"),
-        "a Node with name {name:?} and status \"Ready\" already exists in the cluster: give another --node-name"
+        "a Node with name {name:?} and status \"Ready\" already exists in the cluster: set a different --node-name"
     );
-    ensure!(!displaces(host, &shared.servers), "{name} is a control plane: `kubeadm remove-node {name}` first");
+    ensure!(
+        !displaces(host, &shared.servers),
+        "a control-plane node named {name} already exists: set a different --node-name, or run `kubeadm remove-node \
+         {name}` on another control-plane node first"
+    );
     let known = Shared::known()?;
     let pins = shared::pins(&files::read(paths::CA.as_ref())?.unwrap_or_default());
     let is_known = pins.is_empty() || shared::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
     ensure!(
         known.epoch.is_empty() || known.epoch == shared.epoch || files::is_empty(paths::STORE),
-        "{} is from before the cluster was restored: run `kubeadm reset` first",
+        "{} contains data from before the cluster was restored: run `kubeadm reset` first",
         paths::STORE
     );
-    ensure!(is_known, "{} is of another cluster: run `kubeadm reset` first", paths::CA);
+    ensure!(is_known, "{} is the CA of a different cluster: run `kubeadm reset` first", paths::CA);
     Ok(())
 }
 

@@ -22,7 +22,7 @@ use crate::step::Step;
 use crate::{explain, system};
 
 #[derive(Debug, Parser)]
-#[command(name = "kubeadm", about = "Founds, joins, upgrades and leaves clusters", version = daemon::VERSION)]
+#[command(name = "kubeadm", about = "Create, join, upgrade and reset Kubernetes clusters", version = daemon::VERSION)]
 #[command(mut_arg("verbosity", |arg| arg.global(true)), mut_arg("logging_format", |arg| arg.global(true).hide(true)))]
 pub struct Cli {
     #[command(flatten)]
@@ -33,71 +33,77 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make this host the first control plane of a cluster
+    /// Create a cluster with this host as its first control-plane node
     Init(Box<init::Init>),
-    /// Make this host a worker or a control plane of a cluster
+    /// Join this host to an existing cluster as a worker or control-plane node
     Join(Box<join::Join>),
-    /// Take this host out of its cluster, and remove what it has of it
+    /// Remove this host from its cluster and delete its pods, configuration and data
     Reset(reset::Reset),
-    /// Take a host that is gone out of the cluster
+    /// Remove a permanently lost node from the cluster, including its store member
     RemoveNode {
+        /// Name of the node to remove
         #[arg(value_parser = node_name)]
         name: String,
-        /// Print the steps, and do none
+        /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Handle bootstrap tokens
+    /// Manage bootstrap tokens
     Token(token::Tokens),
-    /// Handle certificates
+    /// Check and renew certificates, and rotate the cluster CA
     #[command(subcommand)]
     Certs(certs::Certs),
-    /// Make kubeconfigs
+    /// Generate kubeconfig files
     #[command(subcommand)]
     Kubeconfig(certs::Kubeconfig),
-    /// Run the programs of the installed package, or another configuration
+    /// Upgrade this node to the installed package, or apply a new configuration
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
-    /// Save the whole cluster, with its keys, in one file
+    /// Back up the cluster's store, CAs, keys and configuration to a tar archive
     Backup {
+        /// Path of the backup archive to write; it contains the cluster's private keys
         file: PathBuf,
-        /// Print the steps, and do none
+        /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Make this host the one control plane of the cluster in a backup
+    /// Restore a cluster from a backup, with this host as its only control-plane node
     Restore(init::Restore),
-    /// Print and check configuration
+    /// Print, validate and migrate kubeadm configuration
     #[command(subcommand)]
     Config(config::Config),
-    /// Check this host and what it sees of the cluster, and say how to mend what is wrong
+    /// Run health checks on this node and its connections to the cluster, and suggest a fix for each failure
     Doctor,
-    /// Tell why something is as it is
+    /// Explain scheduling decisions
     #[command(subcommand)]
     Explain(Explain),
     /// Print the version
     Version {
+        /// Output format
         #[arg(long, short, value_parser = ["short", "json", "yaml"])]
         output: Option<String>,
     },
-    /// Print what completes these commands in a shell
-    Completion { shell: clap_complete::Shell },
+    /// Print a shell completion script
+    Completion {
+        /// Shell to generate the completion script for
+        shell: clap_complete::Shell,
+    },
 }
 
 #[derive(Debug, Subcommand)]
 enum Explain {
-    /// What each of the scheduler's plugins thinks of each node for a pod
+    /// Show why a pod can or cannot be scheduled on each node, with each scheduler plugin's result
     Pod(explain::PodArgs),
-    /// The same at the time of a recorded decision, which is made again
+    /// Replay a recorded scheduling decision and show each scheduler plugin's result for each node
     Decision(explain::DecisionArgs),
 }
 
 #[derive(Debug, Args)]
 struct Steps {
-    /// Print the steps, and do none
+    /// Print the steps without running them
     #[arg(long)]
     dry_run: bool,
-    /// Phases to leave out
+    /// Comma-separated list of phases to skip; --dry-run lists the phases
     #[arg(long, value_delimiter = ',')]
     skip_phases: Vec<String>,
 }
@@ -133,22 +139,22 @@ fn carry_out(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow:
 /// What says which host this is.
 #[derive(Debug, Args)]
 struct Local {
-    /// This node's name [default: the host's]
+    /// Name of this node [default: the hostname]
     #[arg(long)]
     node_name: Option<String>,
-    /// The address that other hosts reach this one at [default: by its routes]
+    /// IP address that this node advertises to other nodes [default: detected from the routing table]
     #[arg(long)]
     apiserver_advertise_address: Option<IpAddr>,
-    /// This node's addresses, one of each of the cluster's IP families [default: by its routes]
+    /// IP addresses of this node, one per IP family of the cluster [default: detected from the routing table]
     #[arg(long, value_delimiter = ',')]
     node_ip: Vec<IpAddr>,
-    /// The port of its API server [default: 6443]
+    /// Port that the API server on this node listens on [default: 6443]
     #[arg(long)]
     apiserver_bind_port: Option<u16>,
-    /// The runtime's socket [default: containerd's]
+    /// CRI socket of the container runtime [default: unix:///run/containerd/containerd.sock]
     #[arg(long)]
     cri_socket: Option<String>,
-    /// Checks that may fail, or `all`
+    /// Preflight checks whose errors are shown as warnings, such as `Swap,Ports`, or `all`
     #[arg(long, value_delimiter = ',')]
     ignore_preflight_errors: Vec<String>,
 }
@@ -169,13 +175,20 @@ impl Local {
         // Certificates are made for these, so kubeadm must know what the kubelet is told.
         let named = node.kubelet_extra_args.extract_if(.., |arg| arg.name == "node-ip").last();
         let mut own: Vec<IpAddr> = match named.filter(|_| self.node_ip.is_empty()) {
-            Some(arg) => arg.value.split(',').map(str::parse).collect::<Result<_, _>>().context("node-ip")?,
+            Some(arg) => arg
+                .value
+                .split(',')
+                .map(str::parse)
+                .collect::<Result<_, _>>()
+                .context("invalid node-ip in kubeletExtraArgs")?,
             None => self.node_ip.clone(),
         };
         own.retain(|own| !own.is_unspecified());
         let address = |is_ipv6: bool, towards| match own.iter().find(|own| own.is_ipv6() == is_ipv6) {
             Some(own) => Ok(*own),
-            None => daemon::flags::own_address(is_ipv6, towards).context("give --node-ip"),
+            None => {
+                daemon::flags::own_address(is_ipv6, towards).context("cannot detect the node IP address: set --node-ip")
+            }
         };
         if endpoint.advertise_address.is_unspecified() {
             endpoint.advertise_address = address(families[0], towards)?;
@@ -183,7 +196,8 @@ impl Local {
         host.second_address = families.get(1).map(|is_ipv6| address(*is_ipv6, None)).transpose()?;
         ensure!(
             own.iter().all(|own| host.addresses().any(|known| known == *own)),
-            "node-ip must be the advertised address, and one of the cluster's second IP family if there is one"
+            "node-ip may contain only the advertise address and, in a dual-stack cluster, one address of the second \
+             IP family"
         );
         host.has_resolved = std::path::Path::new(crate::paths::RESOLVED).exists();
         host.validate()
@@ -194,7 +208,8 @@ impl Local {
         let before = Host::installed()?;
         ensure!(
             before.as_ref().is_none_or(|before| before == host),
-            "this host is set up otherwise: see `kubeadm upgrade` and `kubeadm reset`"
+            "this host is already set up with a different configuration: change it with `kubeadm upgrade apply \
+             --config`, or run `kubeadm reset` first"
         );
         let when = if before.is_some() { When::Always } else { When::Before };
         let ignored = [&self.ignore_preflight_errors[..], &run.node_registration.ignore_preflight_errors].concat();
@@ -204,7 +219,11 @@ impl Local {
 
 /// It becomes the end of a path, which without it is that of all nodes.
 fn node_name(text: &str) -> Result<String, &'static str> {
-    if api::names::dns_1123_subdomain(text).is_empty() { Ok(text.to_owned()) } else { Err("no node has such a name") }
+    if api::names::dns_1123_subdomain(text).is_empty() {
+        Ok(text.to_owned())
+    } else {
+        Err("a node name must be a lowercase RFC 1123 subdomain")
+    }
 }
 
 /// Go's notation, in which zero needs no unit.
@@ -215,9 +234,10 @@ fn duration(text: &str) -> Result<jiff::SignedDuration, jiff::Error> {
 /// Upstream's choice of images.
 #[derive(Debug, Args)]
 struct Source {
-    /// Must be the package's, but for the patch release
+    /// Kubernetes version; its major and minor version must match the installed package
     #[arg(long)]
     kubernetes_version: Option<String>,
+    /// Ignored; accepted for compatibility with upstream kubeadm
     #[arg(long, hide = true)]
     image_repository: Option<String>,
 }
@@ -225,7 +245,7 @@ struct Source {
 impl Source {
     fn check(&self) -> anyhow::Result<()> {
         if self.image_repository.is_some() {
-            eprintln!("warning: --image-repository has no effect: the daemons are the package's programs");
+            eprintln!("warning: --image-repository has no effect: components run from the package's binaries");
         }
         self.kubernetes_version.as_deref().map_or(Ok(()), crate::config::check_version)
     }
@@ -272,7 +292,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Reset(args) => args.run(),
         Command::RemoveNode { name, dry_run } => {
             let host = Host::control_plane()?;
-            ensure!(name != host.name(), "that is this host: `kubeadm reset` takes it out");
+            ensure!(name != host.name(), "cannot remove the local node with remove-node: run `kubeadm reset` instead");
             Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, dry_run)
         }
         Command::Token(args) => args.run(),

@@ -14,7 +14,7 @@ pub enum Format {
 
 #[derive(Debug, clap::Args)]
 pub struct Output {
-    /// How to print it
+    /// Output format
     #[arg(long, short, default_value = "text")]
     output: Format,
 }

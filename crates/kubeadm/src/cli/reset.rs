@@ -15,21 +15,22 @@ use crate::{backup, files, paths, step};
 
 #[derive(Debug, Args)]
 pub struct Reset {
-    /// To carry out a single phase
+    /// Run only the named phase; --dry-run lists the phases
     #[arg(value_name = "phase NAME")]
     words: Vec<String>,
-    /// Do not ask
+    /// Reset the node without prompting for confirmation
     #[arg(long, short)]
     force: bool,
-    /// A ResetConfiguration of kubeadm.k8s.io/v1beta4
+    /// ResetConfiguration file (kubeadm.k8s.io/v1beta4)
     #[arg(long)]
     config: Option<PathBuf>,
-    /// The runtime whose pods are removed [default: the node's]
+    /// CRI socket of the container runtime to remove pods from [default: the node's configured socket]
     #[arg(long)]
     cri_socket: Option<String>,
-    /// So anyway: all of /etc/kubernetes goes, and nothing is checked
+    /// Ignored: reset always deletes all of /etc/kubernetes
     #[arg(long, hide = true)]
     cleanup_tmp_dir: bool,
+    /// Ignored: reset runs no preflight checks
     #[arg(long, hide = true)]
     ignore_preflight_errors: Vec<String>,
     #[command(flatten)]
@@ -45,13 +46,14 @@ impl Reset {
             (is_last(&host), phase.as_deref().is_some_and(|phase| phase.starts_with("cleanup-node")));
         ensure!(
             !is_cleanup || !host.has_store() || has_left(&host),
-            "that would remove the data of a member of the store: run the phase remove-etcd-member first, or all of `kubeadm reset`"
+            "the cleanup-node phase would delete the data of a store member: run the remove-etcd-member phase first, \
+             or run `kubeadm reset` without a phase"
         );
         if (phase.is_none() || is_cleanup) && !(self.force || run.resetting.force || run.dry_run) {
             confirm(if host.has_store() && is_last {
-                "The whole cluster"
+                "This is the last control-plane node. The entire cluster"
             } else {
-                "All that this host has of its cluster"
+                "All pods, cluster configuration and cluster data on this host"
             })?;
         }
         let has_last_keys = is_last && !host.has_store() && std::path::Path::new(paths::ENCRYPTION).exists();
@@ -62,10 +64,10 @@ impl Reset {
             &host,
         )?;
         if !files::is_empty(paths::SNAPSHOTS) {
-            println!("Backups, with all keys, are still in {}", paths::SNAPSHOTS);
+            println!("Backups were kept in {}. They contain the cluster's private keys.", paths::SNAPSHOTS);
         }
         if !host.is_control_plane && !host.name().is_empty() && !run.dry_run {
-            println!("A node may not delete itself: kubectl delete node {}", host.name());
+            println!("The Node object was not deleted. To delete it, run: kubectl delete node {}", host.name());
         }
         Ok(())
     }
@@ -85,7 +87,10 @@ fn has_left(host: &Host) -> bool {
 }
 
 fn confirm(loss: &str) -> anyhow::Result<()> {
-    print!("{loss} will be gone, but for backups, which have all keys. Are you sure you want to proceed? [y/N]: ");
+    print!(
+        "{loss} will be deleted. Backups, which contain private keys, are kept. Are you sure you want to proceed? \
+         [y/N]: "
+    );
     std::io::stdout().flush()?;
     let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
     ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "aborted reset operation");

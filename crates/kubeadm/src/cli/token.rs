@@ -24,10 +24,10 @@ fn first_file(list: &str) -> Result<PathBuf, std::convert::Infallible> {
 
 #[derive(Debug, Args)]
 pub struct Tokens {
-    /// Who asks, and whom
+    /// Kubeconfig file used to connect to the API server
     #[arg(long, global = true, env = "KUBECONFIG", default_value = ADMIN, value_parser = first_file)]
     kubeconfig: PathBuf,
-    /// Change nothing
+    /// Print the result without creating or deleting any token
     #[arg(long, global = true)]
     dry_run: bool,
     #[command(subcommand)]
@@ -36,41 +36,44 @@ pub struct Tokens {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a token by which hosts may join
+    /// Create a bootstrap token that nodes can use to join the cluster
     Create(Create),
-    /// Print the tokens that there are
+    /// List the cluster's bootstrap tokens
     List(Output),
-    /// Revoke tokens, given whole or by what is before the dot
+    /// Delete bootstrap tokens
     Delete {
+        /// Tokens to delete, each as the full token or its ID (the part before the dot)
         #[arg(required = true)]
         tokens: Vec<String>,
     },
-    /// Print a token, and do not make it
+    /// Generate and print a bootstrap token without creating it in the cluster
     Generate,
 }
 
 #[derive(Debug, Args)]
 struct Create {
-    /// [default: a new one]
+    /// Bootstrap token to create, in the form abcdef.0123456789abcdef [default: randomly generated]
     token: Option<Token>,
-    /// An InitConfiguration, whose bootstrapTokens are made
+    /// InitConfiguration file that lists the tokens to create in bootstrapTokens
     #[arg(long)]
     config: Option<PathBuf>,
-    /// For how long it holds; 0 is for ever [default: 24h]
+    /// Lifetime of the bootstrap token; 0 means that it never expires [default: 24h]
     #[arg(long, value_parser = duration)]
     ttl: Option<SignedDuration>,
+    /// Human-readable description of what the token is for
     #[arg(long)]
     description: Option<String>,
-    /// Groups of its user, each system:bootstrappers:NAME [default: the one that may join]
+    /// Extra groups that the token authenticates as, each of the form system:bootstrappers:NAME [default:
+    /// system:bootstrappers:kubeadm:default-node-token]
     #[arg(long, value_delimiter = ',')]
     groups: Option<Vec<String>>,
-    /// [default: signing,authentication]
+    /// Allowed uses of the token [default: signing,authentication]
     #[arg(long, value_delimiter = ',')]
     usages: Option<Vec<String>>,
-    /// Print all of `kubeadm join`
+    /// Print the full `kubeadm join` command instead of only the token
     #[arg(long)]
     print_join_command: bool,
-    /// Print the command for a control plane
+    /// Print the join command for a control-plane node, with this certificate key
     #[arg(long, requires = "print_join_command")]
     certificate_key: Option<String>,
 }
@@ -88,7 +91,7 @@ impl Tokens {
                     let is_id = id.bytes().all(|c| c.is_ascii_alphanumeric());
                     ensure!(
                         is_id && api()?.delete(&format!("{SECRETS}/bootstrap-token-{id}"))?,
-                        "there is no token {id:?}"
+                        "bootstrap token {id:?} not found"
                     );
                     println!("bootstrap token {id:?} deleted");
                 }

@@ -14,33 +14,35 @@ use crate::{backup, files, shared};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
-    /// Tell what would change
+    /// Show the current and target releases and the configuration files that an upgrade would change
     Plan(Target),
-    /// The same for each flag and line
+    /// Show the component flags and configuration lines that an upgrade would change
     Diff(Target),
-    /// Save the cluster, then restart this host's daemons one after the other with the new programs and flags
+    /// Upgrade this node: back up the cluster (on a control-plane node), then restart each component in turn with the
+    /// new binaries and flags
     #[command(visible_alias = "node")]
     Apply {
         #[command(flatten)]
         target: Target,
-        /// Print the steps, and do none
+        /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
-        /// Any of preflight, backup, upload-config, addon and cleanup
+        /// Comma-separated list of phases to skip: preflight, backup, upload-config, addon, cleanup
         #[arg(long, value_delimiter = ',')]
         skip_phases: Vec<String>,
-        /// Changes nothing: they are renewed when they are due
+        /// Ignored: certificates are renewed automatically before they expire
         #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         certificate_renewal: Option<bool>,
-        /// Changes nothing: nothing is asked
+        /// Ignored: upgrade never prompts for confirmation
         #[arg(long, short, hide = true)]
         yes: bool,
+        /// Ignored; accepted for compatibility with upstream kubeadm
         #[arg(long, short, hide = true)]
         force: bool,
     },
-    /// Go back to what ran before the last upgrade
+    /// Roll this node back to the binaries and configuration that it ran before the last upgrade
     Rollback {
-        /// Print the steps, and do none
+        /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
     },
@@ -48,14 +50,15 @@ pub enum Upgrade {
 
 #[derive(Debug, Args)]
 pub struct Target {
-    /// Must be the package's, but for the patch release
+    /// Kubernetes version to upgrade to; its major and minor version must match the installed package
     version: Option<String>,
-    /// A configuration instead of the cluster's; a control plane makes it the cluster's
+    /// Configuration file to apply; on a control-plane node it also updates the kubeadm-config ConfigMap
     #[arg(long)]
     config: Option<PathBuf>,
-    /// These change nothing: there is one package, with the store in it, and no check of versions
+    /// Ignored: use --skip-phases=preflight to skip the preflight checks
     #[arg(long, hide = true)]
     ignore_preflight_errors: Vec<String>,
+    /// Ignored: upgrade always uses the installed package
     #[arg(long, hide = true, alias = "allow-release-candidate-upgrades")]
     allow_experimental_upgrades: bool,
 }
@@ -65,7 +68,7 @@ impl Target {
         self.version.as_deref().map_or(Ok(()), config::check_version)?;
         if !self.ignore_preflight_errors.is_empty() {
             eprintln!(
-                "warning: --ignore-preflight-errors has no effect: --skip-phases=preflight leaves the checks out"
+                "warning: --ignore-preflight-errors has no effect: use --skip-phases=preflight to skip the checks"
             );
         }
         let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
@@ -73,18 +76,21 @@ impl Target {
         for phase in &run.skip_phases {
             super::init::switch_off(&mut new.cluster, phase);
         }
-        ensure!(new.has_store() == now.has_store(), "etcd cannot change between local and external");
-        ensure!(run.joining.is_none(), "a JoinConfiguration is for `kubeadm join`: give an InitConfiguration");
+        ensure!(new.has_store() == now.has_store(), "an upgrade cannot switch between etcd.local and etcd.external");
+        ensure!(run.joining.is_none(), "upgrade does not accept a JoinConfiguration: use an InitConfiguration");
         if new.name().is_empty() {
             now.name().clone_into(&mut new.local.node_registration.name);
         }
         if new.address().ip().is_unspecified() {
             new.local.endpoint = now.local.endpoint.clone();
         }
-        ensure!(new.cluster.networking == now.cluster.networking, "networking cannot be changed");
+        ensure!(
+            new.cluster.networking == now.cluster.networking,
+            "networking (podSubnet, serviceSubnet, dnsDomain) cannot be changed after the cluster is created"
+        );
         ensure!(
             (new.name(), new.address()) == (now.name(), now.address()),
-            "name and address change by `reset` and `join` only"
+            "an upgrade cannot change the node name or localAPIEndpoint: run `kubeadm reset` and join again"
         );
         let own: Vec<String> = new.addresses().map(|own| own.to_string()).collect();
         let added = &mut new.local.node_registration.kubelet_extra_args;
@@ -92,10 +98,13 @@ impl Target {
         let is_kept = |arg| now.local.node_registration.kubelet_extra_args.contains(arg);
         ensure!(
             added.iter().all(|arg| arg.name != "node-ip" || is_kept(arg)),
-            "node-ip changes by `reset` and `join` only"
+            "an upgrade cannot change node-ip: run `kubeadm reset` and join again"
         );
         if new.cluster.control_plane_endpoint.is_empty() && !now.cluster.control_plane_endpoint.is_empty() {
-            eprintln!("warning: the controlPlaneEndpoint {} is given up", now.cluster.control_plane_endpoint);
+            eprintln!(
+                "warning: the new configuration removes controlPlaneEndpoint {}",
+                now.cluster.control_plane_endpoint
+            );
         }
         new.validate()?;
         new.complete_endpoint();
@@ -105,19 +114,25 @@ impl Target {
 
 impl Upgrade {
     pub fn run(self) -> anyhow::Result<()> {
-        let (now, running) = (Host::current()?, release::behind(CURRENT).context("no release is in use")?);
+        let (now, running) = (
+            Host::current()?,
+            release::behind(CURRENT).context("no active release: cannot read the symlink /opt/coxswain/current")?,
+        );
         match self {
             Self::Plan(target) => {
                 let release = Release::of(&target.host(&now)?)?;
                 let changes = release.changes().join(", ");
-                let changes = if changes.is_empty() { "none of flags or configuration" } else { &changes };
+                let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
                 match release::left() {
                     Some(left) => {
-                        println!("Some daemons may still run {left}: run the command again that was interrupted.")
+                        println!(
+                            "An upgrade or rollback was interrupted, and some components may still run {left}. Run \
+                             that command again."
+                        )
                     }
                     None if release.name == running => println!("This host is up to date."),
-                    None => println!("Apply it by: kubeadm upgrade apply"),
+                    None => println!("To apply the upgrade, run: kubeadm upgrade apply"),
                 }
                 Ok(())
             }
@@ -127,9 +142,7 @@ impl Upgrade {
             }
             Self::Apply { target, dry_run, mut skip_phases, certificate_renewal, .. } => {
                 if certificate_renewal.is_some() {
-                    eprintln!(
-                        "warning: --certificate-renewal has no effect: certificates are renewed when they are due"
-                    );
+                    eprintln!("warning: --certificate-renewal has no effect: certificates are renewed automatically");
                 }
                 // Who has switched an add-on off tells upstream's so again at every upgrade.
                 skip_phases.retain(|phase| {
@@ -157,7 +170,8 @@ impl Upgrade {
 /// Not checked first: that the host does not serve may be why it is rolled back. Nor is it taken back: the other hosts may have to
 /// follow before there is a quorum.
 fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
-    let name = release::behind(PREVIOUS).context("this host has not been upgraded")?;
+    let name =
+        release::behind(PREVIOUS).context("no previous release to roll back to: this host has not been upgraded")?;
     let old = release::host(&name)?;
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
     let plans = [Plan::switch(&old, None, &name), Plan::take_back(&old, &left), Plan::upgraded(&old, false)];
@@ -170,7 +184,10 @@ fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
     }
     release::point(LEFT, &left)?;
     switch.run(&old, false).with_context(|| {
-        format!("some daemons still run {left}: roll back the other control planes, then run this again")
+        format!(
+            "rollback is incomplete, and some components still run {left}: roll back the other control-plane nodes, \
+             then run this command again"
+        )
     })?;
     take_back.run(&old, false)?;
     release::point(PREVIOUS, &left)?;
@@ -192,13 +209,15 @@ fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result
     }
     release::point(LEFT, from)?;
     if let Err(error) = plan.run(new, false) {
-        ensure!(left.is_some(), "{error:#}\n`kubeadm upgrade rollback` leads to the release before this one");
+        ensure!(left.is_some(), "{error:#}\nRun `kubeadm upgrade rollback` to return to the previous release");
         eprintln!("[rollback] {error:#}");
         release::point(LEFT, to)?;
-        Plan::switch(&old, None, from).run(&old, false).context("the way back has failed, too")?;
+        Plan::switch(&old, None, from)
+            .run(&old, false)
+            .context("the upgrade and its automatic rollback both failed")?;
         before.map_or_else(|| files::remove(PREVIOUS), |before| release::point(PREVIOUS, &before))?;
         files::remove(LEFT)?;
-        return Err(error.context(format!("rolled back to {from}")));
+        return Err(error.context(format!("upgrade failed and was rolled back to {from}")));
     }
     files::remove(LEFT)
 }

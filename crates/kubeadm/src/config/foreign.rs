@@ -18,7 +18,7 @@ const FIELDS: [(&str, Judge); 20] = [
     ("etcd.local.imageRepository", image),
     ("nodeRegistration.imagePullPolicy", image),
     ("nodeRegistration.imagePullSerial", image),
-    ("unmountFlags", |_| Ok(Some("what is still mounted is detached"))),
+    ("unmountFlags", |_| Ok(Some("remaining mounts are always unmounted with MNT_DETACH"))),
     ("etcd.local.imageTag", image),
     ("certificatesDir", |value| only(value, paths::PKI)),
     ("caCertPath", |value| only(value, paths::CA)),
@@ -28,9 +28,11 @@ const FIELDS: [(&str, Judge); 20] = [
     ("controllerManager.extraVolumes", volumes),
     ("scheduler.extraVolumes", volumes),
     ("featureGates", gates),
-    ("patches.directory", |_| bail!("there are no pods to patch: give extraArgs, or a drop-in for the unit")),
-    ("timeouts.tlsBootstrap", |_| Ok(Some("a node waits 30s for each certificate"))),
-    ("timeouts.upgradeManifests", |_| Ok(Some("there are no manifests"))),
+    ("patches.directory", |_| {
+        bail!("not supported, because components run as systemd units: use extraArgs or a systemd drop-in")
+    }),
+    ("timeouts.tlsBootstrap", |_| Ok(Some("the timeout is fixed at 30s per certificate"))),
+    ("timeouts.upgradeManifests", |_| Ok(Some("components run as systemd units, not static pods"))),
 ];
 
 /// The warnings.
@@ -50,18 +52,22 @@ pub fn check_version(asked: &str) -> anyhow::Result<()> {
     let minor = |version: &str| version.trim_start_matches('v').split('.').take(2).collect::<Vec<_>>().join(".");
     let version = asked.trim_start_matches("stable-").trim_start_matches("latest-");
     let fits = matches!(version, "stable" | "latest" | "1") || minor(version) == minor(daemon::VERSION);
-    ensure!(fits, "{asked:?} is asked for, but these programs are of {}: install another package", daemon::VERSION);
+    ensure!(
+        fits,
+        "Kubernetes version {asked:?} was requested, but the installed package is {}: install a matching package",
+        daemon::VERSION
+    );
     Ok(())
 }
 
 fn image(_: &Value) -> anyhow::Result<Option<&'static str>> {
-    Ok(Some("the daemons are the package's programs, and the sandbox's image is the runtime's choice"))
+    Ok(Some("components run from the package's binaries, and the container runtime selects the sandbox image"))
 }
 
 fn only(value: &Value, fixed: &str) -> anyhow::Result<Option<&'static str>> {
     ensure!(
         value.as_str().is_some_and(|path| path.trim_end_matches('/') == fixed),
-        "the units are confined to {fixed}"
+        "must be {fixed}, the path that the systemd units use"
     );
     Ok(None)
 }
@@ -69,27 +75,38 @@ fn only(value: &Value, fixed: &str) -> anyhow::Result<Option<&'static str>> {
 fn algorithm(value: &Value) -> anyhow::Result<Option<&'static str>> {
     match value.as_str() {
         Some("ECDSA-P256") => Ok(None),
-        Some("RSA-2048") => Ok(Some("new keys are ECDSA-P256")),
-        _ => bail!("new keys are ECDSA-P256; authorities that are in {} beforehand are kept", paths::PKI),
+        Some("RSA-2048") => Ok(Some("generated keys are always ECDSA-P256")),
+        _ => bail!(
+            "only ECDSA-P256 keys can be generated; to use CAs with another key type, put them in {} first",
+            paths::PKI
+        ),
     }
 }
 
 fn data(value: &Value) -> anyhow::Result<Option<&'static str>> {
     match value.as_str() {
         Some(paths::STORE) => Ok(None),
-        Some("/var/lib/etcd") => Ok(Some("the data is in /var/lib/kube-store")),
-        _ => bail!("mount that directory at {}", paths::STORE),
+        Some("/var/lib/etcd") => Ok(Some("the data directory is always /var/lib/kube-store")),
+        _ => bail!("a custom data directory is not supported: mount it at {} instead", paths::STORE),
     }
 }
 
 fn volumes(value: &Value) -> anyhow::Result<Option<&'static str>> {
     let are_in_place = each(value).all(|volume| volume["hostPath"] == volume["mountPath"]);
-    ensure!(are_in_place, "the daemon sees the host's files: name them by their hostPath, in its flags as well");
+    ensure!(
+        are_in_place,
+        "mountPath must equal hostPath, because components run directly on the host: use the host path in extraArgs \
+         too"
+    );
     let writes = each(value).any(|volume| volume["readOnly"] != true);
-    Ok(writes.then_some("the daemon reads the host's files, and needs ReadWritePaths= in a drop-in to write them"))
+    Ok(writes
+        .then_some("components read host files directly; to allow writes, set ReadWritePaths= in a systemd drop-in"))
 }
 
 fn gates(value: &Value) -> anyhow::Result<Option<&'static str>> {
-    ensure!(value["RootlessControlPlane"] != true, "the units run as root, with hardly any capability");
-    Ok(value.as_object().is_some_and(|gates| !gates.is_empty()).then_some("this kubeadm has none"))
+    ensure!(
+        value["RootlessControlPlane"] != true,
+        "RootlessControlPlane is not supported: the systemd units run as root with restricted capabilities"
+    );
+    Ok(value.as_object().is_some_and(|gates| !gates.is_empty()).then_some("this kubeadm has no feature gates"))
 }

@@ -31,32 +31,35 @@ impl Host {
     /// As it runs now.
     pub fn installed() -> anyhow::Result<Option<Self>> {
         let text = files::read(&Path::new(paths::CURRENT).join("host.json"))?;
-        text.map(|text| serde_json::from_str(&text).context("the record of this host is damaged")).transpose()
+        text.map(|text| serde_json::from_str(&text).context("/opt/coxswain/current/host.json is corrupt")).transpose()
     }
 
     pub fn current() -> anyhow::Result<Self> {
-        Self::installed()?.context("this host belongs to no cluster: run `kubeadm init` or `kubeadm join`")
+        Self::installed()?.context("this host is not part of a cluster: run `kubeadm init` or `kubeadm join`")
     }
 
     pub fn control_plane() -> anyhow::Result<Self> {
-        Some(Self::current()?).filter(|host| host.is_control_plane).context("this must be run on a control plane")
+        Some(Self::current()?)
+            .filter(|host| host.is_control_plane)
+            .context("this command must be run on a control-plane node")
     }
 
     pub fn validate(&self) -> anyhow::Result<()> {
         let (cluster, Networking { service_subnet, pod_subnet, .. }) = (&self.cluster, &self.cluster.networking);
         ensure!(
             api::names::dns_1123_subdomain(self.name()).is_empty(),
-            "{:?} is no name for a node: give --node-name",
+            "invalid node name {:?}: set --node-name to a lowercase RFC 1123 subdomain",
             self.name()
         );
         let address = self.address().ip();
         ensure!(
             !address.is_loopback(),
-            "other hosts cannot reach {address}: give another --apiserver-advertise-address"
+            "{address} is a loopback address: set --apiserver-advertise-address to an address that other nodes can \
+             reach"
         );
         ensure!(
             service_subnet.families() == pod_subnet.families(),
-            "podSubnet and serviceSubnet must be of the same IP families, in the same order"
+            "podSubnet and serviceSubnet must have the same IP families, in the same order"
         );
         for (pods, services) in pod_subnet.all().iter().zip(service_subnet.all()) {
             ensure!(!pods.contains(services) && !services.contains(pods), "podSubnet and serviceSubnet overlap");
@@ -64,11 +67,14 @@ impl Host {
         for (subnet, own) in
             [service_subnet, pod_subnet].into_iter().flat_map(|of| self.addresses().map(move |own| (of, own)))
         {
-            ensure!(!subnet.contains(&own), "this host's address {own} is within {subnet}: choose another range");
+            ensure!(
+                !subnet.contains(&own),
+                "node address {own} is within {subnet}: choose a different podSubnet or serviceSubnet"
+            );
         }
         ensure!(
             address.is_unspecified() || address.is_ipv6() == self.is_ipv6(),
-            "{address} is not of the family of {}: give another --apiserver-advertise-address",
+            "{address} does not match the IP family of serviceSubnet {}: set a different --apiserver-advertise-address",
             service_subnet.all()[0]
         );
         ensure!(service_subnet.nth(10).is_some(), "serviceSubnet must have at least 10 addresses");
@@ -78,11 +84,11 @@ impl Host {
             "each of certificateValidityPeriod and caCertificateValidityPeriod must be a duration of at least 30s, such as 8760h"
         );
         let is_known = matches!(self.proxy["mode"].as_str(), None | Some("" | "iptables" | "nftables"));
-        ensure!(is_known || cluster.proxy.is_off(), "the mode of a KubeProxyConfiguration is iptables or nftables");
+        ensure!(is_known || cluster.proxy.is_off(), "KubeProxyConfiguration mode must be iptables or nftables");
         cluster.etcd.external.iter().try_for_each(External::validate).context("etcd.external")?;
         ensure!(
             cluster.etcd.external.is_none() || cluster.etcd.local == Member::default(),
-            "etcd is either local or external"
+            "etcd.local and etcd.external are mutually exclusive"
         );
         self.validate_names().and_then(|()| self.validate_node_masks())
     }
@@ -94,12 +100,15 @@ impl Host {
         let has_port = server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<NonZeroU16>().is_ok());
         ensure!(
             has_port && server.parse::<http::Uri>().is_ok_and(|uri| uri.path() == "/"),
-            "controlPlaneEndpoint is no host or host:port"
+            "controlPlaneEndpoint must have the form HOST or HOST:PORT"
         );
-        ensure!(is_domain(&cluster.networking.dns_domain), "dnsDomain is no DNS name");
+        ensure!(is_domain(&cluster.networking.dns_domain), "networking.dnsDomain is not a valid DNS name");
         for name in cluster.api_server.cert_sans.iter().chain(&store.server_cert_sans).chain(&store.peer_cert_sans) {
             let is_name = name.is_empty() || is_domain(name.strip_prefix("*.").unwrap_or(name));
-            ensure!(name.parse::<IpAddr>().is_ok() || is_name, "the SAN {name:?} is no address or DNS name");
+            ensure!(
+                name.parse::<IpAddr>().is_ok() || is_name,
+                "certificate SAN {name:?} is not a valid IP address or DNS name"
+            );
         }
         Ok(())
     }
@@ -118,7 +127,8 @@ impl Host {
             let mask = given.map_or(Ok(usual), |mask| mask.parse::<u8>()).context(name.clone())?;
             ensure!(
                 mask.checked_sub(pods.prefix_len()).is_some_and(|bits| bits <= most_bits),
-                "podSubnet {pods} is too small or too large for a /{mask} on each node: see the controller manager's {name}"
+                "podSubnet {pods} is too small or too large to allocate a /{mask} to each node: change it, or set \
+                 {name} in controllerManager.extraArgs"
             );
         }
         Ok(())
@@ -288,9 +298,15 @@ impl External {
             !self.endpoints.is_empty() && (all_are("https") || all_are("http")),
             "endpoints must be URLs, all https or all http"
         );
-        ensure!(all_are("http") == self.ca_file.is_empty(), "caFile and https go together");
-        ensure!(self.cert_file.is_empty() == self.key_file.is_empty(), "certFile and keyFile go together");
-        ensure!(self.files().all(|(_, path)| path.starts_with('/')), "paths must be absolute");
+        ensure!(
+            all_are("http") == self.ca_file.is_empty(),
+            "caFile is required for https endpoints and not allowed for http endpoints"
+        );
+        ensure!(self.cert_file.is_empty() == self.key_file.is_empty(), "certFile and keyFile must be set together");
+        ensure!(
+            self.files().all(|(_, path)| path.starts_with('/')),
+            "caFile, certFile and keyFile must be absolute paths"
+        );
         Ok(())
     }
 }
@@ -343,7 +359,7 @@ pub(crate) mod tests {
         check("controlPlaneEndpoint: api.example:443", "");
         check("imageRepo: x", "line 4");
         check("imageRepository: x\nkubernetesVersion: v1.36.2\netcd: {local: {dataDir: /var/lib/etcd}}", "");
-        check("kubernetesVersion: v1.35.0", "these programs are of");
+        check("kubernetesVersion: v1.35.0", "but the installed package is");
         check("etcd: {local: {dataDir: /fast}}", "etcd.local.dataDir");
         check("apiServer: {extraVolumes: [{hostPath: /a, mountPath: /b}]}", "apiServer.extraVolumes");
         check("etcd: {external: {endpoints: ['https://a:1']}}", "caFile");
@@ -353,7 +369,7 @@ pub(crate) mod tests {
         check("networking: {podSubnet: '10.1.0.0/16,fd01::/56', serviceSubnet: '10.2.0.0/16,fd02::/112'}", "");
         check("networking: {podSubnet: '10.1.0.0/16,fd01::/56'}", "same IP families");
         check("networking: {podSubnet: '10.1.0.0/16,10.2.0.0/16'}", "one of each");
-        check("networking: {podSubnet: 'fd01::/56', serviceSubnet: 'fd02::/112'}", "not of the family");
+        check("networking: {podSubnet: 'fd01::/56', serviceSubnet: 'fd02::/112'}", "does not match the IP family");
         check("certificateValidityPeriod: 1y", "must be a duration");
         check("controlPlaneEndpoint: https://a:1", "controlPlaneEndpoint");
         check("controlPlaneEndpoint: a:99999", "controlPlaneEndpoint");

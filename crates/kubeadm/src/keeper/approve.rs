@@ -43,9 +43,9 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
             json!([{"type": "Approved", "status": "True", "reason": "AutoApproved", "message": why}]);
         let name = request["metadata"]["name"].as_str().unwrap_or_default();
         match api.put(&format!("{SIGNING_REQUESTS}/{name}/approval"), &request) {
-            Ok(_) => tracing::info!(name, why, "approved"),
+            Ok(_) => tracing::info!(name, why, "approved CertificateSigningRequest"),
             // Mostly because another control plane was faster; if not, the next look finds it again.
-            Err(error) => tracing::debug!(name, %error, "not approved"),
+            Err(error) => tracing::debug!(name, %error, "failed to approve CertificateSigningRequest"),
         }
     }
     Ok(())
@@ -64,19 +64,23 @@ impl Known<'_> {
             CLIENT => {
                 let is_daemon = matches!(&*subject.common_name, "system:kube-proxy" | "system:kube-podnet");
                 let fits = is_daemon && subject.organizations.is_empty() && subject.hosts + subject.others == 0;
-                user(NODE, NODES).filter(|_| fits).map(|_| "A node asks for one of its daemons.")
+                user(NODE, NODES)
+                    .filter(|_| fits)
+                    .map(|_| "Auto approving a node's client certificate for kube-proxy or kube-podnet.")
             }
             KUBELET_SERVING => {
                 let node = user(NODE, NODES).filter(|node| is_for(node) && hosts.len() <= MAX_NAMES)?;
                 hosts
                     .iter()
                     .all(|name| self.may_serve(node, name))
-                    .then_some("A node asks for names that are nobody else's.")
+                    .then_some("Auto approving kubelet serving certificate: no other node or API server uses its SANs.")
             }
             KUBELET_CLIENT => {
                 let node = user("coxswain:expired-node:", "coxswain:expired-nodes").filter(|node| is_for(node))?;
                 let expired = spec["extra"]["coxswain.io/expired-at"][0].as_str()?.parse().ok()?;
-                self.was_away(node, expired).then_some("A node was away when its certificate expired.")
+                self.was_away(node, expired).then_some(
+                    "Auto approving kubelet client certificate: the last one expired while the node was offline.",
+                )
             }
             _ => None,
         }

@@ -48,14 +48,16 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
     let keeper = Keeper { host, ends: Family::default(), complaint: String::new(), dns: Arc::default() };
     let health = Health::new();
-    let help = "When a certificate of this host expires, in seconds since 1970";
+    let help = "Expiration time of each certificate on this host, in seconds since the Unix epoch";
     health
         .metrics()
         .register(|all| all.register("coxswain_certificate_expiration_timestamp_seconds", help, keeper.ends.clone()));
     // Those that start after this unit find what has expired meanwhile renewed.
     if keeper.host.is_control_plane {
         renew::ensure(&keeper.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
-            .unwrap_or_else(|error| tracing::warn!(error = format!("{error:#}"), "will try again"));
+            .unwrap_or_else(|error| {
+                tracing::warn!(error = format!("{error:#}"), "failed to renew certificates at startup, will retry")
+            });
     }
     let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], KEEPER_PORT).into()))?;
     RUNTIME.spawn(daemon::health::serve(listener, None, health, daemon::CancellationToken::new()));
@@ -119,7 +121,7 @@ impl Keeper {
                     if let Err(error) =
                         Api::own(&host).and_then(|api| api.watch(&path, || wake.try_send(()).unwrap_or_default()))
                     {
-                        tracing::debug!(path, %error, "watching");
+                        tracing::debug!(path, %error, "API server watch failed, will retry");
                         // The cluster may have been restored elsewhere, and no event would tell a worker.
                         if !host.is_control_plane {
                             wake.try_send(()).unwrap_or_default();
@@ -155,7 +157,7 @@ impl Keeper {
             let own = Shared::fetch(&Api::at(&self.host, self.host.address())?)?;
             anyhow::ensure!(
                 own.epoch == shared.epoch,
-                "another cluster answers among the control planes: see kubeadm doctor"
+                "a control-plane node belongs to a different cluster, possibly after a restore: run `kubeadm doctor`"
             );
         }
         if !self.host.is_control_plane {
@@ -184,7 +186,7 @@ impl Keeper {
             true if before.bundle != now.bundle => vec!["kube-controller-manager"],
             _ => return Ok(()),
         };
-        tracing::info!(?units, "restarting");
+        tracing::info!(?units, "restarting units after a cluster restore or CA change");
         system::forget_starts(&units);
         system::systemctl("try-restart", &units).map(drop)
     }
@@ -206,14 +208,15 @@ impl Keeper {
         }
         if !written.is_empty() {
             let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
-            self.event("Normal", "CertificatesUpdated", &format!("Wrote {}", names.join(", ")));
+            self.event("Normal", "CertificatesUpdated", &format!("Updated certificate files: {}", names.join(", ")));
         }
         if let Some(error) = failure {
-            tracing::warn!(error = format!("{error:#}"), "will try again");
+            tracing::warn!(error = format!("{error:#}"), "failed to sync certificates and cluster state, will retry");
         }
         let late = all.iter().filter(|one| one.facts.renewal_due(now) && (failure.is_some() || one.is_authority()));
         let complaint =
-            Vec::from_iter(late.map(|one| format!("{} expires at {}", one.name, one.facts.not_after))).join(", ");
+            Vec::from_iter(late.map(|one| format!("certificate {} expires at {}", one.name, one.facts.not_after)))
+                .join(", ");
         if complaint != self.complaint
             && (complaint.is_empty() || self.event("Warning", "CertificateExpiring", &complaint))
         {

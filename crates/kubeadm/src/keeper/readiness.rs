@@ -34,7 +34,11 @@ pub fn probe(host: &Host, known: Arc<Mutex<Option<Readiness>>>, changed: impl Fn
                 _ => last,
             };
             if std::mem::replace(&mut last, now) != now {
-                tracing::info!(state = ?now, error = asked.err().map(|error| format!("{error:#}")), "kube-dns");
+                tracing::info!(
+                    state = ?now,
+                    error = asked.err().map(|error| format!("{error:#}")),
+                    "kube-dns readiness changed"
+                );
                 *known.lock().expect("nothing panics with it") = now;
                 changed();
             }
@@ -58,6 +62,6 @@ pub fn ask(from: IpAddr, server: SocketAddr, domain: &str) -> anyhow::Result<()>
     socket.send(&question.to_vec()?)?;
     let length = socket.recv(&mut answer)?;
     let code = Message::from_vec(&answer[..length])?.metadata.response_code;
-    anyhow::ensure!(code == ResponseCode::NoError, "{name}: {code}");
+    anyhow::ensure!(code == ResponseCode::NoError, "DNS query for {name} failed: {code}");
     Ok(())
 }

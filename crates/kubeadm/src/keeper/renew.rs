@@ -46,10 +46,13 @@ pub fn these(
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
             return ask(&Api::of(token.clone())?, leaf, false);
         }
-        let own =
-            certs::embedded(&files::text(paths::etc("kubelet.conf"))?).context("kubelet.conf has no certificate")?;
+        let own = certs::embedded(&files::text(paths::etc("kubelet.conf"))?)
+            .context("kubelet.conf has no embedded client certificate")?;
         let has_expired = pki::inspect::facts(&own.cert_pem)?.expired(Timestamp::now());
-        ensure!(!has_expired || signer(leaf) == KUBELET_CLIENT, "kubelet.conf has expired, and must be renewed first");
+        ensure!(
+            !has_expired || signer(leaf) == KUBELET_CLIENT,
+            "the client certificate in kubelet.conf has expired and must be renewed first"
+        );
         ask(&as_node(wanted, &own, has_expired)?, leaf, has_expired)
     };
     wanted.ensure(&ask, renew, now, written)
@@ -86,14 +89,22 @@ fn ask(api: &Api, leaf: &Leaf, has_expired: bool) -> anyhow::Result<Pair> {
             now["status"]["certificate"].is_string() || has_condition(&now, "Denied") || has_condition(&now, "Failed");
         ensure!(
             is_over,
-            "{name} is not signed: has the API or another Node this name or address? Do kube-certs and the controller manager run on a control plane?"
+            "CertificateSigningRequest {name} has not been signed: check that no API server or other Node uses this \
+             node's name or address, and that kube-certs and kube-controller-manager are running on a control-plane \
+             node"
         );
         Ok(now["status"].take())
     })?;
-    let Some(issued) = status["certificate"].as_str() else { bail!("{name} was refused: {}", status["conditions"]) };
+    let Some(issued) = status["certificate"].as_str() else {
+        bail!("CertificateSigningRequest {name} was denied or failed: {}", status["conditions"])
+    };
     let cert_pem = String::from_utf8(BASE64_STANDARD.decode(issued)?)?;
     let (facts, bundle) = (pki::inspect::facts(&cert_pem)?, files::text(paths::CA)?);
     let place = pki::inspect::each(&bundle).position(|authority| facts.is_signed_by(authority));
-    ensure!(place.is_some_and(|place| place == 0 || has_expired), "{name} is signed by another authority");
+    ensure!(
+        place.is_some_and(|place| place == 0 || has_expired),
+        "the certificate issued for CertificateSigningRequest {name} is not signed by the first CA in this node's \
+         ca.crt; a CA rotation may be in progress"
+    );
     Ok(Pair { cert_pem, key_pem })
 }

@@ -34,14 +34,17 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
     ["cp-1", "node-1"].into_iter().try_for_each(|host| h.provision(host))?;
     contains(
         &h.sh("cp-1", &format!("{INIT} --dry-run; test ! -e /etc/kubernetes"))?,
-        &["[etcd] would make this host"],
+        &["[etcd] would configure this node as the first"],
     )?;
     let refused = h.refused("cp-1", &format!("{INIT} --apiserver-advertise-address 172.31.0.99"))?;
-    contains(&refused, &["FAIL  Address", "mend: give an address"])?;
+    contains(&refused, &["FAIL  Address", "fix: set --apiserver-advertise-address"])?;
     // As if it had been interrupted.
     h.sh("cp-1", &format!("{INIT} --skip-phases addon,kubelet-start,mark-control-plane"))?;
     let join = h.sh("cp-1", INIT)?.lines().last().context("it prints how to join")?.to_owned();
-    contains(&h.refused("cp-1", &format!("{INIT} --service-cidr 10.100.0.0/16"))?, &["set up otherwise"])?;
+    contains(
+        &h.refused("cp-1", &format!("{INIT} --service-cidr 10.100.0.0/16"))?,
+        &["set up with a different configuration"],
+    )?;
     // The second time as on a host without ca-certificates.
     h.sh("node-1", &format!("{join} && SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nowhere {join}"))?;
     h.sh("node-1", "test ! -e /etc/kubernetes/pki/ca.key -a ! -e /etc/kubernetes/admin.conf")?;
@@ -114,19 +117,19 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
     let wall =
         "nft 'add table inet wall; add chain inet wall through { type filter hook forward priority 0; policy drop; }'";
     h.sh("node-1", &format!("mv /usr/sbin/runc /root; iptables -I FORWARD -j DROP; {wall}"))?;
-    let words = ["containerd does not find runc", "inet wall through drops all", "FORWARD of iptables drops all"];
+    let words = ["containerd cannot find runc", "inet wall through drops all", "FORWARD of iptables drops all"];
     contains(&h.refused("node-1", "kubeadm doctor")?, &words)?;
     h.sh("node-1", "mv /root/runc /usr/sbin; iptables -D FORWARD -j DROP; nft delete table inet wall")?;
     h.sh("cp-1", "systemctl stop kube-certs; echo junk >/etc/kubernetes/cluster.json")?;
-    contains(&h.refused("cp-1", "kubeadm doctor")?, &["cluster.json is damaged"])?;
+    contains(&h.refused("cp-1", "kubeadm doctor")?, &["cluster.json is corrupt"])?;
     h.sh("cp-1", "systemctl start kube-certs")?;
     h.awaits("cp-1", "kubeadm doctor")?;
     h.sh("cp-1", "cp /etc/kubernetes/encryption.yaml /root")?;
     for (damage, said) in [
-        ("s/^kind: .*/kind: Other/", "has not taken"),
-        ("s/secret: .*/secret: c2Vj/", "is damaged"),
-        ("/keys:/q", "is damaged"),
-        ("d", "is no EncryptionConfiguration"),
+        ("s/^kind: .*/kind: Other/", "has not loaded"),
+        ("s/secret: .*/secret: c2Vj/", "has a missing or invalid key"),
+        ("/keys:/q", "has a missing or invalid key"),
+        ("d", "is not a valid EncryptionConfiguration"),
     ] {
         h.sh("cp-1", &format!("sed -i '{damage}' /etc/kubernetes/encryption.yaml"))?;
         for command in ["kubeadm doctor", "kubeadm backup /root/useless.tar"] {
@@ -142,7 +145,7 @@ fn dry_runs_change_no_certificate(h: &Hosts) -> anyhow::Result<()> {
     let sums = || h.sh("cp-1", "sha256sum /etc/kubernetes/pki/*.crt");
     let before = sums()?;
     let said = h.awaits("cp-1", "kubeadm certs renew all --dry-run; kubeadm certs rotate-ca trust --dry-run")?;
-    contains(&said, &["would renew kubelet.conf", "would make a new authority"])?;
+    contains(&said, &["would renew kubelet.conf", "would generate a new CA"])?;
     contains(&h.refused("cp-1", "kubeadm certs rotate-ca sign --dry-run")?, &["in this order"])?;
     ensure!(sums()? == before, "a certificate was written");
     Ok(())
@@ -167,9 +170,12 @@ pub fn more_control_planes_join(h: &Hosts) -> anyhow::Result<()> {
     let command = h.sh("cp-1", "kubeadm token create --print-join-command")?;
     let refused = |more: &str| h.refused("cp-2", &format!("{} {more}", command.trim()));
     contains(&refused("--node-name node-1")?, &["already exists in the cluster"])?;
-    contains(&h.refused("cp-2", &command.replace("sha256:", "sha256:0"))?, &["not the one that was given"])?;
+    contains(
+        &h.refused("cp-2", &command.replace("sha256:", "sha256:0"))?,
+        &["does not match --discovery-token-ca-cert-hash"],
+    )?;
     h.sh("cp-1", "kubeadm init phase upload-certs --upload-certs")?;
-    contains(&refused("--control-plane --certificate-key 00")?, &["sealed with another key"])?;
+    contains(&refused("--control-plane --certificate-key 00")?, &["encrypted with a different key"])?;
     super::load::unharmed(&h.kubeconfig("cp-1"), || {
         ["cp-2", "cp-3", "node-2"].into_iter().try_for_each(|host| join(h, host, "cp-1"))
     })?;
@@ -192,7 +198,7 @@ pub fn more_control_planes_join(h: &Hosts) -> anyhow::Result<()> {
 
 pub fn two_hosts_are_reset(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.refused("node-1", "kubeadm reset")?, &["aborted"])?;
-    contains(&h.refused("cp-1", "kubeadm reset phase cleanup-node -f")?, &["data of a member"])?;
+    contains(&h.refused("cp-1", "kubeadm reset phase cleanup-node -f")?, &["data of a store member"])?;
     contains(&h.refused("node-1", "dpkg --remove coxswain")?, &["kubeadm reset"])?;
     h.sh("node-1", "mkdir -p /srv/data '/var/lib/kubelet/a volume'; touch /srv/data/kept; mount --bind /srv/data '/var/lib/kubelet/a volume'")?;
     h.sh("cp-1", "systemctl stop kube-store; rm -r /var/lib/kube-store; systemctl start --no-block kube-store")?;

@@ -69,9 +69,9 @@ pub fn habits_switch_addons_and_restore(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-1", DEPLOY)?;
     h.awaits("cp-1", &format!("{SERVES}; kubeadm doctor"))?;
     h.sh("cp-1", "kubeadm backup /root/backup.tar; kubeadm reset -f")?;
-    contains(&h.refused("cp-1", "kubeadm restore /root/backup.tar")?, &["its store is external"])?;
+    contains(&h.refused("cp-1", "kubeadm restore /root/backup.tar")?, &["cluster uses external etcd"])?;
     h.sh("cp-1", "mkdir -p /etc/kubernetes/pki; tar -xf /mnt/shared/etcd.tar -C /etc/kubernetes/pki")?;
-    contains(&h.refused("cp-1", INIT)?, &["the external store has a cluster"])?;
+    contains(&h.refused("cp-1", INIT)?, &["external etcd already contains a cluster"])?;
     h.sh("cp-1", "kubeadm restore /var/lib/kubeadm/snapshots/keys-*.tar --skip-phases etcd")?;
     h.awaits("cp-1", SERVES).map(drop)
 }

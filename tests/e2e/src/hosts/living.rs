@@ -60,7 +60,7 @@ pub fn the_leader_loses_power_and_joins_again_empty(h: &Hosts) -> anyhow::Result
     )?;
     walk::through(h, other)?;
     // Without its vote there would never be a quorum again.
-    contains(&h.refused(other, "kubeadm reset --force")?, &["keeps its data"])?;
+    contains(&h.refused(other, "kubeadm reset --force")?, &["its data was kept"])?;
     h.power_off(other)?;
     h.boot(other)?;
     h.awaits(other, "kubectl get --raw /readyz")?;
@@ -159,7 +159,7 @@ pub fn hosts_that_were_off_for_too_long_come_back(h: &Hosts) -> anyhow::Result<(
 pub fn all_are_rolled_back_under_load(h: &Hosts) -> anyhow::Result<()> {
     // On one host a first attempt ends halfway.
     let newer = h.sh("node-2", "echo ARGS=--no-such-flag >/etc/default/kube-proxy; readlink /opt/coxswain/current")?;
-    contains(&h.refused("node-2", "kubeadm upgrade rollback")?, &["run this again"])?;
+    contains(&h.refused("node-2", "kubeadm upgrade rollback")?, &["run this command again"])?;
     h.sh("node-2", "rm /etc/default/kube-proxy; systemctl start kube-proxy")?;
     load::unharmed(&h.kubeconfig("cp-2"), || {
         NAMES.into_iter().try_for_each(|host| h.sh(host, "kubeadm upgrade rollback; kubeadm certs renew all").map(drop))
@@ -194,7 +194,10 @@ pub fn a_backup_brings_the_cluster_back(h: &Hosts) -> anyhow::Result<()> {
         "kubeadm backup /mnt/shared/backup.tar; kubectl delete secret kept; kubectl create configmap too-late",
     )?;
     let seen = h.sh("cp-1", "kubectl get configmap too-late -o jsonpath={.metadata.resourceVersion}")?;
-    contains(&h.refused("cp-2", "kubeadm restore /mnt/shared/backup.tar")?, &["`kubeadm reset` every control plane"])?;
+    contains(
+        &h.refused("cp-2", "kubeadm restore /mnt/shared/backup.tar")?,
+        &["`kubeadm reset` on every control-plane node"],
+    )?;
     load::unharmed(&h.kubeconfig("cp-1"), || h.sh("cp-3", "kubeadm reset --force").map(drop))?;
     h.power_off("cp-3")?;
     // It was the last to apply the addons.

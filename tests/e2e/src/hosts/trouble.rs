@@ -33,16 +33,16 @@ pub fn three_hosts_are_told_of_keys_modes_and_rules(h: &Hosts) -> anyhow::Result
     h.sh("node-1", "iptables -I INPUT -p tcp --dport 10250 -j DROP")?;
     h.sh("cp-1", "iptables -I INPUT -i eth0 -p udp --dport 53 -j DROP")?;
     let words = [
-        "cp-1 answers no DNS",
+        "cp-1 does not answer DNS",
         "/etc/kubernetes/encryption.yaml is missing",
-        "node-1 is not reached at",
-        "no rule forwards to Services; the configuration for CNI is gone; no rule forwards to pods",
-        "kubelet would not start at a boot",
-        "ca.key is not the key of ca.crt",
-        "sa.key is not the key of sa.pub",
-        "others may change /etc/kubernetes/pki",
-        "others may read /var/lib/kube-store",
-        "no rule leads to the Service kubernetes; what pods send out is not masqueraded",
+        "node-1 is unreachable at",
+        "Service FORWARD rules are missing; the CNI configuration is missing; pod FORWARD rules are missing",
+        "kubelet is not enabled at boot",
+        "ca.key does not match ca.crt",
+        "sa.key does not match sa.pub",
+        "non-root users can change /etc/kubernetes/pki",
+        "non-root users can read /var/lib/kube-store",
+        "NAT rules for the kubernetes Service are missing; pod masquerade rules are missing",
     ];
     contains(&h.refused("cp-2", "kubeadm doctor")?, &words)?;
     h.sh(
@@ -124,7 +124,7 @@ pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-2", "kubeadm reset --force")?;
     h.power_off("cp-2")?;
     h.sh("cp-1", "head -c -20000 /mnt/shared/backup.tar >/root/short.tar")?;
-    contains(&h.refused("cp-1", "kubeadm restore /root/short.tar")?, &["cut short or damaged"])?;
+    contains(&h.refused("cp-1", "kubeadm restore /root/short.tar")?, &["truncated or corrupt"])?;
     h.sh("cp-1", "test ! -e /etc/kubernetes/pki")?;
     // As if it had been interrupted: before the store, and with the API server up.
     let restore = "kubeadm restore /mnt/shared/backup.tar";
@@ -144,7 +144,7 @@ pub fn three_hosts_tell_a_control_plane_from_before_a_restore(h: &Hosts) -> anyh
     h.power_off("cp-2")?;
     h.sh("cp-1", "kubeadm reset --force --skip-phases remove-etcd-member; kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
     h.boot("cp-2")?;
-    contains(&h.refused("cp-2", "kubeadm doctor")?, &["cp-1: it is of another cluster"])?;
+    contains(&h.refused("cp-2", "kubeadm doctor")?, &["cp-1: belongs to a different cluster"])?;
     let refused = join(h, "cp-2", "cp-1").err().context("it has joined")?;
     contains(&format!("{refused:#}"), &["from before the cluster was restored"])?;
     h.sh("cp-2", "kubeadm reset --force --skip-phases remove-etcd-member")?;
@@ -220,8 +220,11 @@ pub fn three_hosts_keep_the_control_plane_that_has_taken_a_name(h: &Hosts) -> an
     let node = || h.sh("cp-1", "kubectl get node cp-3 -o jsonpath={.metadata.uid}");
     let before = node()?;
     h.boot("cp-3")?;
-    h.awaits("cp-3", "grep -q 'this host is not among them' <<<$(kubeadm doctor)")?;
-    contains(&h.sh("cp-3", "kubeadm reset --force 2>&1")?, &[&format!("is the host at {} now", address("node-2"))])?;
+    h.awaits("cp-3", "grep -q 'this host is not a registered API server' <<<$(kubeadm doctor)")?;
+    contains(
+        &h.sh("cp-3", "kubeadm reset --force 2>&1")?,
+        &[&format!("now belongs to the host at {} and", address("node-2"))],
+    )?;
     h.power_off("cp-3")?;
     contains(&h.awaits("cp-1", "kubeadm doctor")?, &["3 members", "3 ready"])?;
     ensure!(node()? == before, "its Node was deleted");
@@ -240,7 +243,10 @@ pub fn three_hosts_take_back_their_own_configuration_only(h: &Hosts) -> anyhow::
     };
     let (first, second) = (h.sh("cp-1", kept)?, apply("cp-1", 2)?);
     let third = apply("cp-2", 3)?;
-    contains(&h.sh("cp-2", &format!("kubeadm upgrade rollback --dry-run; {kept}"))?, &["would take the conf", &third])?;
+    contains(
+        &h.sh("cp-2", &format!("kubeadm upgrade rollback --dry-run; {kept}"))?,
+        &["would revert the conf", &third],
+    )?;
     for (host, expected) in [("cp-2", &second), ("cp-1", &first)] {
         h.sh(host, "kubeadm upgrade rollback")?;
         ensure!(h.sh(host, kept)? == *expected && *expected != third, "after the rollback of {host}");
