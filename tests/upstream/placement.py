@@ -131,8 +131,8 @@ def outcome(whose, server, pod, claims):
 
 def main():
     parser = arguments(__doc__)
-    parser.add_argument("--rounds", default=20, type=int, help="clusters, with 25 pods each")
-    parser.add_argument("--seed", default=1, type=int, help="of the first cluster")
+    parser.add_argument("--rounds", default=20, type=int, help="number of clusters, with 25 pods each")
+    parser.add_argument("--seed", default=1, type=int, help="random seed of the first cluster")
     options = parser.parse_args()
     extender = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Extender)
     threading.Thread(target=extender.serve_forever, daemon=True).start()

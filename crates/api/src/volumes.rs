@@ -74,7 +74,7 @@ pub fn is_promised(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> 
 
 /// Why a volume cannot be a claim's. One that is promised to it may be of any class: the claim may have got the default unasked.
 pub fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-    let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return Some("it has no spec") };
+    let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return Some("the PV or PVC has no spec") };
     let class = annotation(&volume.metadata, OLD_CLASS).or(has.storage_class_name.as_deref()).unwrap_or_default();
     let modes = has.access_modes.as_deref().unwrap_or_default();
     let mode = |mode: &Option<String>| mode.as_deref().unwrap_or("Filesystem").to_owned();

@@ -58,7 +58,7 @@ pub async fn keep(api: Arc<Api>, stop: CancellationToken) {
         definitions.borrow_and_update();
         let settled = keeper.settle().await;
         if let Err(error) = &settled {
-            tracing::warn!(%error, "keeping APIServices");
+            tracing::warn!(%error, "failed to reconcile APIServices");
         }
         tokio::select! {
             () = stop.cancelled() => return,

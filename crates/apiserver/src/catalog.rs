@@ -163,7 +163,9 @@ impl Kind {
 
     pub fn unreadable(&self, key: &str) -> api::ApiError {
         let resource = self.row.group_resource();
-        api::ApiError::internal(format!("{resource} {key:?} is stored and cannot be read; the server's log says why"))
+        api::ApiError::internal(format!(
+            "{resource} {key:?} is stored and cannot be read; see the API server log for the cause"
+        ))
     }
 
     /// Its definition is being deleted.

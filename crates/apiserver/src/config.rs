@@ -46,68 +46,77 @@ const SETTLED: &[(&str, &[&str])] = &[
 pub struct Flags {
     #[command(flatten)]
     pub log: daemon::LogArgs,
-    /// etcd servers (scheme://ip:port), comma separated
+    /// Comma-separated list of etcd servers (scheme://ip:port)
     #[arg(long, required = true, value_delimiter = ',')]
     pub etcd_servers: Vec<String>,
-    /// CA that signed the etcd servers' certificates
+    /// CA file used to verify the etcd servers' certificates
     #[arg(long)]
     pub etcd_cafile: Option<PathBuf>,
-    /// Client certificate for etcd
+    /// Client certificate file for connections to etcd
     #[arg(long, requires = "etcd_keyfile")]
     pub etcd_certfile: Option<PathBuf>,
+    /// Private key file for --etcd-certfile
     #[arg(long, requires = "etcd_certfile")]
     pub etcd_keyfile: Option<PathBuf>,
-    /// The prefix of all keys in etcd
+    /// Prefix of all keys in etcd
     #[arg(long, default_value = "/registry")]
     pub etcd_prefix: String,
-    /// How often the store is compacted; 0 leaves it to etcd
+    /// Interval between etcd compactions; 0 disables compaction by the API server
     #[arg(long, default_value = "5m", value_parser = duration)]
     pub etcd_compaction_interval: Duration,
-    /// CA of client certificates: common name is the user, organizations are its groups
+    /// CA file used to verify client certificates. A certificate's common name is the user name, and its organizations
+    /// are the groups
     #[arg(long)]
     pub client_ca_file: PathBuf,
     #[command(flatten)]
     pub tls: tls::Flags,
+    /// Port on which to serve HTTPS
     #[arg(long, default_value_t = 6443)]
     pub secure_port: u16,
+    /// IP address on which to listen for --secure-port
     #[arg(long, default_value = "0.0.0.0")]
     pub bind_address: IpAddr,
-    /// Where the cluster reaches this server; the bind address when that is a real one, else that of the default route
+    /// IP address at which the cluster reaches this API server. Defaults to --bind-address, or to the address of the
+    /// default route's interface if --bind-address is unspecified or loopback
     #[arg(long)]
     pub advertise_address: Option<IpAddr>,
-    /// Its name in the URL of the service accounts' keys, with or without a port; the advertised address when not given
+    /// Host name, with optional port, in the JWKS URL of ServiceAccount issuer discovery. Defaults to
+    /// --advertise-address
     #[arg(long)]
     pub external_hostname: Option<http::uri::Authority>,
-    /// Requests at once on one connection; 0 is the default
+    /// Maximum number of concurrent streams per HTTP/2 connection; 0 uses the default
     #[arg(long, default_value_t = MAX_STREAMS)]
     pub http2_max_streams_per_connection: u32,
-    /// Of each request over HTTP/2 to be the last on its connection, so that clients spread over the servers; at most 0.02
+    /// Probability (0 to 0.02) that an HTTP/2 request triggers a GOAWAY, so that clients reconnect and spread across
+    /// API servers
     #[arg(long, default_value_t = 0.0)]
     pub goaway_chance: f64,
-    /// Client certificate for kubelets
+    /// Client certificate file for connections to kubelets
     #[arg(long, requires = "kubelet_client_key")]
     pub kubelet_client_certificate: Option<PathBuf>,
+    /// Private key file for --kubelet-client-certificate
     #[arg(long, requires = "kubelet_client_certificate")]
     pub kubelet_client_key: Option<PathBuf>,
-    /// Which of a node's addresses its kubelet is asked at: the first that it has
+    /// Node address types to use for connections to kubelets, in order of preference
     #[arg(long, value_delimiter = ',', default_values = ADDRESS_TYPES, value_parser = ADDRESS_TYPES)]
     pub kubelet_preferred_address_types: Vec<String>,
-    /// CA that signed the kubelets' serving certificates; the client CA when not given
+    /// CA file used to verify kubelet serving certificates. Defaults to --client-ca-file
     #[arg(long)]
     pub kubelet_certificate_authority: Option<PathBuf>,
-    /// Client certificate for the API servers behind this one
+    /// Client certificate file for connections to aggregated API servers
     #[arg(long, requires = "proxy_client_key_file")]
     pub proxy_client_cert_file: Option<PathBuf>,
+    /// Private key file for --proxy-client-cert-file
     #[arg(long, requires = "proxy_client_cert_file")]
     pub proxy_client_key_file: Option<PathBuf>,
     #[command(flatten)]
     pub front_proxies: request_header::Flags,
     #[command(flatten)]
     pub accounts: service_account::Flags,
-    /// Where the addresses of services come from: one range, or one of each IP family, the cluster's first family first
+    /// CIDR from which Service ClusterIPs are allocated. For dual-stack, list one per IP family, primary family first
     #[arg(long, default_value = "10.96.0.0/12", value_delimiter = ',')]
     pub service_cluster_ip_range: Vec<IpNet>,
-    /// Ports for NodePort services, both ends included
+    /// Port range for NodePort Services, inclusive at both ends
     #[arg(long, default_value = "30000-32767", value_parser = port_range)]
     pub service_node_port_range: (u16, u16),
     #[command(flatten)]
@@ -116,46 +125,51 @@ pub struct Flags {
     pub authorization: authz::Flags,
     #[command(flatten)]
     pub audit: audit::Flags,
-    /// An EncryptionConfiguration: which kinds are encrypted in the store, and by which keys
+    /// EncryptionConfiguration file that sets which resources are encrypted in etcd, and with which keys
     #[arg(long)]
     pub encryption_provider_config: Option<PathBuf>,
-    /// Read it again whenever it changes
+    /// Reload --encryption-provider-config when the file changes
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub encryption_provider_config_automatic_reload: bool,
     #[command(flatten)]
     pub admission: Switches,
-    /// GenericWorkload=true: pods may belong to groups
+    /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
     #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD]))]
     pub feature_gates: Gates,
-    /// scheduling.k8s.io/v1alpha2=true: serves Workloads and PodGroups, which need the gate GenericWorkload
+    /// API versions to enable or disable. Only scheduling.k8s.io/v1alpha2 (Workloads and PodGroups) can be changed;
+    /// setting it to true requires the GenericWorkload feature gate
     #[arg(long, value_delimiter = ',')]
     pub runtime_config: Vec<String>,
     /// Allow privileged containers
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub allow_privileged: bool,
-    /// How long Events are kept
+    /// How long Events are retained
     #[arg(long, default_value = "1h", value_parser = duration)]
     pub event_ttl: Duration,
+    /// Added to --max-mutating-requests-inflight to give the total concurrency limit of API Priority and Fairness
     #[arg(long, default_value_t = 400)]
     pub max_requests_inflight: usize,
+    /// Added to --max-requests-inflight to give the total concurrency limit of API Priority and Fairness
     #[arg(long, default_value_t = 200)]
     pub max_mutating_requests_inflight: usize,
-    /// Above so much memory lists are put off; nine tenths of what the control group may have when not given
+    /// Resident memory in MiB above which list requests are rejected with HTTP 429; large writes are rejected slightly
+    /// above it. Defaults to 90% of the cgroup memory limit, if there is one
     #[arg(long, value_name = "MIB")]
     pub memory_ceiling_mib: Option<u64>,
-    /// Memory for keeping cached objects as protobuf and in other versions, too; the rest is encoded for each request
+    /// Memory in MiB for watch cache copies of objects in protobuf and in other API versions. Objects that do not fit
+    /// are encoded for each request
     #[arg(long, value_name = "MIB", default_value_t = crate::cache::forms::DEFAULT_BUDGET_MIB)]
     pub watch_cache_encodings_mib: u32,
-    /// How long a request may take, watches and streams excepted
+    /// Timeout for requests other than watches and streams
     #[arg(long, default_value = "1m", value_parser = duration)]
     pub request_timeout: Duration,
-    /// A watch that names no time of its own ends after this, or up to twice as late
+    /// Minimum timeout of a watch that does not set timeoutSeconds. The actual timeout is up to twice this value
     #[arg(long, value_name = "SECONDS", default_value = "1800")]
     pub min_request_timeout: std::num::NonZeroU32,
-    /// How long it serves on after SIGTERM while /readyz fails, for balancers to notice
+    /// How long to keep serving after SIGTERM while /readyz fails, so that load balancers can remove this server
     #[arg(long, default_value = "0", value_parser = duration)]
     pub shutdown_delay_duration: Duration,
-    /// How long the server waits for requests in progress when it stops
+    /// How long to wait for in-flight requests at shutdown
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub shutdown_grace_period: Duration,
     #[arg(skip)]
@@ -272,7 +286,9 @@ impl Flags {
         let routed = || daemon::flags::own_address(self.service_cluster_ip_range[0].addr().is_ipv6(), None);
         match self.advertise_address {
             Some(address) if !address.is_unspecified() => Ok(address),
-            _ if bound.is_unspecified() => routed().context("--advertise-address must be given"),
+            _ if bound.is_unspecified() => {
+                routed().context("cannot detect this host's address: set --advertise-address")
+            }
             _ if bound.is_loopback() => Ok(routed().unwrap_or(bound)),
             _ => Ok(bound),
         }
@@ -283,9 +299,9 @@ impl Flags {
         for server in &self.etcd_servers {
             ensure!(
                 server.starts_with("https://") || server.starts_with("http://"),
-                "--etcd-servers: {server:?} has neither http:// nor https://"
+                "--etcd-servers: {server:?} must begin with http:// or https://"
             );
-            ensure!(secure == server.starts_with("https://"), "--etcd-servers mixes http:// and https://");
+            ensure!(secure == server.starts_with("https://"), "--etcd-servers must not mix http:// and https://");
         }
         ensure!(!secure || self.etcd_cafile.is_some(), "--etcd-cafile is required for https:// etcd servers");
         ensure!(!self.etcd_prefix.trim_matches('/').is_empty(), "--etcd-prefix must not be empty");
@@ -314,7 +330,7 @@ fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<boo
     let (mut by_name, mut as_alpha, mut with_all) = (None, None, false);
     for entry in runtime_config.iter().filter(|entry| !entry.is_empty()) {
         let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
-        let is_on: bool = value.parse().with_context(|| format!("--runtime-config={entry}"))?;
+        let is_on: bool = value.parse().with_context(|| format!("invalid --runtime-config={entry}"))?;
         let is_served = always.iter().any(|version| name == version || name.starts_with(&format!("{version}/")));
         match (name, is_on) {
             (VERSION, _) => by_name = Some(is_on),
@@ -322,10 +338,10 @@ fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<boo
             ("api/all", true) => with_all = true,
             ("api/beta", _) | ("api/ga" | "api/v1", true) => {}
             _ if is_on == is_served && !name.starts_with("api/") => {}
-            _ => bail!("--runtime-config={entry}: only {VERSION} can be switched"),
+            _ => bail!("--runtime-config={entry}: only {VERSION} can be enabled or disabled"),
         }
     }
-    ensure!(gate || by_name != Some(true), "{VERSION} needs --feature-gates={GENERIC_WORKLOAD}=true");
+    ensure!(gate || by_name != Some(true), "{VERSION} requires --feature-gates={GENERIC_WORKLOAD}=true");
     Ok(gate && by_name.or(as_alpha).unwrap_or(with_all))
 }
 
@@ -339,7 +355,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    let invalid = || format!("invalid duration {text:?}");
+    let invalid = || format!("invalid duration {text:?}: expected a value such as 500ms, 90s or 1h30m");
     let (mut total, mut rest) = (Duration::ZERO, text);
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(invalid)?;
@@ -367,20 +383,20 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNe
     let of_version_4: Vec<bool> = given.iter().map(|range| range.addr().is_ipv4()).collect();
     ensure!(
         matches!(of_version_4[..], [_] | [true, false] | [false, true]),
-        "{FLAG} takes one range, or one of each IP family"
+        "{FLAG} accepts one range, or one of each IP family"
     );
     let is_large = |range: &IpNet| range.prefix_len() + 2 <= range.max_prefix_len();
-    ensure!(given.iter().all(is_large), "each range of {FLAG} must hold at least 4 addresses");
+    ensure!(given.iter().all(is_large), "each range of {FLAG} must contain at least 4 addresses");
     // The `kubernetes` service leads there.
     ensure!(
         of_version_4[0] == advertise.is_ipv4(),
-        "{FLAG} must begin with the IP family of --advertise-address {advertise}"
+        "the first range of {FLAG} must have the IP family of --advertise-address {advertise}"
     );
     Ok(given.iter().map(IpNet::trunc).collect())
 }
 
 fn port_range(text: &str) -> Result<(u16, u16), String> {
-    let invalid = || format!("invalid port range {text:?}: want FROM-TO");
+    let invalid = || format!("invalid port range {text:?}: expected FROM-TO, such as 30000-32767");
     let (from, to) = text.split_once('-').ok_or_else(invalid)?;
     let (from, to) = (from.parse().map_err(|_| invalid())?, to.parse().map_err(|_| invalid())?);
     if from == 0 || from > to { Err(invalid()) } else { Ok((from, to)) }

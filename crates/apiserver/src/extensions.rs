@@ -62,7 +62,7 @@ pub async fn keep(api: Arc<Api>, served: oneshot::Sender<()>, stop: Cancellation
             let _ = served.send(());
         }
         if let Err(error) = &settled {
-            tracing::warn!(%error, "serving custom resources");
+            tracing::warn!(%error, "failed to reconcile CustomResourceDefinitions");
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -113,7 +113,11 @@ impl Keeper {
     fn of(&self, definition: &CustomResourceDefinition, entry: &Entry) -> Option<Arc<Defined>> {
         let (group, plural) = (&definition.spec.group, &definition.spec.names.plural);
         if self.api.builtin.table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
-            tracing::error!(group, plural, "a CustomResourceDefinition names a kind that is built in");
+            tracing::error!(
+                group,
+                plural,
+                "CustomResourceDefinition conflicts with a built-in resource and is not served"
+            );
             return None;
         }
         if let Some(known) = self.defined.get(&identity(definition)) {
@@ -121,17 +125,21 @@ impl Keeper {
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
         let whole = entry.typed().map(|whole| CustomResourceDefinition { status: definition.status.clone(), ..whole });
-        let told = |error: &_| tracing::error!(name, %error, "a CustomResourceDefinition does not decode");
+        let told = |error: &_| tracing::error!(name, %error, "failed to decode CustomResourceDefinition");
         let whole = whole.inspect_err(told).ok()?;
         match crate::busy::apart(|| Defined::new(&whole)) {
             Ok(defined) => {
                 for error in &defined.faults {
-                    tracing::error!(name, %error, "an unserved version is shown to admission without its schema");
+                    tracing::error!(
+                        name,
+                        %error,
+                        "unserved CRD version is invalid; admission uses that version without its schema"
+                    );
                 }
                 Some(Arc::new(defined))
             }
             Err(error) => {
-                tracing::error!(name, %error, "a CustomResourceDefinition cannot be served");
+                tracing::error!(name, %error, "cannot serve invalid CustomResourceDefinition");
                 None
             }
         }

@@ -82,7 +82,7 @@ impl<T: Configuration> Follower<T> {
                 Ok(()) => {
                     current.store(Arc::new(next));
                     self.reloads.succeeded(&now);
-                    tracing::info!(file = %self.path.display(), "reloaded");
+                    tracing::info!(file = %self.path.display(), "reloaded configuration file");
                 }
                 Err(error) => {
                     is_new.then(|| self.refused(&error));
@@ -94,7 +94,11 @@ impl<T: Configuration> Follower<T> {
 
     fn refused(&self, error: &str) {
         self.reloads.failed();
-        tracing::error!(file = %self.path.display(), error, "not reloaded");
+        tracing::error!(
+            file = %self.path.display(),
+            error,
+            "failed to reload configuration file; keeping the previous configuration"
+        );
     }
 }
 

@@ -55,15 +55,20 @@ impl Metrics {
             store: histograms(
                 r,
                 "etcd_request_duration_seconds",
-                "How long writes wait for the store",
+                "Latency of etcd write requests in seconds",
                 ["operation", "group", "resource"],
                 SECONDS,
             ),
-            store_size: plain(r, "apiserver_storage_size_bytes", "The store's database", ["storage_cluster_id"]),
+            store_size: plain(
+                r,
+                "apiserver_storage_size_bytes",
+                "Size of the etcd database in bytes",
+                ["storage_cluster_id"],
+            ),
             unavailable: plain(
                 r,
                 "aggregator_unavailable_apiservice_total",
-                "How often an APIService was found unavailable",
+                "Number of times an APIService was found unavailable",
                 ["name", "reason"],
             ),
         })

@@ -24,7 +24,7 @@ pub async fn keep(api: &Api, stop: CancellationToken) {
     let holder = format!("{}_{}", name(&host), uuid::Uuid::new_v4());
     loop {
         if let Err(error) = renew(api, &host, &holder).await {
-            tracing::warn!(%error, "renewing the Lease of this server");
+            tracing::warn!(%error, "failed to renew the API server identity Lease");
         }
         if stop.run_until_cancelled(tokio::time::sleep(RENEWAL)).await.is_none() {
             return;

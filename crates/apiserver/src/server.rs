@@ -65,26 +65,27 @@ impl Server {
     /// Needs a runtime; binds nothing.
     pub async fn build(config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
-        let clients = ClientTrust::load(&config.client_ca).context("loading the authorities of clients")?;
+        let clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
         let service = addresses::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
-        let tls = config.tls.build(&clients, &addresses).context("setting up TLS")?;
-        let backend = backend(&config).context("setting up the kubelet client")?;
+        let tls = config.tls.build(&clients, &addresses).context("failed to set up TLS serving")?;
+        let backend = backend(&config).context("failed to set up the kubelet client")?;
         let identity = config.proxy_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose();
-        let identity = identity.context("loading the certificate for other API servers")?;
+        let identity = identity.context("failed to load --proxy-client-cert-file and --proxy-client-key-file")?;
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
-        let front_proxies = front_proxies.context("loading the authorities of front proxies")?;
+        let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
         let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
         let health = Health::new();
-        let store = Store::connect(&config.store, &catalog, health.metrics()).await.context("setting up the store")?;
+        let store =
+            Store::connect(&config.store, &catalog, health.metrics()).await.context("failed to set up etcd storage")?;
         let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone());
         let tokens = Tokens::load(&config.accounts, caches.clone(), health.metrics());
-        let tokens = Arc::new(tokens.context("loading the service account keys")?);
-        let authorizer =
-            Authorizer::new(&caches, &config.authorization, health.metrics()).context("setting up authorization")?;
+        let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
+        let authorizer = Authorizer::new(&caches, &config.authorization, health.metrics())
+            .context("failed to set up authorization")?;
         let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics());
-        let registered = Registered::new(&caches).context("the resource table has no kinds of admission")?;
+        let registered = Registered::new(&caches).context("internal error: admission kinds are not registered")?;
         let services = Services::new(&config.service_ranges, config.node_ports);
         let metrics = Metrics::register(health.metrics());
         let mut tasks = JoinSet::new();
@@ -96,8 +97,8 @@ impl Server {
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
         let api = Arc::new(Api {
             flow,
-            auditor: config.audit.build(health.metrics()).context("setting up audit")?,
-            authenticator: authenticator.context("setting up authentication")?,
+            auditor: config.audit.build(health.metrics()).context("failed to set up audit logging")?,
+            authenticator: authenticator.context("failed to set up authentication")?,
             memory: Ceiling::new(config.memory_ceiling_mib),
             config,
             started: jiff::Timestamp::now(),
@@ -119,10 +120,11 @@ impl Server {
             leaving,
             stop,
         });
-        let started = Arc::new(Checks { store: Mutex::new(Some("not reached yet".to_owned())), ..Checks::default() });
+        let started =
+            Arc::new(Checks { store: Mutex::new(Some("etcd has not responded yet".to_owned())), ..Checks::default() });
         checks(&api, &started);
         api.health.metrics().register(|all| all.register_collector(Box::new(Standing(Arc::downgrade(&api)))));
-        let porch = Porch::new().context("starting a thread")?;
+        let porch = Porch::new().context("failed to start the pre-authentication thread")?;
         Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, porch, tasks, started })
     }
 
@@ -144,7 +146,7 @@ impl Server {
         };
         let served = tokio::select! {
             (served, ()) = async { tokio::join!(serving, kubernetes::leave(&api)) } => served,
-            Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("a loop of the server has ended"),
+            Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("an API server background task panicked"),
         };
         daemon::notify::stopping();
         if let Some(auditor) = &api.auditor {
@@ -190,7 +192,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     let caches = api.caches.clone();
     api.health.ready("informer-sync", move || {
         caches.check_following()?;
-        if caches.is_loaded() { Ok(()) } else { Err("not loaded".to_owned()) }
+        if caches.is_loaded() { Ok(()) } else { Err("watch caches are not loaded yet".to_owned()) }
     });
     if api.config.store.encryption.is_some() {
         let encryption = api.store.encryption.clone();
@@ -237,7 +239,7 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
     api.caches.wait_loaded().await;
     api.aggregated.refresh(&api);
     while let Err(error) = bootstrap(&api).await {
-        tracing::warn!(%error, "filling the cluster");
+        tracing::warn!(%error, "failed to create the cluster's default objects at startup; retrying");
         tokio::select! {
             () = api.stop.cancelled() => return,
             () = tokio::time::sleep(BOOTSTRAP_RETRY) => {}
@@ -251,7 +253,7 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
         // Custom resources that were there before are there from the start; an error means that the server ends.
         let _ = customs.await;
         *started.bootstrapped.lock() = true;
-        tracing::info!(port = api.config.bind.port(), "ready");
+        tracing::info!(port = api.config.bind.port(), "API server is ready");
         daemon::notify::ready();
     };
     let stop = api.stop.clone();

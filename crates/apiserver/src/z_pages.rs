@@ -55,8 +55,10 @@ fn page(request: &Request, kind: &str, mut object: Value, text: &str) -> Result<
     let wanted =
         wanted(request.header("accept"), kind).ok_or_else(|| ApiError::not_acceptable(&[JSON, YAML, "text/plain"]))?;
     let Wanted::Object { media_type, version } = wanted else {
-        let head =
-            format!("{COMPONENT} {}\nWarning: this text is for people; its form may change.", kind.to_lowercase());
+        let head = format!(
+            "{COMPONENT} {}\nWarning: this output is not meant to be machine parsed; its format may change.",
+            kind.to_lowercase()
+        );
         return Ok(Reply::text(StatusCode::OK, format!("\n{head}\n\n{text}\n")));
     };
     object["kind"] = kind.into();

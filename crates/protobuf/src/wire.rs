@@ -10,7 +10,7 @@ pub enum Error {
     Overflow,
     #[error("proto: illegal wireType {0}")]
     WireType(u8),
-    #[error("proto: a field does not have the type of its kind")]
+    #[error("proto: a field has the wrong type")]
     Mismatch,
     #[error("proto: a string is not valid UTF-8")]
     Utf8,

@@ -32,7 +32,7 @@ fn default_by(range: &LimitRange, pod: &mut Pod, room: &mut usize) -> Result<boo
         for (container, what) in spec.containers.iter_mut().map(|container| (container, "container")).chain(inits) {
             let notes = default_container(container, what, &requests, &limits);
             let left = room.checked_sub(notes.iter().map(String::len).sum());
-            *room = left.ok_or("its containers would be given more defaults than a pod can hold")?;
+            *room = left.ok_or("the LimitRange defaults for the containers would make the pod too large")?;
             given.extend(notes);
         }
     }

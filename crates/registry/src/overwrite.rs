@@ -28,7 +28,7 @@ impl Place<'_> {
 }
 
 fn unknown<T>() -> Result<T, Error> {
-    Err(Error::custom("no type of the API has this shape"))
+    Err(Error::custom("unsupported data type in API object"))
 }
 
 macro_rules! scalars {

@@ -198,7 +198,7 @@ impl<S: Strategy> Erased for S {
 /// Refuses what would take far more memory as its type than as a request.
 pub fn check_size(object: &Value) -> Result<(), serde_json::Error> {
     if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
-        return Err(serde::de::Error::custom(format!("it consists of more than {MAX_PARTS} objects")));
+        return Err(serde::de::Error::custom(format!("the resource contains more than {MAX_PARTS} objects")));
     }
     Ok(())
 }

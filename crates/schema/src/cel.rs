@@ -153,7 +153,9 @@ impl Expression {
         // The library panics on some arguments; that is no reason to lose the user's connection.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
         with.spent.set(with.spent.get() + budget.spent());
-        outcome.map_err(|_| self.failed("it could not be evaluated"))?.map_err(|error| self.failed(&words(&error)))
+        outcome
+            .map_err(|_| self.failed("internal error during evaluation"))?
+            .map_err(|error| self.failed(&words(&error)))
     }
 
     fn failed(&self, cause: &str) -> EvaluationError {

@@ -44,7 +44,7 @@ pub enum MergeError {
     Order { patch: String, order: String },
     #[error("cannot merge items of different types in one list")]
     Mixed,
-    #[error("the patch names the same item of a list too often")]
+    #[error("the patch repeats the same list item too many times")]
     Repeats,
 }
 

@@ -7,12 +7,12 @@ use crate::meta;
 use crate::table::{Column, Printer};
 
 pub fn webhook_configuration() -> Printer {
-    let columns = vec![column("Webhooks", "integer", "How many webhooks the configuration has."), age_column()];
+    let columns = vec![column("Webhooks", "integer", "The number of webhooks in the configuration."), age_column()];
     printer(columns, |object| vec![meta::name(object).into(), list(object, "/webhooks").len().into(), age(object)])
 }
 
 pub fn validating_policy() -> Printer {
-    let rules = column("Validations", "integer", "How many expressions an object must fulfil.");
+    let rules = column("Validations", "integer", "The number of validations in the policy.");
     printer(policy_columns(rules), |object| {
         let rules = list(object, "/spec/validations").len();
         vec![meta::name(object).into(), rules.into(), param_kind(object), age(object)]
@@ -20,7 +20,7 @@ pub fn validating_policy() -> Printer {
 }
 
 pub fn mutating_policy() -> Printer {
-    let rules = column("Mutations", "integer", "How many expressions change an object.");
+    let rules = column("Mutations", "integer", "The number of mutations in the policy.");
     printer(policy_columns(rules), |object| {
         let rules = list(object, "/spec/mutations").len();
         vec![meta::name(object).into(), rules.into(), param_kind(object), age(object)]
@@ -40,8 +40,8 @@ fn param_kind(object: &Value) -> Cell {
 
 pub fn policy_binding() -> Printer {
     let columns = vec![
-        column("PolicyName", "string", "The policy that the binding puts to use."),
-        column("ParamRef", "string", "The parameters that the policy is used with."),
+        column("PolicyName", "string", "The name of the bound policy."),
+        column("ParamRef", "string", "The parameter object of the binding."),
         age_column(),
     ];
     printer(columns, |object| {

@@ -12,8 +12,8 @@ const METRICS_SHOWN: usize = 2;
 
 pub fn scale(of_custom: bool) -> Printer {
     let columns = vec![
-        column("Desired", "integer", "How many replicas are asked for."),
-        column("Available", "integer", "How many there are."),
+        column("Desired", "integer", "The desired number of replicas."),
+        column("Available", "integer", "The observed number of replicas."),
         Column { kind: if of_custom { "date" } else { "string" }.into(), ..age_column() },
     ];
     printer(columns, |scale| {
@@ -29,7 +29,7 @@ pub fn scale(of_custom: bool) -> Printer {
 pub fn horizontal_pod_autoscaler() -> Printer {
     let columns = vec![
         column("Reference", "string", "The resource to scale."),
-        column("Targets", "string", "The metrics by which to scale, current and wanted."),
+        column("Targets", "string", "The current and target values of the scaling metrics."),
         column("MinPods", "string", "The lower limit for the number of replicas."),
         column("MaxPods", "string", "The upper limit for the number of replicas."),
         column("Replicas", "string", "The current number of replicas."),

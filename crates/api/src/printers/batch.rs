@@ -12,7 +12,7 @@ use crate::{duration, meta};
 pub fn job() -> Printer {
     let mut columns = vec![
         column("Status", "string", "Status of the job."),
-        column("Completions", "string", "How many pods ran to completion, of those that should."),
+        column("Completions", "string", "The number of succeeded pods out of the desired completions."),
         column("Duration", "string", "Time required to complete the job."),
         age_column(),
     ];

@@ -10,10 +10,10 @@ use crate::{duration, meta};
 pub fn certificate_signing_request() -> Printer {
     let columns = vec![
         age_column(),
-        column("SignerName", "string", "The signer that is asked."),
-        column("Requestor", "string", "Whoever asks."),
-        column("RequestedDuration", "string", "How long the certificate is to be valid."),
-        column("Condition", "string", "What has become of the request."),
+        column("SignerName", "string", "The name of the requested signer."),
+        column("Requestor", "string", "The user who created the request."),
+        column("RequestedDuration", "string", "The requested lifetime of the certificate."),
+        column("Condition", "string", "The approval and issuance status of the request."),
     ];
     printer(columns, |request| {
         let asked = request.pointer("/spec/expirationSeconds").and_then(Value::as_i64);

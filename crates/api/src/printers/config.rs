@@ -17,8 +17,8 @@ pub fn namespace() -> Printer {
 pub fn component_status() -> Printer {
     let columns = vec![
         column("Status", "string", "Whether the component is healthy."),
-        column("Message", "string", "What the component said of itself."),
-        column("Error", "string", "Why it is not healthy."),
+        column("Message", "string", "The message of the component's health check."),
+        column("Error", "string", "The error of the component's health check."),
     ];
     printer(columns, |component| {
         let healthy = list(component, "/conditions").iter().find(|condition| condition["type"] == "Healthy");

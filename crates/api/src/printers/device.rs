@@ -29,7 +29,7 @@ fn state(claim: &Value) -> String {
 
 pub fn resource_slice() -> Printer {
     let columns = vec![
-        column("Node", "string", "The node that the devices belong to, if it is one alone."),
+        column("Node", "string", "The node that provides the devices, if they are node-local."),
         column("Driver", "string", "The driver that offers the devices."),
         column("Pool", "string", "The pool that the devices are a part of."),
         age_column(),

@@ -6,9 +6,9 @@ use crate::table::Printer;
 
 pub fn flow_schema() -> Printer {
     let columns = vec![
-        column("PriorityLevel", "string", "The priority level that its requests have."),
-        column("MatchingPrecedence", "string", "Schemas with smaller numbers are asked first."),
-        column("DistinguisherMethod", "string", "What tells one flow from another."),
+        column("PriorityLevel", "string", "The priority level of matching requests."),
+        column("MatchingPrecedence", "string", "FlowSchemas with lower values are matched first."),
+        column("DistinguisherMethod", "string", "How requests are divided into flows."),
         age_column(),
         column("MissingPL", "string", "Whether the priority level is missing."),
     ];
@@ -27,11 +27,11 @@ pub fn flow_schema() -> Printer {
 
 pub fn priority_level_configuration() -> Printer {
     let columns = vec![
-        column("Type", "string", "Whether its requests are limited."),
-        column("NominalConcurrencyShares", "string", "Its part of the seats."),
-        column("Queues", "string", "How many queues there are."),
-        column("HandSize", "string", "How many of them a flow uses."),
-        column("QueueLengthLimit", "string", "How many requests wait in one."),
+        column("Type", "string", "Whether the priority level is Limited or Exempt."),
+        column("NominalConcurrencyShares", "string", "The level's share of the server's concurrency limit."),
+        column("Queues", "string", "The number of queues."),
+        column("HandSize", "string", "The number of queues assigned to each flow."),
+        column("QueueLengthLimit", "string", "The maximum number of waiting requests per queue."),
         age_column(),
     ];
     printer(columns, |level| {

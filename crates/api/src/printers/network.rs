@@ -34,7 +34,7 @@ pub fn service() -> Printer {
 }
 
 pub fn ip_address() -> Printer {
-    printer(vec![column("ParentRef", "string", "The object that has the address.")], |address| {
+    printer(vec![column("ParentRef", "string", "The object that the IP address is allocated to.")], |address| {
         let part = |field: &str| text(address, &format!("/spec/parentRef/{field}")).to_owned();
         let resource = match (part("resource"), part("group")) {
             (resource, group) if group.is_empty() => resource,
@@ -47,7 +47,7 @@ pub fn ip_address() -> Printer {
 }
 
 pub fn service_cidr() -> Printer {
-    let columns = vec![column("CIDRs", "string", "The ranges, one of each family at most."), age_column()];
+    let columns = vec![column("CIDRs", "string", "The Service IP ranges, at most one per IP family."), age_column()];
     printer(columns, |range| {
         let ranges: Vec<&str> = list(range, "/spec/cidrs").iter().filter_map(Value::as_str).collect();
         vec![meta::name(range).into(), ranges.join(",").into(), age(range)]

@@ -26,7 +26,7 @@ pub fn pod() -> Printer {
         wide("IP", "string", "podIP address allocated to the pod. Routable at least within the cluster."),
         wide("Node", "string", "NodeName indicates in which node this pod is scheduled."),
         wide("Nominated Node", "string", "The node on which the pod may be scheduled after a preemption."),
-        wide("Readiness Gates", "string", "The readiness gates that are met, of those the pod asks for."),
+        wide("Readiness Gates", "string", "The number of satisfied readiness gates out of the total."),
     ];
     printer(columns, cells)
 }

@@ -43,7 +43,7 @@ pub fn priority_class() -> Printer {
 pub fn pod_group() -> Printer {
     let columns = vec![
         column("Policy", "string", "How the pods of the group are scheduled."),
-        column("Workload", "string", "The Workload that the group was made from."),
+        column("Workload", "string", "The Workload that the PodGroup was created from."),
         column("Status", "string", "Whether the group has been scheduled."),
         age_column(),
     ];

@@ -8,7 +8,7 @@ use crate::table::Printer;
 
 pub fn binding() -> Printer {
     let columns = vec![
-        column("Role", "string", "The role that the subjects are given."),
+        column("Role", "string", "The role granted to the subjects."),
         age_column(),
         wide("Users", "string", "Users in the binding"),
         wide("Groups", "string", "Groups in the binding"),

@@ -120,11 +120,11 @@ pub fn csi_node() -> Printer {
 pub fn csi_driver() -> Printer {
     let columns = vec![
         column("AttachRequired", "boolean", "Whether volumes are attached before they are mounted."),
-        column("PodInfoOnMount", "boolean", "Whether the driver is told of the pod that it mounts for."),
-        column("StorageCapacity", "boolean", "Whether the scheduler looks at what room the driver reports."),
-        column("TokenRequests", "string", "The audiences of the tokens that the driver is given."),
-        column("RequiresRepublish", "boolean", "Whether mounts are made again from time to time."),
-        column("Modes", "string", "How long volumes of the driver live."),
+        column("PodInfoOnMount", "boolean", "Whether the driver receives pod information on mount."),
+        column("StorageCapacity", "boolean", "Whether the scheduler considers the driver's storage capacity."),
+        column("TokenRequests", "string", "The audiences of the ServiceAccount tokens passed to the driver."),
+        column("RequiresRepublish", "boolean", "Whether NodePublishVolume is called periodically."),
+        column("Modes", "string", "The volume lifecycle modes that the driver supports."),
         age_column(),
     ];
     printer(columns, |driver| {
@@ -148,7 +148,7 @@ pub fn csi_driver() -> Printer {
 
 pub fn volume_attachment() -> Printer {
     let columns = vec![
-        Column { format: "name".into(), ..column("Attacher", "string", "The driver that is to attach the volume.") },
+        Column { format: "name".into(), ..column("Attacher", "string", "The driver that attaches the volume.") },
         column("PV", "string", "The persistent volume."),
         column("Node", "string", "The node that the volume is attached to."),
         column("Attached", "boolean", "Whether the volume is attached."),

@@ -137,7 +137,7 @@ impl Charge {
             if let Err(error) =
                 write::swap(api, kind(api), &charged.with_used(&typed), charged.revision.into(), false).await
             {
-                tracing::debug!(%error, "a charge was not given back");
+                tracing::debug!(%error, "failed to roll back ResourceQuota usage");
             }
         }
     }

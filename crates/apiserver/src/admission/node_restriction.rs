@@ -142,7 +142,7 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
     let nodes = a.api.cached("minions");
     let own = nodes.get(node).ok_or_else(|| ApiError::not_found(nodes.kind.row.group_resource(), node))?;
     if owner["uid"] != *own.uid {
-        return refuse("can only create pods with an owner reference that has its UID");
+        return refuse("can only create pods with an owner reference that has the node's UID");
     }
     if owner["controller"] != true {
         return refuse("can only create pods with a controller owner reference set to itself");

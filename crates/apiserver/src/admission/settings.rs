@@ -80,7 +80,9 @@ impl Settings {
         let mut settings = Self::default();
         for entry in file.plugins {
             let name = entry.name.clone();
-            settings.take(entry, path).with_context(|| format!("{}: the plugin {name}", path.display()))?;
+            settings
+                .take(entry, path)
+                .with_context(|| format!("{}: invalid configuration of admission plugin {name}", path.display()))?;
         }
         Ok(settings)
     }
@@ -91,7 +93,10 @@ impl Settings {
             "EventRateLimit" => self.event_limits = entry.read::<LimitsFile>(from, "Configuration")?.limits,
             "MutatingAdmissionWebhook" => self.for_mutating = entry.users(from)?,
             "ValidatingAdmissionWebhook" => self.for_validating = entry.users(from)?,
-            _ => bail!("only PodSecurity, EventRateLimit and the two of webhooks have settings here"),
+            _ => bail!(
+                "only PodSecurity, EventRateLimit, MutatingAdmissionWebhook and ValidatingAdmissionWebhook can be \
+                 configured"
+            ),
         }
         Ok(())
     }
@@ -108,7 +113,7 @@ impl Entry {
         let mut given = match (self.configuration, self.path) {
             (Some(given), _) => given,
             (None, path) => {
-                let path = from.with_file_name("").join(path.context("give a configuration or a path")?);
+                let path = from.with_file_name("").join(path.context("either configuration or path is required")?);
                 daemon::config::yaml(&std::fs::read_to_string(&path).with_context(|| path.display().to_string())?)?
             }
         };
@@ -127,7 +132,10 @@ impl PodSecurity {
         let given = |key: &str| defaults.get(key.strip_prefix(PREFIX)?).map(String::as_str).filter(|it| !it.is_empty());
         // No level of warnings follows from the one that is enforced.
         let (defaults, errors) = Policy::of(|key| given(key).or(key.ends_with("/warn").then_some("privileged")));
-        ensure!(errors.is_empty(), "defaults: a level is privileged, baseline or restricted, a version latest or v1.N");
+        ensure!(
+            errors.is_empty(),
+            "defaults: a level must be privileged, baseline or restricted, and a version must be latest or v1.N"
+        );
         Ok(Self { defaults, exemptions })
     }
 

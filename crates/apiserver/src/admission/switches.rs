@@ -53,19 +53,21 @@ impl Plugin {
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Switches {
-    /// Admission plugins that must be on; all but the last three are by default
+    /// Admission plugins to enable. All are enabled by default except AlwaysPullImages, EventRateLimit and
+    /// DenyServiceExternalIPs
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS")]
     enable_admission_plugins: Vec<Plugin>,
-    /// Admission plugins to turn off
+    /// Admission plugins to disable. Accepts the same names as --enable-admission-plugins
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS", hide_possible_values = true)]
     disable_admission_plugins: Vec<Plugin>,
-    /// An AdmissionConfiguration: defaults and exemptions of PodSecurity, limits of EventRateLimit, credentials for webhooks
+    /// AdmissionConfiguration file with PodSecurity defaults and exemptions, EventRateLimit limits and admission
+    /// webhook credentials
     #[arg(long)]
     admission_control_config_file: Option<PathBuf>,
-    /// How long a pod that says nothing of it stays on a node that is not ready
+    /// Seconds before a pod is evicted from a NotReady node, unless the pod has its own toleration
     #[arg(long, default_value_t = 300)]
     pub(super) default_not_ready_toleration_seconds: i64,
-    /// The same on one that cannot be reached
+    /// Seconds before a pod is evicted from an unreachable node, unless the pod has its own toleration
     #[arg(long, default_value_t = 300)]
     pub(super) default_unreachable_toleration_seconds: i64,
     #[arg(skip)]
@@ -83,7 +85,7 @@ impl Switches {
             self.admission_control_config_file.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
         ensure!(
             !self.is_on(Plugin::EventRateLimit) || !settings.event_limits.is_empty(),
-            "EventRateLimit needs its limits: give them in --admission-control-config-file"
+            "the EventRateLimit admission plugin requires limits: set them in --admission-control-config-file"
         );
         Ok(Self { settings: Arc::new(settings), ..self.clone() })
     }

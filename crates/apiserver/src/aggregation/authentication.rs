@@ -25,13 +25,13 @@ pub async fn keep(api: &Api, stop: CancellationToken) {
     let rules = api.config.front_proxies.as_ref();
     let files = [Some(api.config.client_ca.as_path()), rules.map(|rules| rules.ca.as_path())];
     let mut files = Watch::new(files.into_iter().flatten())
-        .inspect_err(|error| tracing::warn!(%error, "cannot watch the files of authorities"))
+        .inspect_err(|error| tracing::warn!(%error, "failed to watch the client CA files for changes"))
         .ok();
     loop {
         let there = maps.get(&key);
         let published = publish(api, there.as_ref().map(|entry| entry.value())).await;
         if let Err(error) = &published {
-            tracing::warn!(%error, "publishing how clients are authenticated");
+            tracing::warn!(%error, "failed to update ConfigMap kube-system/extension-apiserver-authentication");
         }
         tokio::select! {
             () = stop.cancelled() => return,

@@ -88,7 +88,7 @@ fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
     let named = [&info.namespace, &info.resource, &info.name, &info.subresource];
     let mut steps = named.into_iter().chain(&info.rest).flat_map(|step| step.split('/'));
     if named.iter().any(|step| step.contains('/')) || steps.any(|step| matches!(step, "." | "..")) {
-        return Err(ApiError::bad_request("a step of the path may not be '.' or '..', nor contain '/'"));
+        return Err(ApiError::bad_request("a path segment may not be '.' or '..', nor contain '/'"));
     }
     Ok(())
 }

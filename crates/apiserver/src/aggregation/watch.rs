@@ -51,7 +51,7 @@ pub async fn run(api: Arc<Api>, remote: Arc<Remote>) {
             due = Instant::now() + pause;
             last = Some(ground);
             if let Err(error) = tell(&api, &remote, &finding).await {
-                tracing::warn!(name = remote.name, %error, "telling whether an APIService is available");
+                tracing::warn!(name = remote.name, %error, "failed to update the Available condition of APIService");
                 due = Instant::now() + RETRY;
             }
             if finding.available && remote.known().openapi_v2.is_none() {
@@ -110,10 +110,13 @@ async fn ask(api: &Api, remote: &Remote) -> (Finding, bool) {
 async fn learn_openapi_v2(api: &Api, remote: &Remote) {
     let document = match fetch(api, remote, "/openapi/v2").await {
         Ok(document) => document,
-        Err(why) => return tracing::debug!(name = remote.name, %why, "an APIService has no OpenAPI v2"),
+        Err(why) => return tracing::debug!(name = remote.name, %why, "failed to fetch OpenAPI v2 of APIService"),
     };
     let part = Foreign::of(&document, &remote.group, &remote.version).unwrap_or_else(|| {
-        tracing::warn!(name = remote.name, "the OpenAPI v2 of an APIService is incomplete, and left out");
+        tracing::warn!(
+            name = remote.name,
+            "OpenAPI v2 document of APIService is incomplete; omitting it from /openapi/v2"
+        );
         Foreign::default()
     });
     let known = remote.known();

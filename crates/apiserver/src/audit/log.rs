@@ -48,7 +48,7 @@ fn packed(path: &Path) -> PathBuf {
 /// That is only told: a file that stays as it is costs no event.
 fn try_to(what: &str, path: &Path, work: fn(&Path) -> io::Result<()>) {
     if let Some(error) = work(path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-        tracing::warn!(path = %path.display(), %error, "cannot {what} an old audit log");
+        tracing::warn!(path = %path.display(), %error, "failed to {what} rotated audit log file");
     }
 }
 
@@ -119,7 +119,7 @@ impl Log {
         }
         // What a busy packer misses is packed the next time.
         if packs && self.packer.as_ref().is_none_or(JoinHandle::is_finished) {
-            let work = move || kept.iter().for_each(|path| try_to("pack", path, pack));
+            let work = move || kept.iter().for_each(|path| try_to("compress", path, pack));
             self.packer = std::thread::Builder::new().name("audit-packer".into()).spawn(work).ok();
         }
     }

@@ -36,74 +36,80 @@ const FLUSH: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Mode {
-    /// Requests need not wait for their events
+    /// Requests do not wait for their audit events to be delivered
     Batch,
-    /// They wait
+    /// Requests wait until their audit events are recorded
     Blocking,
-    /// They wait, and fail if the event of the stage RequestReceived is lost
+    /// Like blocking, and a request fails if its RequestReceived audit event cannot be recorded
     BlockingStrict,
 }
 
 #[derive(Clone, Debug, Args)]
 #[group(id = "audit")]
 pub struct Flags {
-    /// A Policy of audit.k8s.io/v1: what is written down
+    /// Audit policy file (audit.k8s.io/v1 Policy) that selects which requests are recorded
     #[arg(long)]
     audit_policy_file: Option<PathBuf>,
-    /// A file for the events, one in a line; `-` is the standard output
+    /// Audit log file, with one JSON event per line; `-` means standard output
     #[arg(long, requires = "audit_policy_file")]
     audit_log_path: Option<PathBuf>,
-    /// The log is written at once in every mode
+    /// How audit events are written to the log. Writes are always synchronous, so batch behaves like blocking
     #[arg(long, value_enum, default_value = "blocking")]
     audit_log_mode: Mode,
-    /// Megabytes after which it is put aside; 0 is never
+    /// Size in megabytes at which the audit log is rotated; 0 disables rotation
     #[arg(long, default_value_t = 100)]
     audit_log_maxsize: u32,
-    /// How many of those are kept; 0 is all
+    /// Maximum number of rotated audit log files to keep; 0 means no limit
     #[arg(long, default_value_t = 100)]
     audit_log_maxbackup: usize,
-    /// For how many days; 0 is for ever
+    /// Maximum number of days to keep rotated audit log files; 0 means no limit
     #[arg(long, default_value_t = 366)]
     audit_log_maxage: u32,
-    /// Pack them with gzip
+    /// Compress rotated audit log files with gzip
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     audit_log_compress: bool,
-    /// An event that is too long loses its objects, and is lost if that is not enough
+    /// Remove the request and response objects from oversized audit log events, and drop events that are still too
+    /// large
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     audit_log_truncate_enabled: bool,
-    /// What is too long, in bytes
+    /// Maximum size in bytes of an audit log event, with --audit-log-truncate-enabled
     #[arg(long, default_value_t = 102_400)]
     audit_log_truncate_max_event_size: usize,
-    /// A kubeconfig that names whom the events are sent
+    /// Kubeconfig file of the audit webhook
     #[arg(long, requires = "audit_policy_file")]
     audit_webhook_config_file: Option<PathBuf>,
-    /// Whether requests wait for it
+    /// Whether requests wait for their events to be sent to the audit webhook
     #[arg(long, value_enum, default_value = "batch")]
     audit_webhook_mode: Mode,
-    /// Events that may wait for it
+    /// Maximum number of events buffered for the audit webhook
     #[arg(long, default_value = "10000")]
     audit_webhook_batch_buffer_size: std::num::NonZeroU32,
+    /// Maximum number of events in one batch sent to the audit webhook
     #[arg(long, default_value = "400")]
     audit_webhook_batch_max_size: std::num::NonZeroUsize,
+    /// How long to wait before sending an incomplete batch to the audit webhook
     #[arg(long, default_value = "30s", value_parser = duration)]
     audit_webhook_batch_max_wait: Duration,
+    /// How long to wait before the first retry of a failed audit webhook request
     #[arg(long, default_value = "10s", value_parser = duration)]
     audit_webhook_initial_backoff: Duration,
-    /// Limit the rate of batches, where requests do not wait for them
+    /// Limit the rate of batches sent to the audit webhook. Applies only in batch mode
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     audit_webhook_batch_throttle_enable: bool,
-    /// Batches a second
+    /// Maximum average number of batches per second sent to the audit webhook
     #[arg(long, default_value_t = 10.0)]
     audit_webhook_batch_throttle_qps: f64,
-    /// Batches at once, after a rest
+    /// Maximum number of batches sent to the audit webhook in a burst
     #[arg(long, default_value = "15")]
     audit_webhook_batch_throttle_burst: std::num::NonZeroU16,
-    /// As for the log
+    /// Remove the request and response objects from oversized audit webhook events, and drop events that are still too
+    /// large
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     audit_webhook_truncate_enabled: bool,
+    /// Maximum size in bytes of an audit webhook event, with --audit-webhook-truncate-enabled
     #[arg(long, default_value_t = 102_400)]
     audit_webhook_truncate_max_event_size: usize,
-    /// Of the events of one batch, in bytes
+    /// Maximum size in bytes of the events in one audit webhook batch, with --audit-webhook-truncate-enabled
     #[arg(long, default_value_t = 10 << 20)]
     audit_webhook_truncate_max_batch_size: usize,
 }
@@ -150,7 +156,9 @@ impl Flags {
         let Some(policy) = self.audit_policy_file.as_deref().map(Policy::read).transpose()? else { return Ok(None) };
         let (bytes, backups) = (u64::from(self.audit_log_maxsize) << 20, self.audit_log_maxbackup);
         let limits = Limits { bytes, backups, days: self.audit_log_maxage, packs: self.audit_log_compress };
-        let open = |path: &PathBuf| Log::new(path, limits).with_context(|| format!("cannot open {}", path.display()));
+        let open = |path: &PathBuf| {
+            Log::new(path, limits).with_context(|| format!("cannot open audit log {}", path.display()))
+        };
         let log = self.audit_log_path.as_ref().map(open).transpose()?.map(Mutex::new);
         let (events, lost, stop, tasks) = Default::default();
         let (log_mode, webhook_mode) = (self.audit_log_mode, self.audit_webhook_mode);
@@ -171,8 +179,12 @@ impl Flags {
             tasks,
         };
         metrics.register(|all| {
-            all.register("apiserver_audit_event", "Audit events that were made.", auditor.events.clone());
-            all.register("apiserver_audit_error", "Audit events that a backend has lost.", auditor.lost.clone());
+            all.register("apiserver_audit_event", "Number of audit events generated", auditor.events.clone());
+            all.register(
+                "apiserver_audit_error",
+                "Number of audit events that a backend failed to record",
+                auditor.lost.clone(),
+            );
         });
         if let Some(file) = &self.audit_webhook_config_file {
             let sender = self.sender(file, auditor.lost("webhook"))?;
@@ -190,7 +202,9 @@ impl Flags {
         ensure!(!is_throttled || qps >= 0.001, "--audit-webhook-batch-throttle-qps must be at least 0.001");
         let room = self.audit_webhook_truncate_max_batch_size.checked_sub(self.audit_webhook_truncate_max_event_size);
         let room = if self.audit_webhook_truncate_enabled { room } else { Some(usize::MAX) };
-        let room = room.context("--audit-webhook-truncate-max-batch-size must be at least the size of an event")?;
+        let room = room.context(
+            "--audit-webhook-truncate-max-batch-size must be at least --audit-webhook-truncate-max-event-size",
+        )?;
         Ok(webhook::Sender {
             remote: Remote::webhook(file, WEBHOOK_TIMEOUT)?,
             max_size: self.audit_webhook_batch_max_size.get(),
@@ -214,11 +228,12 @@ impl Auditor {
         let (mut receipt, line) = (Receipt::default(), format!("{event}\n"));
         self.events.inc();
         let write = |log: &Mutex<Log>| {
-            let line = fitted(event, &line, self.log_most).context("it is too long")?;
+            let line =
+                fitted(event, &line, self.log_most).context("event exceeds --audit-log-truncate-max-event-size")?;
             anyhow::Ok(log.lock().write(line.as_bytes(), jiff::Timestamp::now())?)
         };
         if let Some(Err(error)) = self.log.as_ref().map(write) {
-            tracing::error!(%error, "an audit event is lost");
+            tracing::error!(%error, "failed to write to the audit log; event dropped");
             self.lost("log").inc();
             receipt.is_lost_by_strict_log = self.log_mode == Mode::BlockingStrict;
         }
@@ -242,7 +257,7 @@ impl Auditor {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(FLUSH, self.tasks.wait()).await.is_err() {
-            tracing::error!("the last audit events are lost: the webhook does not answer");
+            tracing::error!("timed out flushing to the audit webhook at shutdown; remaining events dropped");
         }
     }
 }

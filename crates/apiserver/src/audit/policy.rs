@@ -81,10 +81,10 @@ pub struct Extent {
 impl Policy {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let policy: Self = daemon::config::load(path, "audit.k8s.io/v1", "Policy")?;
-        ensure!(!policy.rules.is_empty(), "{}: the policy has no rules", path.display());
+        ensure!(!policy.rules.is_empty(), "{}: the audit policy has no rules", path.display());
         for (nth, rule) in policy.rules.iter().enumerate() {
             let is_mixed = rule.names_resources() && !rule.non_resource_urls.is_empty();
-            ensure!(!is_mixed, "{}: rules[{nth}] is for resources and for nonResourceURLs", path.display());
+            ensure!(!is_mixed, "{}: rules[{nth}] cannot apply to both resources and nonResourceURLs", path.display());
             rule.validate().with_context(|| format!("{}: rules[{nth}]", path.display()))?;
         }
         Ok(policy)
@@ -112,12 +112,12 @@ impl Rule {
             let begin = url.strip_suffix('*').unwrap_or(url);
             ensure!(
                 begin.starts_with('/') && !begin.contains('*'),
-                "{url:?} must begin with /, and have * only at its end"
+                "non-resource URL {url:?} must begin with / and may contain * only at the end"
             );
         }
         for Resources { group, .. } in &self.resources {
             let is_name = group.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'));
-            ensure!(is_name || group == "*", "{group:?} is not the name of a group");
+            ensure!(is_name || group == "*", "{group:?} is not a valid API group name");
         }
         Ok(())
     }

@@ -217,7 +217,7 @@ impl Drop for Trail {
             return;
         }
         if self.event["responseStatus"].is_null() {
-            let message = "the request was not answered; it may have taken effect";
+            let message = "the request ended without a response; it may have taken effect";
             self.event["responseStatus"] =
                 json!({"metadata": {}, "status": "Failure", "message": message, "code": 500});
         }

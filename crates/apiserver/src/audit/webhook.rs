@@ -52,7 +52,7 @@ impl Sender {
                 items.join(",")
             );
             if let Err(error) = self.send(list.into(), &stop).await {
-                tracing::error!(error, events = batch.len(), "audit events are lost");
+                tracing::error!(error, events = batch.len(), "failed to send to the audit webhook; events dropped");
                 self.lost.inc_by(batch.len() as u64);
                 continue;
             }

@@ -19,48 +19,52 @@ use crate::followed::Followed;
 #[derive(Clone, Debug, Args)]
 #[group(id = "authentication")]
 pub struct Flags {
-    /// Requests without credentials are those of system:anonymous [default: true]
+    /// Accept requests without credentials as user system:anonymous [default: true]
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     anonymous_auth: Option<bool>,
-    /// An AuthenticationConfiguration: issuers of tokens, and what anybody may ask for; read again when it changes
+    /// AuthenticationConfiguration file with JWT issuers and anonymous access rules. Reloaded when it changes
     #[arg(long)]
     authentication_config: Option<PathBuf>,
-    /// Take the bootstrap tokens that are in kube-system
+    /// Authenticate bootstrap tokens stored as Secrets in kube-system
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     enable_bootstrap_token_auth: bool,
-    /// A node whose certificate has expired while it was away may ask for a new one, as coxswain:expired-node:NAME
+    /// Let a node with an expired client certificate request a new one, as user coxswain:expired-node:NAME
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub allow_expired_node_renewal: bool,
-    /// A kubeconfig that names whom tokens are shown which nobody here knows
+    /// Kubeconfig file of the token authentication webhook
     #[arg(long)]
     authentication_token_webhook_config_file: Option<PathBuf>,
-    /// For how long its answers count
+    /// How long to cache responses from the token authentication webhook
     #[arg(long, default_value = "2m", value_parser = duration)]
     authentication_token_webhook_cache_ttl: Duration,
-    /// Of the TokenReviews that it is sent
+    /// API version of the TokenReviews sent to the token authentication webhook
     #[arg(long, default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
     authentication_token_webhook_version: String,
-    /// An issuer of OpenID Connect, by https
+    /// HTTPS URL of the OpenID Connect (OIDC) issuer
     #[arg(long, requires = "oidc_client_id")]
     oidc_issuer_url: Option<String>,
-    /// The audience that its tokens must have
+    /// Client ID that OIDC tokens must have as an audience
     #[arg(long, requires = "oidc_issuer_url")]
     oidc_client_id: Option<String>,
-    /// The authority of its certificate; the system's when not given
+    /// CA file used to verify the OIDC issuer's certificate. Defaults to the system CAs
     #[arg(long, requires = "oidc_issuer_url")]
     oidc_ca_file: Option<PathBuf>,
+    /// OIDC claim to use as the user name
     #[arg(long, default_value = "sub")]
     oidc_username_claim: String,
-    /// `-` for none [default: the issuer and `#`, unless the claim is email]
+    /// Prefix for OIDC user names; `-` for none [default: the issuer URL and `#`, unless the claim is email]
     #[arg(long)]
     oidc_username_prefix: Option<String>,
+    /// OIDC claim to use as the user's groups
     #[arg(long)]
     oidc_groups_claim: Option<String>,
+    /// Prefix for OIDC group names
     #[arg(long, default_value = "")]
     oidc_groups_prefix: String,
-    /// KEY=VALUE that a token must have; may be repeated
+    /// Claim that OIDC tokens must contain, as KEY=VALUE. May be repeated
     #[arg(long)]
     oidc_required_claim: Vec<String>,
+    /// Comma-separated list of signing algorithms accepted for OIDC tokens
     #[arg(long, default_value = "RS256", value_delimiter = ',')]
     oidc_signing_algs: Vec<String>,
 }
@@ -98,7 +102,7 @@ impl Flags {
         };
         ensure!(
             self.oidc_required_claim.iter().all(|pair| pair.contains('=')),
-            "--oidc-required-claim takes KEY=VALUE"
+            "--oidc-required-claim must have the form KEY=VALUE"
         );
         let pairs = self.oidc_required_claim.iter().filter_map(|pair| pair.split_once('='));
         let rules: Vec<Value> = pairs.map(|(claim, value)| json!({"claim": claim, "requiredValue": value})).collect();

@@ -86,14 +86,17 @@ impl Issuer {
         let discovery =
             discovery_url.unwrap_or_else(|| format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')));
         ensure!(url.starts_with("https://") && discovery.starts_with("https://"), "issuer: URL scheme must be https");
-        ensure!(!own.contains(&url), "issuer.url: {url} is the issuer of service account tokens");
+        ensure!(!own.contains(&url), "issuer.url: {url} must differ from every --service-account-issuer");
         ensure!(!audiences.is_empty(), "issuer.audiences: at least one is required");
         let policy = audience_match_policy.unwrap_or_default();
         ensure!(
             policy == "MatchAny" || policy.is_empty() && audiences.len() == 1,
             "issuer.audienceMatchPolicy must be MatchAny"
         );
-        ensure!(algorithms.iter().all(|name| ALGORITHMS.contains(&&**name)), "algorithms must be among {ALGORITHMS:?}");
+        ensure!(
+            algorithms.iter().all(|name| ALGORITHMS.contains(&&**name)),
+            "signing algorithms must be among {ALGORITHMS:?}"
+        );
         let taken =
             ALGORITHMS.iter().filter(|name| algorithms.is_empty() || algorithms.iter().any(|given| given == *name));
         let remote = Remote::anybody(&certificate_authority, TIMEOUT).context("issuer.certificateAuthority")?;
@@ -115,11 +118,11 @@ impl Issuer {
     async fn verified(&self, token: &str) -> Result<Value, String> {
         let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
         if !self.algorithms.contains(&header.alg) {
-            return Err(format!("it is signed with {:?}", header.alg));
+            return Err(format!("signing algorithm {:?} is not allowed", header.alg));
         }
         // RFC 7515, section 4.1.11; no extension is known here.
         if header.crit.is_some() {
-            return Err("it has a critical header".to_owned());
+            return Err("the JWT header \"crit\" is not supported".to_owned());
         }
         if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_HOLD) {
             self.source.refresh();
@@ -130,7 +133,7 @@ impl Issuer {
         // A new key may have the id of an old one, or none.
         self.source.refresh();
         drop(self.source.asked.lock().await);
-        self.by_known_keys(token, &header).ok_or("no key of the issuer's has signed it")?
+        self.by_known_keys(token, &header).ok_or("signature matches none of the issuer's keys")?
     }
 
     /// `None` if none of them has signed it.
@@ -176,7 +179,9 @@ impl Source {
         tokio::spawn(async move {
             match this.fetch().await {
                 Ok(keys) => this.keys.store(keys.into()),
-                Err(error) => tracing::warn!(issuer = this.issuer, error, "fetching an issuer's keys"),
+                Err(error) => {
+                    tracing::warn!(issuer = this.issuer, error, "failed to fetch signing keys (JWKS) of OIDC issuer")
+                }
             }
             *asked = Some(Instant::now());
         });
@@ -187,8 +192,9 @@ impl Source {
         let place =
             found["jwks_uri"].as_str().filter(|url| url.starts_with("https://") && found["issuer"] == *self.issuer);
         let set =
-            self.remote.get(place.ok_or("its discovery names another issuer, or no jwks_uri with https")?).await?;
-        let signing = set["keys"].as_array().ok_or("its keys are no list")?.iter().filter(|key| key["use"] != "enc");
+            self.remote.get(place.ok_or("discovery document has a different issuer or no https jwks_uri")?).await?;
+        let signing =
+            set["keys"].as_array().ok_or("JWKS has no \"keys\" array")?.iter().filter(|key| key["use"] != "enc");
         let usable = signing.filter_map(|key| Jwk::deserialize(key).ok());
         let all =
             usable.filter_map(|key| Some((key.common.key_id.clone(), DecodingKey::from_jwk(&key).ok()?))).collect();

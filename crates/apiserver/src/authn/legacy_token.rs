@@ -85,7 +85,7 @@ mod tests {
             let error = holds(claims, token, secret, account).expect_err("refused");
             assert!(error.contains(why), "{error}");
         };
-        let foreign = "not one of ours";
+        let foreign = "not a ServiceAccount token of this cluster";
         refused(
             &claims(|c| c.sub = "system:serviceaccount:ns:admin".into()),
             "t",

@@ -87,7 +87,8 @@ fn check_email(given: &Claims, rules: &[Rule]) -> anyhow::Result<()> {
     let mut all = rules.iter().filter_map(|rule| rule.expression.as_ref()).chain(extra).chain([name]);
     ensure!(
         all.any(|text| selects(text, "email_verified")),
-        "claimMappings.username: with claims.email, claims.email_verified must be used there, in extra or in claimValidationRules"
+        "claimMappings.username uses claims.email, so claims.email_verified must be used in claimMappings.username, \
+         claimMappings.extra or claimValidationRules"
     );
     Ok(())
 }
@@ -105,14 +106,15 @@ impl Source {
             Given { claim: Some(name), prefix, expression: None } => {
                 ensure!(
                     prefix.is_some() == needs_prefix,
-                    "username and groups need a prefix with a claim, be it \"\"; uid has none"
+                    "when claim is set, prefix is required for username and groups (it may be \"\") and forbidden for \
+                     uid"
                 );
                 Ok(Self::Claim { name, prefix: prefix.unwrap_or_default() })
             }
             Given { claim: None, prefix: None, expression: Some(text) } => {
                 Ok(Self::Computed(compile(&text, CLAIMS, wanted)?))
             }
-            _ => bail!("give either a claim or an expression"),
+            _ => bail!("exactly one of claim and expression is required"),
         }
     }
 
@@ -129,7 +131,7 @@ impl Source {
         let all: Vec<String> = match value {
             Value::Null => Vec::new(),
             Value::String(one) => vec![one],
-            other => serde_json::from_value(other).map_err(|_| "a claim is neither a text nor a list of them")?,
+            other => serde_json::from_value(other).map_err(|_| "claim must be a string or a list of strings")?,
         };
         Ok(all.into_iter().filter(|text| !text.is_empty()).map(|text| format!("{prefix}{text}")).collect())
     }
@@ -137,7 +139,7 @@ impl Source {
     fn text(&self, what: &str, claims: &Value, with: &Variables) -> Result<String, String> {
         match self.value(claims, with)? {
             (Value::String(one), prefix) if !one.is_empty() || what == "uid" => Ok(format!("{prefix}{one}")),
-            _ => Err(format!("the token has no single {what}")),
+            _ => Err(format!("the token's {what} is missing, empty or not a string")),
         }
     }
 }
@@ -147,7 +149,7 @@ impl Check {
         match (rule.claim, rule.expression) {
             (Some(claim), None) if name == CLAIMS => Ok(Self::Equal { claim, value: rule.required_value }),
             (None, Some(text)) => Ok(Self::Holds(compile(&text, name, Wanted::Bool)?, rule.message)),
-            _ => bail!("give either a claim or an expression"),
+            _ => bail!("exactly one of claim and expression is required"),
         }
     }
 
@@ -173,8 +175,12 @@ impl Mapping {
             let is_reserved =
                 |domain: &str| [".kubernetes.io", ".k8s.io"].iter().any(|own| format!(".{domain}").ends_with(own));
             let fits = key.split_once('/').is_some_and(|(domain, _)| !is_reserved(domain)) && key == key.to_lowercase();
-            ensure!(fits, "claimMappings.extra: {key:?} must be in lower case, and below a domain of one's own");
-            ensure!(extra.iter().all(|(other, _)| *other != key), "claimMappings.extra: {key:?} is there twice");
+            ensure!(
+                fits,
+                "claimMappings.extra: key {key:?} must be a lowercase domain-prefixed path (such as example.com/team) \
+                 outside kubernetes.io and k8s.io"
+            );
+            ensure!(extra.iter().all(|(other, _)| *other != key), "claimMappings.extra: duplicate key {key:?}");
             extra.push((
                 key,
                 Source::Computed(compile(&value_expression, CLAIMS, Wanted::Any).context("claimMappings.extra")?),
@@ -240,7 +246,7 @@ mod tests {
         check(email.clone(), &json!({"email": "a@b", "g": "x"}), r#"a@b ["o:x"]"#);
         check(email.clone(), &json!({"email": "a@b", "email_verified": "true"}), "email not verified");
         check(email.clone(), &json!({"email": "system:admin"}), "failed: reserved");
-        check(email.clone(), &json!({"email": "a@b", "g": 1}), "neither a text");
+        check(email.clone(), &json!({"email": "a@b", "g": 1}), "must be a string or a list");
         check(email, &json!({"sub": "a"}), "no single username");
         let computed =
             json!({"username": {"expression": "claims.sub + '!'"}, "groups": {"expression": "claims.r.split(',')"}});
@@ -253,11 +259,11 @@ mod tests {
             "double []",
         );
         check(by("1"), &json!({}), "must evaluate to string");
-        check(json!({"username": {"claim": "sub"}}), &json!({}), "need a prefix");
+        check(json!({"username": {"claim": "sub"}}), &json!({}), "prefix is required");
         check(json!({"username": {"expression": "claims.email"}}), &json!({}), "email_verified must be used");
         check(json!({"username": {"expression": "object.x"}}), &json!({}), "undeclared reference");
         let extra = [json!({"key": "authentication.kubernetes.io/node-name", "valueExpression": "'n'"})];
-        check(json!({"username": {"expression": "'a'"}, "extra": extra}), &json!({}), "a domain of one's own");
+        check(json!({"username": {"expression": "'a'"}, "extra": extra}), &json!({}), "outside kubernetes.io");
     }
 
     #[test]
@@ -268,7 +274,7 @@ mod tests {
         check(by("claims.?email.orValue('')", &[]), &claims, "email_verified must be used");
         check(by("claims.email_id", &[]), &claims, "7 []");
         check(by("claims.email", &[&verified]), &claims, "a@b []");
-        check(by("claims.email", &[&verified, &verified]), &claims, "there twice");
+        check(by("claims.email", &[&verified, &verified]), &claims, "duplicate key");
     }
 
     #[test]

@@ -113,7 +113,7 @@ impl Authenticator {
             (_, Some(token)) => {
                 let found = self.token(token, &[]).await;
                 found
-                    .inspect_err(|error| tracing::debug!(%error, "refused a bearer token"))
+                    .inspect_err(|error| tracing::debug!(%error, "rejected bearer token"))
                     .map_err(|_| ApiError::unauthorized())?
                     .user
             }

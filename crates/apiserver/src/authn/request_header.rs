@@ -17,20 +17,22 @@ use super::{User, x509};
 // Its name is that of the flags it is part of.
 #[group(skip)]
 pub struct Flags {
-    /// CA of the client certificates of front proxies, who say in headers for whom they ask
+    /// CA file used to verify the client certificates of front proxies, which pass the user in request headers
     #[arg(long)]
     pub requestheader_client_ca_file: Option<PathBuf>,
-    /// Common names of front proxies; any when not given
+    /// Common names allowed in front proxy client certificates. If empty, any name is allowed
     #[arg(long, value_delimiter = ',')]
     pub requestheader_allowed_names: Vec<String>,
-    /// Headers that name the user; the first that is there counts
+    /// Request headers in which a front proxy passes the user name. The first one present is used
     #[arg(long, value_delimiter = ',')]
     pub requestheader_username_headers: Vec<String>,
+    /// Request headers in which a front proxy passes the user's UID
     #[arg(long, value_delimiter = ',')]
     pub requestheader_uid_headers: Vec<String>,
+    /// Request headers in which a front proxy passes the user's groups
     #[arg(long, value_delimiter = ',')]
     pub requestheader_group_headers: Vec<String>,
-    /// How headers begin that tell more of the user
+    /// Prefixes of the request headers in which a front proxy passes extra user attributes
     #[arg(long, value_delimiter = ',')]
     pub requestheader_extra_headers_prefix: Vec<String>,
 }
@@ -50,7 +52,7 @@ impl Flags {
     pub fn validate(self) -> anyhow::Result<Option<Rules>> {
         let Some(ca) = self.requestheader_client_ca_file else { return Ok(None) };
         let user = self.requestheader_username_headers;
-        ensure!(!user.is_empty(), "--requestheader-client-ca-file needs --requestheader-username-headers");
+        ensure!(!user.is_empty(), "--requestheader-client-ca-file requires --requestheader-username-headers");
         Ok(Some(Rules {
             ca,
             allowed: self.requestheader_allowed_names,

@@ -33,11 +33,11 @@ pub(super) const MAX_TOKEN: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("signing the token")]
+    #[error("failed to sign ServiceAccount token")]
     Sign(#[source] jsonwebtoken::errors::Error),
     #[error("the token is not valid: {0}")]
     Token(#[source] jsonwebtoken::errors::Error),
-    #[error("the token is not one of ours")]
+    #[error("the token is not a ServiceAccount token of this cluster")]
     Foreign,
     #[error("service account token has expired")]
     Expired,
@@ -151,7 +151,7 @@ impl Tokens {
         let signing = keys::signing(&flags.signing_key_file, &verifying)?;
         let audiences = if flags.audiences.is_empty() { &flags.issuers } else { &flags.audiences }.clone();
         let (known, known_legacy, stale) = (Known::new(), Known::new(), Counter::default());
-        let help = "Uses of tokens that hold only because they were extended";
+        let help = "Number of uses of ServiceAccount tokens that are valid only because their expiration was extended";
         metrics.register(|all| all.register("serviceaccount_stale_tokens", help, stale.clone()));
         Ok(Self { issuers: flags.issuers.clone(), audiences, verifying, signing, caches, known, known_legacy, stale })
     }

@@ -71,18 +71,18 @@ impl Structured {
 
     fn read(path: &Path, flags: &Beside) -> anyhow::Result<Self> {
         let file: File = daemon::config::load_any(path, VERSIONS, "AuthenticationConfiguration")?;
-        ensure!(flags.oidc.is_none() || file.jwt.is_empty(), "jwt: --oidc-* must not be given, too");
+        ensure!(flags.oidc.is_none() || file.jwt.is_empty(), "jwt: cannot be combined with the --oidc-* flags");
         let mut all = Self::of_flags(flags)?;
         if let Some(given) = file.anonymous {
-            ensure!(flags.anonymous.is_none(), "anonymous: --anonymous-auth must not be given, too");
-            ensure!(given.enabled || given.conditions.is_empty(), "anonymous: conditions need enabled: true");
+            ensure!(flags.anonymous.is_none(), "anonymous: cannot be combined with --anonymous-auth");
+            ensure!(given.enabled || given.conditions.is_empty(), "anonymous: conditions require enabled: true");
             all.anonymous = given;
         }
         for (nth, given) in file.jwt.into_iter().enumerate() {
             let issuer = Issuer::new(given, &[], &flags.own).with_context(|| format!("jwt[{nth}]"))?;
             ensure!(
                 all.issuers.iter().all(|other| other.url != issuer.url),
-                "jwt[{nth}]: {} is there twice",
+                "jwt[{nth}]: duplicate issuer URL {}",
                 issuer.url
             );
             all.issuers.push(issuer);
@@ -91,8 +91,9 @@ impl Structured {
     }
 
     pub fn of_flags(Beside { oidc, algorithms, anonymous, own }: &Beside) -> anyhow::Result<Self> {
-        let issuer =
-            oidc.clone().map(|given| Issuer::new(serde_json::from_value(given)?, algorithms, own).context("--oidc-*"));
+        let issuer = oidc.clone().map(|given| {
+            Issuer::new(serde_json::from_value(given)?, algorithms, own).context("invalid --oidc-* flags")
+        });
         let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };
         Ok(Self { issuers: Vec::from_iter(issuer.transpose()?), anonymous })
     }

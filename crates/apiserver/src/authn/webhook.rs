@@ -29,8 +29,9 @@ impl Webhook {
     pub async fn review(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         let review = json!({"apiVersion": self.version, "kind": "TokenReview", "spec": {"token": token, "audiences": audiences}});
         let status = self.answers.ask(&self.remote, &review, |_| self.life).await;
-        let status =
-            status.inspect_err(|error| tracing::warn!(error, "asking whose a token is")).map_err(Error::Refused)?;
+        let status = status
+            .inspect_err(|error| tracing::warn!(error, "token authentication webhook failed"))
+            .map_err(Error::Refused)?;
         let (said, text) = (&status["user"], |key: &str| status["user"][key].as_str().unwrap_or_default().to_owned());
         if status["authenticated"] != true || text("username").is_empty() {
             return Err(status["error"].as_str().map_or(Error::Foreign, |why| Error::Refused(why.to_owned())));

@@ -26,20 +26,22 @@ impl Configuration for Vec<Link> {
 #[derive(Clone, Debug, Args)]
 #[group(id = "authorization")]
 pub struct Flags {
-    /// Who is asked, in this order: Node, RBAC and Webhook; RBAC must be among them
+    /// Ordered list of authorizers: Node, RBAC, Webhook. RBAC is required
     #[arg(long, default_value = "Node,RBAC", value_delimiter = ',')]
     authorization_mode: Vec<String>,
-    /// An AuthorizationConfiguration instead; read again when it changes
+    /// AuthorizationConfiguration file, used instead of --authorization-mode. Reloaded when it changes
     #[arg(long, conflicts_with_all = ["authorization_mode", "authorization_webhook_config_file"])]
     authorization_config: Option<PathBuf>,
-    /// A kubeconfig that names the webhook
+    /// Kubeconfig file of the authorization webhook
     #[arg(long)]
     authorization_webhook_config_file: Option<PathBuf>,
-    /// Of the SubjectAccessReviews that it is sent
+    /// API version of the SubjectAccessReviews sent to the authorization webhook
     #[arg(long, default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
     authorization_webhook_version: String,
+    /// How long to cache 'authorized' responses from the authorization webhook
     #[arg(long, default_value = "5m", value_parser = duration)]
     authorization_webhook_cache_authorized_ttl: Duration,
+    /// How long to cache 'unauthorized' responses from the authorization webhook
     #[arg(long, default_value = "30s", value_parser = duration)]
     authorization_webhook_cache_unauthorized_ttl: Duration,
 }
@@ -68,12 +70,12 @@ impl Flags {
         if let Some(mode) =
             self.authorization_mode.iter().find(|mode| !matches!(mode.as_str(), "Node" | "RBAC" | "Webhook"))
         {
-            bail!("--authorization-mode={mode} is not supported: give Node, RBAC and Webhook");
+            bail!("--authorization-mode={mode} is not supported: the supported modes are Node, RBAC and Webhook");
         }
-        ensure!(has("RBAC"), "--authorization-mode must have RBAC: it cannot be switched off");
+        ensure!(has("RBAC"), "--authorization-mode must include RBAC, which cannot be disabled");
         ensure!(
             has("Webhook") == self.authorization_webhook_config_file.is_some(),
-            "--authorization-mode=Webhook and --authorization-webhook-config-file belong together"
+            "--authorization-mode=Webhook and --authorization-webhook-config-file must be set together"
         );
         Ok(())
     }
@@ -102,12 +104,14 @@ fn read(path: &Path) -> anyhow::Result<Vec<Link>> {
         ("Node", None) => Ok(Link::Node),
         ("RBAC", None) => Ok(Link::Rbac),
         ("Webhook", Some(given)) => Ok(Link::Webhook(Box::new(Webhook::new(given).context(name)?))),
-        _ => bail!("{name}: the type must be Node, RBAC or Webhook, and only the last has a webhook"),
+        _ => bail!(
+            "authorizer {name}: type must be Node, RBAC or Webhook, and webhook must be set for type Webhook only"
+        ),
     };
     let links: Vec<Link> = file.authorizers.into_iter().map(link).collect::<anyhow::Result<_>>()?;
     ensure!(
         links.iter().any(|link| matches!(link, Link::Rbac)),
-        "authorizers must have RBAC: it cannot be switched off"
+        "authorizers must include RBAC, which cannot be disabled"
     );
     Ok(links)
 }

@@ -66,13 +66,18 @@ pub fn check(
 fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
     let atoms = wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add);
     if atoms > MAX_COMPARED {
-        return Err(format!("granting more than {MAX_COMPARED} permissions takes the verb escalate or bind"));
+        return Err(format!("granting more than {MAX_COMPARED} permissions requires the verb escalate or bind"));
     }
     if wanted.iter().flat_map(rules::all_words).any(|word| word.len() > MAX_WORD) {
-        return Err(format!("granting by names of more than {MAX_WORD} bytes takes the verb escalate or bind"));
+        return Err(format!(
+            "granting rules with names longer than {MAX_WORD} bytes requires the verb escalate or bind"
+        ));
     }
     if atoms.saturating_mul(owned.iter().flat_map(rules::all_words).count()) > MAX_PAIRS {
-        return Err("granting so many permissions out of so many takes the verb escalate or bind".to_owned());
+        return Err(
+            "too many permissions to compare with the user's own: granting them requires the verb escalate or bind"
+                .to_owned(),
+        );
     }
     let missing = apart(|| missing(owned, wanted));
     if missing.is_empty() {
@@ -148,7 +153,7 @@ mod tests {
     fn two_huge_roles_are_not_compared() {
         let names = vec!["a"; 40_000];
         let role = rules_of(&json!({"rules": [{"verbs": names, "apiGroups": [""], "resources": ["pods"]}]}));
-        assert!(held(&User::anonymous(), &role, &role).expect_err("too many").contains("out of so many"));
+        assert!(held(&User::anonymous(), &role, &role).expect_err("too many").contains("permissions to compare"));
     }
 
     #[test]

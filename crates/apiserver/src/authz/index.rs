@@ -185,7 +185,7 @@ fn decode<T: DeserializeOwned, U>(
         match entry.typed::<T>() {
             Ok(typed) => Some((entry.name().into(), (entry.revision, Arc::new(convert(entry, typed))))),
             Err(error) => {
-                tracing::error!(key = %entry.key, %error, "an RBAC object does not decode and grants nothing");
+                tracing::error!(key = %entry.key, %error, "failed to decode RBAC object; it grants no permissions");
                 None
             }
         }

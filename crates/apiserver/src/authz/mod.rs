@@ -145,7 +145,7 @@ pub struct Authorizer {
 impl Authorizer {
     /// Needs a runtime.
     pub fn new(caches: &Arc<Caches>, flags: &Flags, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Self> {
-        const LACKS: &str = "the resource table lacks kinds to authorize by";
+        const LACKS: &str = "internal error: kinds required for authorization are not registered";
         let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(LACKS) };
         let sources = Sources {
             roles: cache("roles")?,
@@ -247,7 +247,7 @@ fn wait(decision: impl Future<Output = Decision>) -> Decision {
     match (decision.as_mut().now_or_never(), WAITING.try_acquire()) {
         (Some(decision), _) => decision,
         (None, Ok(_place)) => crate::busy::apart(|| tokio::runtime::Handle::current().block_on(decision)),
-        (None, Err(_)) => Decision::of(false, "too many requests wait for an authorization webhook".to_owned()),
+        (None, Err(_)) => Decision::of(false, "too many requests are waiting for an authorization webhook".to_owned()),
     }
 }
 

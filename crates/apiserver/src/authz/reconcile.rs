@@ -53,7 +53,7 @@ async fn ensure(api: &Api, plural: &str, wanted: &impl Serialize) -> Result<(), 
     if let Some(old) = current.take_if(|old| old.value["roleRef"] != wanted["roleRef"]) {
         let only = Deletion { uid: Some(meta::uid(&old.value).to_owned()), ..Deletion::default() };
         if let Err(error) = delete::one(api, kind, &writer, &namespace, &name, &only).await {
-            tracing::warn!(name, %error, "replacing a built-in binding that names another role");
+            tracing::warn!(name, %error, "failed to delete default RBAC binding in order to restore its roleRef");
         }
     }
     if current.is_none() {
@@ -154,7 +154,7 @@ async fn aggregate_all(api: &Api) {
             Ok(new)
         };
         if let Err(error) = update::update(api, &writer, &target, &fill).await {
-            tracing::warn!(name, %error, "filling an aggregated cluster role");
+            tracing::warn!(name, %error, "failed to update the rules of aggregated ClusterRole");
         }
     }
 }

@@ -81,8 +81,8 @@ impl Webhook {
     pub fn new(given: Given) -> anyhow::Result<Self> {
         let timeout = given.timeout.filter(|timeout| !timeout.is_zero() && *timeout <= MAX_TIMEOUT);
         let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
-        let file = file.context("connectionInfo needs the type KubeConfigFile, and a kubeConfigFile")?;
-        let remote = Remote::webhook(&file, timeout.context("timeout must be above 0s, and at most 30s")?)?;
+        let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;
+        let remote = Remote::webhook(&file, timeout.context("timeout must be greater than 0s and at most 30s")?)?;
         let version = given.subject_access_review_version;
         ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
@@ -110,7 +110,7 @@ impl Webhook {
                 Decision { allowed: status["allowed"] == true && !denied, denied, reason }
             }
             Err(error) => {
-                tracing::warn!(error, "asking an authorizer");
+                tracing::warn!(error, "authorization webhook failed");
                 let reason = "an authorization webhook has failed".to_owned();
                 Decision { allowed: false, denied: self.on_failure == FailurePolicy::Deny, reason }
             }

@@ -110,10 +110,10 @@ impl Caches {
     /// While the store goes on and the caches cannot, a right that has been taken away would still hold here.
     pub fn check_following(&self) -> Result<(), &'static str> {
         if self.held_up.load(Ordering::Acquire) {
-            return Err("an object in the store cannot be read; the server's log names it");
+            return Err("an object in etcd cannot be read; see the API server log for its key");
         }
         let is_silent = self.stalled.borrow().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
-        if is_silent { Err("the store's watch brings nothing") } else { Ok(()) }
+        if is_silent { Err("the etcd watch is stalled") } else { Ok(()) }
     }
 
     /// Ends when the caches are stalled, and stay so for that long.

@@ -49,16 +49,16 @@ impl Caches {
             match ended {
                 WatchEnd::Behind => {
                     tracing::warn!(
-                        "the store has compacted what the caches had yet to see, or is full; reading everything anew"
+                        "watch cache fell behind etcd compaction, or etcd is out of space; relisting all objects"
                     );
                     reload = true;
                 }
-                WatchEnd::Closed => tracing::debug!("the store closed the watch"),
-                WatchEnd::Silent => tracing::warn!("the store's watch brings nothing; opening another"),
+                WatchEnd::Closed => tracing::debug!("etcd closed the watch"),
+                WatchEnd::Silent => tracing::warn!("etcd watch is stalled; opening a new watch"),
                 WatchEnd::Failed(error) => {
                     use std::error::Error as _;
                     let cause = error.source().map(ToString::to_string);
-                    tracing::warn!(%error, cause, "following the store failed");
+                    tracing::warn!(%error, cause, "failed to update the watch cache from etcd; retrying");
                     if let Error::Decode { key, .. } | Error::Open { key, .. } = &error {
                         self.wait_out(store, key).await;
                         // What could not be read stays in the history, however it was mended.
@@ -75,7 +75,10 @@ impl Caches {
     async fn wait_out(&self, store: &Store, key: &str) {
         while let Err(error) = store.get(key).await {
             self.hold_up();
-            tracing::error!(%error, "no object is served until this one can be read");
+            tracing::error!(
+                %error,
+                "failed to read object from etcd; no objects are served until it is readable or deleted"
+            );
             tokio::time::sleep(BACKOFF_MAX).await;
         }
     }

@@ -30,7 +30,7 @@ impl Contents {
         match Entry::decode(kind, EventType::Added, key, &stored.value, stored.revision) {
             Ok((entry, _)) => self.entries.push(Arc::new(entry)),
             Err(error) => {
-                tracing::error!(key = stored.key, %error, "the store holds an object that does not decode");
+                tracing::error!(key = stored.key, %error, "failed to decode object stored in etcd");
                 self.holes.insert(key.to_owned());
             }
         }

@@ -260,7 +260,7 @@ impl State {
         let (entry, frame) = match Entry::decode(kind, event_type, &change.key, &value, change.revision) {
             Ok(decoded) => decoded,
             Err(error) => {
-                tracing::error!(kind.storage_path, key = change.key, %error, "the store holds an object that does not decode");
+                tracing::error!(kind.storage_path, key = change.key, %error, "failed to decode object stored in etcd");
                 // A rule of the whole cluster goes on to hold as it was.
                 if !kind.is_vital() {
                     self.remove(&change.key);

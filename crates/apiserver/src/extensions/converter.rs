@@ -29,9 +29,9 @@ impl Converter {
     pub fn of(definition: &CustomResourceDefinition) -> Result<Option<Self>, String> {
         let conversion = definition.spec.conversion.as_ref().filter(|conversion| conversion.strategy == "Webhook");
         let Some(webhook) = conversion.map(|conversion| conversion.webhook.as_ref()) else { return Ok(None) };
-        let webhook = webhook.ok_or("no webhook is given")?;
+        let webhook = webhook.ok_or("spec.conversion.webhook is not set")?;
         let known = webhook.conversion_review_versions.iter().find(|version| matches!(&***version, "v1" | "v1beta1"));
-        let speaks = known.ok_or("it takes no ConversionReview that is known here")?;
+        let speaks = known.ok_or("conversionReviewVersions lists no supported version")?;
         let config = serde_json::to_value(&webhook.client_config).map_err(|error| error.to_string())?;
         let endpoint = Endpoint::new(&config).map_err(|error| error.to_string())?;
         Ok(Some(Self { endpoint, speaks: format!("apiextensions.k8s.io/{speaks}") }))

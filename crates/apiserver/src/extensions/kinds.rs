@@ -32,11 +32,11 @@ pub struct Defined {
 pub enum Unusable {
     #[error("no version is marked as storage version")]
     NoStorage,
-    #[error("the schema of {version}: {error}")]
+    #[error("invalid schema in version {version}: {error}")]
     Schema { version: String, error: BadSchema },
-    #[error("a path of {version}: {error}")]
+    #[error("invalid JSONPath in version {version}: {error}")]
     Path { version: String, error: BadPath },
-    #[error("its conversion webhook: {0}")]
+    #[error("invalid conversion webhook: {0}")]
     Conversion(String),
 }
 

@@ -51,7 +51,7 @@ fn note(definition: &mut Value, (status, reason, message): (&str, &str, &str), n
 pub async fn run(api: Arc<Api>, definition: CustomResourceDefinition, defined: Option<Arc<Defined>>) {
     while let Err(error) = attempt(&api, &definition, defined.as_deref()).await {
         let name = definition.metadata.name.as_deref().unwrap_or_default();
-        tracing::warn!(name, %error, "deleting the objects of a CustomResourceDefinition");
+        tracing::warn!(name, %error, "failed to delete the custom resources of a terminating CRD");
         tokio::select! {
             () = api.stop.cancelled() => return,
             () = tokio::time::sleep(RETRY) => {}

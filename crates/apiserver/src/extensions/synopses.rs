@@ -37,7 +37,7 @@ fn synopsis(mut definition: Value) -> Option<CustomResourceDefinition> {
         // kubectl keeps the whole definition in one of the others.
         annotations.retain(|key, _| key == super::names::APPROVED);
     }
-    let told = |error: &_| tracing::error!(name, %error, "a CustomResourceDefinition does not decode");
+    let told = |error: &_| tracing::error!(name, %error, "failed to decode CustomResourceDefinition");
     serde_json::from_value(definition).inspect_err(told).ok()
 }
 

@@ -83,12 +83,15 @@ pub async fn keep(api: Arc<Api>, stop: CancellationToken) {
         levels.borrow_and_update();
         configure(&api);
         if let Err(error) = settle(&api).await {
-            tracing::warn!(%error, "keeping the objects of flow control");
+            tracing::warn!(%error, "failed to reconcile FlowSchemas and their status");
         }
         let repair = async {
             tokio::time::sleep(REPAIR_DELAY).await;
             if let Err(error) = bootstrap(&api).await {
-                return tracing::warn!(%error, "restoring the objects of flow control");
+                return tracing::warn!(
+                    %error,
+                    "failed to restore the default FlowSchemas and PriorityLevelConfigurations"
+                );
             }
             std::future::pending().await
         };

@@ -41,7 +41,7 @@ impl Ceiling {
         if used.is_none_or(|used| used <= ceiling) {
             return Ok(());
         }
-        Err(ApiError::too_many_requests("The server is short of memory, please try again later.", RETRY_SECONDS))
+        Err(ApiError::too_many_requests("The server is low on memory, please try again later.", RETRY_SECONDS))
     }
 }
 

@@ -13,9 +13,15 @@ use super::seats::Load;
 type Gauge = (&'static str, &'static str, fn(&Load) -> usize);
 
 const GAUGES: [Gauge; 3] = [
-    ("apiserver_flowcontrol_nominal_limit_seats", "Seats of a level by its shares.", |load| load.nominal),
-    ("apiserver_flowcontrol_lower_limit_seats", "Seats that a level never lends.", |load| load.lower),
-    ("apiserver_flowcontrol_upper_limit_seats", "Seats of a level with all that it may borrow.", |load| load.upper),
+    ("apiserver_flowcontrol_nominal_limit_seats", "Nominal number of seats of each priority level.", |load| {
+        load.nominal
+    }),
+    ("apiserver_flowcontrol_lower_limit_seats", "Number of seats that each priority level never lends.", |load| {
+        load.lower
+    }),
+    ("apiserver_flowcontrol_upper_limit_seats", "Maximum seats of each priority level, with borrowing.", |load| {
+        load.upper
+    }),
 ];
 
 /// Read when somebody asks, so a level that is gone leaves no series behind.

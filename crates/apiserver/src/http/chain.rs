@@ -76,7 +76,7 @@ fn log_refusal(request: &Request, error: &ApiError) {
     let (info, user) = (&request.info, &request.user.name);
     // A webhook or a policy may quote a Secret in any refusal.
     let why = error.discreet_message().filter(|_| info.resource != "secrets").unwrap_or(error.reason());
-    tracing::debug!(path = info.path, verb = info.verb, user, code = error.code(), why, "refused");
+    tracing::debug!(path = info.path, verb = info.verb, user, code = error.code(), why, "request failed");
 }
 
 /// Writes the event of an answer. The last event of one that goes on is written when it ends.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("too old resource version: the objects were read too slowly")]
+#[error("too old resource version: the client read the response too slowly")]
 pub struct Recalled;
 
 pub struct Loan<T> {

@@ -56,7 +56,7 @@ pub async fn run(
         accept(TcpListener::from_std(listener)?, tls, served, stop, grace_period).await;
         Ok(())
     };
-    chain.porch.run(accepting).await.unwrap_or_else(|| Err(std::io::Error::other("accepting has panicked")))
+    chain.porch.run(accepting).await.unwrap_or_else(|| Err(std::io::Error::other("the accept loop panicked")))
 }
 
 async fn accept(
@@ -76,14 +76,14 @@ async fn accept(
             accepted = listener.accept() => match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "accepting a connection");
+                    tracing::warn!(%error, "failed to accept a client connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
             },
         };
         let Some((caller, place)) = callers.admit(peer.ip().to_canonical()).await else {
-            tracing::warn!(%peer, "too many connections");
+            tracing::warn!(%peer, "too many connections; closing new client connection");
             continue;
         };
         let (acceptor, chain, counted, closing) = (acceptor.clone(), chain.clone(), open.token(), stop.child_token());
@@ -105,7 +105,7 @@ async fn accept(
     drop(listener);
     open.close();
     if tokio::time::timeout(grace_period, open.wait()).await.is_err() {
-        tracing::warn!("some connections did not end in time");
+        tracing::warn!("client connections were still open at the end of --shutdown-grace-period");
     }
 }
 
@@ -118,7 +118,7 @@ async fn handshake(
     // Small frames of a watch must not wait for each other.
     let tuned =
         stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT));
-    tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "setting the options of a socket"));
+    tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "failed to set socket options"));
     let socket = porch.socket(stream, peer.ip().to_canonical());
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()?;
     shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
@@ -204,6 +204,6 @@ async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<C
         connection.poll_unpin(cx)
     });
     if let Err(error) = batch::flushing(Box::pin(served)).await {
-        tracing::debug!(%error, "connection ended");
+        tracing::debug!(%error, "client connection closed with an error");
     }
 }

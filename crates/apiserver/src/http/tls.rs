@@ -24,14 +24,18 @@ const OWN_NAMES: [&str; 5] = ["localhost", "127.0.0.1", "kubernetes", "kubernete
 #[derive(Clone, Debug, Args)]
 #[group(id = "tls")]
 pub struct Flags {
+    /// Serving certificate file for HTTPS. If unset, the certificate in --cert-dir is used
     #[arg(long, requires = "tls_private_key_file")]
     tls_cert_file: Option<PathBuf>,
+    /// Private key file for --tls-cert-file
     #[arg(long, requires = "tls_cert_file")]
     tls_private_key_file: Option<PathBuf>,
-    /// Without --tls-cert-file: where apiserver.crt and apiserver.key are, or are made with an authority of their own
+    /// Directory of apiserver.crt and apiserver.key, used if --tls-cert-file is unset. If they are missing, they are
+    /// generated with a self-signed CA
     #[arg(long, default_value = "/var/run/kubernetes")]
     cert_dir: PathBuf,
-    /// Shown to who asks for one of the names, or of those that it has at the start; may be repeated
+    /// Additional serving certificate and key for the listed SNI host names, by default the names in the certificate at
+    /// startup. May be repeated
     #[arg(long, value_name = "CERT,KEY[:NAME,...]")]
     tls_sni_cert_key: Vec<String>,
     #[command(flatten)]
@@ -44,13 +48,13 @@ impl Flags {
         let policy = self.spoken.policy()?;
         let (cert, key) = match self.tls_cert_file.clone().zip(self.tls_private_key_file.clone()) {
             Some(given) => given,
-            None => {
-                own(&self.cert_dir, addresses).with_context(|| format!("--cert-dir={}", self.cert_dir.display()))?
-            }
+            None => own(&self.cert_dir, addresses).with_context(|| {
+                format!("cannot set up a serving certificate in --cert-dir={}", self.cert_dir.display())
+            })?,
         };
         let mut all = Certificates { usual: ReloadingCert::load(&cert, &key)?, named: Vec::new() };
         for given in &self.tls_sni_cert_key {
-            all.add(given).with_context(|| format!("--tls-sni-cert-key={given}"))?;
+            all.add(given).with_context(|| format!("invalid --tls-sni-cert-key={given}"))?;
         }
         Ok(tls::server_config_under(&policy, Arc::new(all), ClientAuth::Requested(clients), &["h2", "http/1.1"])?)
     }
@@ -70,7 +74,7 @@ fn own(dir: &Path, addresses: &[IpAddr]) -> anyhow::Result<(PathBuf, PathBuf)> {
         secret.write_all(pair.key_pem.as_bytes())?;
         fs::write(&unfinished, pair.cert_pem + &ca.cert_pem)?;
         fs::rename(unfinished, &cert)?;
-        tracing::info!(cert = %cert.display(), "made a certificate that nobody trusts yet");
+        tracing::info!(cert = %cert.display(), "generated a serving certificate with a self-signed CA");
     }
     Ok((cert, key))
 }
@@ -85,7 +89,7 @@ struct Certificates {
 impl Certificates {
     fn add(&mut self, given: &str) -> anyhow::Result<()> {
         let (files, names) = given.split_once(':').unwrap_or((given, ""));
-        let (cert, key) = files.split_once(',').context("give CERT,KEY or CERT,KEY:NAME,...")?;
+        let (cert, key) = files.split_once(',').context("expected CERT,KEY or CERT,KEY:NAME,...")?;
         let loaded = ReloadingCert::load(Path::new(cert), Path::new(key))?;
         let names = match names {
             "" => pki::inspect::facts(&String::from_utf8_lossy(&read(cert)?))?.names,

@@ -144,7 +144,7 @@ fn switch(request: &Request, reply: Reply, protocol: Option<&str>, framing: Fram
 /// Sends until either side ends. A client has nothing to say here but that it goes.
 async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
     let Ok(Ok(upgraded)) = tokio::time::timeout(UPGRADE_TIMEOUT, upgrade).await else {
-        tracing::debug!("a client did not switch to a WebSocket");
+        tracing::debug!("client did not complete the WebSocket upgrade");
         return;
     };
     let bounds = WebSocketConfig::default()
@@ -164,7 +164,7 @@ async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
                 Some(Ok(chunk)) => next = chunk.into_data().ok().map(|chunk| framing.message(chunk)),
                 // No orderly end: the client must not take what it has for all there is.
                 Some(Err(error)) => {
-                    tracing::debug!(error, "a stream broke");
+                    tracing::debug!(error, "response stream failed; closing the WebSocket");
                     return;
                 }
                 None => break,

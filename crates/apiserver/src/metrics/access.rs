@@ -26,13 +26,17 @@ pub struct Access {
 impl Access {
     pub(super) fn register(r: &mut Registry) -> Self {
         let certificates = Histogram::new(LIVES_IN_HOURS.map(|hours| hours * HOUR));
-        let help = "How long the certificates that requests came with had left";
+        let help = "Remaining lifetime in seconds of the client certificates used in requests";
         r.register("apiserver_client_certificate_expiration_seconds", help, certificates.clone());
         Self {
             certificates,
-            authorized: plain(r, "authorization_attempts", "Requests that the authorizers decided on", ["result"]),
-            impersonations: Attempts::register(r, "attempts", "Attempts to act as somebody else"),
-            impersonation_questions: Attempts::register(r, "authorization_attempts", "Rights that such attempts need"),
+            authorized: plain(r, "authorization_attempts", "Number of authorization decisions, by result", ["result"]),
+            impersonations: Attempts::register(r, "attempts", "Impersonation attempts, by mode and decision"),
+            impersonation_questions: Attempts::register(
+                r,
+                "authorization_attempts",
+                "Authorization checks for impersonation, by mode and decision",
+            ),
         }
     }
 

@@ -54,16 +54,38 @@ impl Admission {
         let failure = ["name", "type"];
         let check = "apiserver_validating_admission_policy_check";
         let finding = ["policy", "policy_binding", "error_type", "enforcement_action"];
-        let (help, took) = ("Rules of policies that writes broke", format!("{check}_duration_seconds"));
+        let (help, took) = ("Number of failed ValidatingAdmissionPolicy checks", format!("{check}_duration_seconds"));
         Self {
-            steps: histograms(r, &name("step"), "How long a step took", ["type", "operation", "rejected"], PLUGINS),
-            plugins: histograms(r, &name("controller"), "How long a plugin took", named, PLUGINS),
+            steps: histograms(
+                r,
+                &name("step"),
+                "Admission step latency in seconds",
+                ["type", "operation", "rejected"],
+                PLUGINS,
+            ),
+            plugins: histograms(r, &name("controller"), "Admission plugin latency in seconds", named, PLUGINS),
             passed: Plugin::value_variants().iter().map(|_| Default::default()).collect(),
-            webhooks: histograms(r, &name("webhook"), "How long a webhook took to answer", named, WEBHOOKS),
-            rejections: plain(r, "apiserver_admission_webhook_rejection_count", "Refusals by a webhook", refusal),
-            passed_over: plain(r, "apiserver_admission_webhook_fail_open_count", "Failures that were ignored", failure),
+            webhooks: histograms(r, &name("webhook"), "Admission webhook latency in seconds", named, WEBHOOKS),
+            rejections: plain(
+                r,
+                "apiserver_admission_webhook_rejection_count",
+                "Number of requests rejected by an admission webhook",
+                refusal,
+            ),
+            passed_over: plain(
+                r,
+                "apiserver_admission_webhook_fail_open_count",
+                "Number of admission webhook failures ignored because of failurePolicy",
+                failure,
+            ),
             checks: plain(r, check, help, finding),
-            check_duration: histograms(r, &took, "How long such policies took", finding, POLICIES),
+            check_duration: histograms(
+                r,
+                &took,
+                "Latency of failed ValidatingAdmissionPolicy checks in seconds",
+                finding,
+                POLICIES,
+            ),
         }
     }
 

@@ -23,9 +23,19 @@ impl Reloads {
         let [by_status, by_hash] = ["status", "hash"].map(|other| ["apiserver_id_hash", other]);
         Self {
             server: sha256(crate::presence::own_name().as_bytes()),
-            count: plain(r, &name("automatic_reloads"), "Changes of the file that were taken or refused", by_status),
-            last: plain(r, &name("automatic_reload_last_timestamp_seconds"), "When that last happened", by_status),
-            in_force: plain(r, &name("last_config_info"), "The digest of the file that is in force", by_hash),
+            count: plain(
+                r,
+                &name("automatic_reloads"),
+                "Number of automatic reloads of the configuration file",
+                by_status,
+            ),
+            last: plain(
+                r,
+                &name("automatic_reload_last_timestamp_seconds"),
+                "Unix time of the last automatic reload of the configuration file",
+                by_status,
+            ),
+            in_force: plain(r, &name("last_config_info"), "Hash of the configuration file in use", by_hash),
         }
     }
 
@@ -55,7 +65,12 @@ pub struct Transformations(Counters<4>);
 impl Transformations {
     pub fn register(r: &mut Registry) -> Self {
         let names = ["resource", "status", "transformation_type", "transformer_prefix"];
-        Self(plain(r, "apiserver_storage_transformation_operations", "Values that were encrypted or decrypted", names))
+        Self(plain(
+            r,
+            "apiserver_storage_transformation_operations",
+            "Number of encryptions and decryptions of stored values",
+            names,
+        ))
     }
 
     /// `way` is `to_storage` or `from_storage`; without a prefix nothing is encrypted.

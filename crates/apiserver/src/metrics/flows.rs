@@ -40,13 +40,18 @@ impl Flows {
     pub(super) fn register(r: &mut Registry) -> Self {
         let name = |what: &str| format!("apiserver_flowcontrol_{what}");
         let and = |third| [FLOW[0], FLOW[1], third];
-        let help = "How long requests waited for a seat";
+        let help = "Time in seconds that requests waited in an API Priority and Fairness queue";
         Self {
-            dispatched: plain(r, &name("dispatched_requests"), "Requests that were given a seat", FLOW),
-            rejected: plain(r, &name("rejected_requests"), "Requests that were refused a seat", and("reason")),
-            queued: plain(r, &name("current_inqueue_requests"), "Requests that wait for a seat", FLOW),
-            executing: plain(r, &name("current_executing_requests"), "Requests that have a seat", FLOW),
-            seated: plain(r, &name("current_executing_seats"), "Seats that requests have", FLOW),
+            dispatched: plain(r, &name("dispatched_requests"), "Number of requests dispatched by flow control", FLOW),
+            rejected: plain(
+                r,
+                &name("rejected_requests"),
+                "Number of requests rejected by flow control",
+                and("reason"),
+            ),
+            queued: plain(r, &name("current_inqueue_requests"), "Number of requests in flow control queues", FLOW),
+            executing: plain(r, &name("current_executing_requests"), "Number of requests currently executing", FLOW),
+            seated: plain(r, &name("current_executing_seats"), "Number of seats used by executing requests", FLOW),
             waited: histograms(r, &name("request_wait_duration_seconds"), help, and("execute"), WAITS),
         }
     }

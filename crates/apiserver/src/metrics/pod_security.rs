@@ -23,11 +23,11 @@ impl PodSecurity {
             ["decision", "policy_level", "policy_version", "mode", "request_operation", "resource", "subresource"];
         let [.., operation, resource, subresource] = all;
         Self {
-            evaluations: plain(r, "pod_security_evaluations", "Pods and templates held against a standard", all),
+            evaluations: plain(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
             exemptions: plain(
                 r,
                 "pod_security_exemptions",
-                "Those that were exempt",
+                "Number of requests exempt from PodSecurity admission",
                 [operation, resource, subresource],
             ),
         }

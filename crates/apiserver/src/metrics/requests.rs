@@ -98,20 +98,31 @@ pub struct Requests {
 
 impl Requests {
     pub(super) fn register(r: &mut Registry) -> Self {
-        let (help, names) = ("How long requests took until their answers began", joined(SERIES, ["dry_run"]));
+        let (help, names) = ("Request latency in seconds, until the response starts", joined(SERIES, ["dry_run"]));
         let duration = histograms(r, "apiserver_request_duration_seconds", help, names, SECONDS);
-        let help = "The same without the time in queues and with admission webhooks";
+        let help = "Request latency in seconds, excluding time in flow control queues and admission webhooks";
         let own_duration = histograms(r, "apiserver_request_sli_duration_seconds", help, SERIES, &SECONDS[2..]);
-        let (help, names) = ("Requests that were shed, or whose time was up", joined(SERIES, ["code"]));
+        let (help, names) = ("Number of requests terminated by load shedding or timeout", joined(SERIES, ["code"]));
         let ended = plain(r, "apiserver_request_terminations", help, names);
         let names = ["group", "version", "resource", "subresource", "removed_release"];
-        let deprecated = plain(r, "apiserver_requested_deprecated_apis", "Deprecated APIs that were asked for", names);
-        let help = "Requests under way that do not run long";
+        let deprecated =
+            plain(r, "apiserver_requested_deprecated_apis", "Deprecated APIs that have been requested", names);
+        let help = "Number of requests in flight, excluding long-running requests";
         Self {
             inflight: plain(r, "apiserver_current_inflight_requests", help, ["request_kind"]),
-            answered: plain(r, "apiserver_request", "Requests that were answered", joined(SERIES, ["dry_run", "code"])),
-            sizes: histograms(r, "apiserver_response_sizes", "Bytes of the answers to reads", SERIES, BYTES),
-            lasting: plain(r, "apiserver_longrunning_requests", "Watches, logs and streams that are open", SERIES),
+            answered: plain(
+                r,
+                "apiserver_request",
+                "Number of API requests served",
+                joined(SERIES, ["dry_run", "code"]),
+            ),
+            sizes: histograms(r, "apiserver_response_sizes", "Response size of read requests in bytes", SERIES, BYTES),
+            lasting: plain(
+                r,
+                "apiserver_longrunning_requests",
+                "Number of open watches, log requests and streams",
+                SERIES,
+            ),
             ended,
             duration,
             own_duration,

@@ -16,12 +16,12 @@ impl Collector for Standing {
         let Some(api) = self.0.upgrade() else { return Ok(()) };
         let counts: Vec<_> = api.caches.all().map(|cache| (cache.kind.row.clone(), cache.len())).collect();
         let apart = counts.iter().map(|(row, count)| ([("group", &*row.group), ("resource", &*row.plural)], *count));
-        gauges(&mut encoder, "apiserver_resource_objects", "Stored objects.", apart)?;
+        gauges(&mut encoder, "apiserver_resource_objects", "Number of stored objects, by group and resource.", apart)?;
         let joined = counts.iter().map(|(row, count)| ([("resource", row.group_resource().to_string())], *count));
-        gauges(&mut encoder, "apiserver_storage_objects", "The same, by its older name.", joined)?;
+        gauges(&mut encoder, "apiserver_storage_objects", "Number of stored objects, by resource.", joined)?;
         let versions = api.aggregated.versions();
         let others = versions.remotes().map(|other| ([("name", &*other.name)], (!other.known().available).into()));
-        gauges(&mut encoder, "aggregator_unavailable_apiservice", "1 for another server that does not answer.", others)
+        gauges(&mut encoder, "aggregator_unavailable_apiservice", "1 if the APIService is unavailable, else 0.", others)
     }
 }
 

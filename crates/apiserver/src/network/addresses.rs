@@ -158,7 +158,7 @@ async fn release_one(api: &Api, address: &str, uid: Option<String>) {
     let gone =
         delete::one(api, kind, &on_own_account(&user), "", address, &Deletion { uid, ..Deletion::default() }).await;
     if let Some(error) = gone.err().filter(|error| !matches!(error.code(), 404 | 409)) {
-        tracing::warn!(address, %error, "an address is not given back");
+        tracing::warn!(address, %error, "failed to release ClusterIP: cannot delete its IPAddress object");
     }
 }
 
@@ -188,7 +188,7 @@ pub async fn repair(api: &Api) -> Result<(), ApiError> {
     let is_unused = |object: &Value| meta::name(object).parse().is_ok_and(|address| !held.contains_key(&address));
     for object in &known {
         if ours(object) && old(object) && is_unused(object) {
-            tracing::warn!(address = meta::name(object), "no service has this address: it is given back");
+            tracing::warn!(address = meta::name(object), "releasing leaked ClusterIP that no Service uses");
             // Another server may have been faster, and have given it out again.
             Box::pin(release_one(api, meta::name(object), Some(meta::uid(object).to_owned()))).await;
         }

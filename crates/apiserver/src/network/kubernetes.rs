@@ -65,7 +65,7 @@ fn check_ranges(api: &Api, asked: &[String]) -> Result<(), ApiError> {
     let stored: Vec<String> = serde_json::from_value(stored.value()["spec"]["cidrs"].take()).unwrap_or_default();
     if stored.first().is_some_and(|first| first.contains(':') != asked[0].contains(':')) {
         let why = format!(
-            "the cluster's first IP family cannot change: give --service-cluster-ip-range={}",
+            "the cluster's primary IP family cannot change: set --service-cluster-ip-range={}",
             stored.join(",")
         );
         return Err(ApiError::internal(why));
@@ -74,7 +74,7 @@ fn check_ranges(api: &Api, asked: &[String]) -> Result<(), ApiError> {
         tracing::warn!(
             ?stored,
             ?asked,
-            "--service-cluster-ip-range is not that of the ServiceCIDR `kubernetes`, which holds"
+            "--service-cluster-ip-range differs from the ServiceCIDR `kubernetes`; the ServiceCIDR stays in effect"
         );
     }
     Ok(())
@@ -102,7 +102,7 @@ fn with_second_family(old: &Value, wanted: &Value) -> Value {
 pub async fn keep_addresses(api: &Api, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(REPAIR_INTERVAL)).await.is_some() {
         if let Err(error) = addresses::repair(api).await {
-            tracing::warn!(%error, "comparing services with their addresses");
+            tracing::warn!(%error, "failed to repair the ClusterIP allocations of Services");
         }
     }
 }
@@ -115,10 +115,10 @@ pub async fn keep(api: &Api, stop: CancellationToken) {
             if is_incomplete(api)
                 && let Err(error) = Box::pin(bootstrap(api)).await
             {
-                tracing::warn!(%error, "making the system's namespaces and range again");
+                tracing::warn!(%error, "failed to recreate the system namespaces or the default ServiceCIDR");
             }
             if let Err(error) = reconcile(api).await {
-                tracing::warn!(%error, "keeping the kubernetes service");
+                tracing::warn!(%error, "failed to reconcile Service default/kubernetes and its endpoints");
             }
         }
     };
@@ -140,7 +140,10 @@ pub async fn leave(api: &Api) {
         told.await
     };
     if !matches!(tokio::time::timeout(LEAVE_TIMEOUT, left).await, Ok(Ok(()))) {
-        tracing::warn!("this server stays among the endpoints of the kubernetes service for a while");
+        tracing::warn!(
+            "failed to remove this API server from the endpoints of Service default/kubernetes at shutdown; it stays \
+             listed until its lease expires"
+        );
     }
 }
 

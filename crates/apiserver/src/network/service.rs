@@ -100,7 +100,12 @@ impl Services {
             let same = before.remove_entry(&entry.key).filter(|(_, (revision, _))| *revision == entry.revision);
             let (key, held) = same.unwrap_or_else(|| (entry.key.clone(), (entry.revision, read())));
             for (number, error) in held.1.iter().filter_map(|number| Some((number, pool.take(*number).err()?))) {
-                tracing::warn!(service = %key, number, ?error, "a service has a port that it should not have");
+                tracing::warn!(
+                    service = %key,
+                    number,
+                    ?error,
+                    "NodePort of Service is already allocated or outside --service-node-port-range"
+                );
             }
             known.insert(key, held);
         }
@@ -118,7 +123,7 @@ impl Services {
         addresses::release(api, &addresses::of(service)).await;
         let (namespace, name) = (meta::namespace(service), meta::name(service));
         if let Err(error) = Box::pin(own::remove(api, api.kind("", "v1", "endpoints"), namespace, name)).await {
-            tracing::warn!(namespace, name, %error, "the Endpoints of a deleted service are left");
+            tracing::warn!(namespace, name, %error, "failed to delete the Endpoints of a deleted Service");
         }
     }
 

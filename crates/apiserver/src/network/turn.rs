@@ -68,7 +68,7 @@ impl Key {
             }
         }
         if let Err(error) = self.store.delete(&self.name, revision).await {
-            tracing::warn!(%error, "giving back the turn for node ports");
+            tracing::warn!(%error, "failed to release the NodePort allocation lock in etcd");
         }
     }
 }

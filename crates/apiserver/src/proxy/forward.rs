@@ -216,8 +216,8 @@ async fn join(client: OnUpgrade, server: OnUpgrade, _counted: Option<Arc<Counted
     let both = async { tokio::try_join!(client, server) };
     match tokio::time::timeout(UPGRADE_TIMEOUT, both).await {
         Ok(Ok((client, server))) => daemon::join::join(TokioIo::new(client), TokioIo::new(server)).await,
-        Ok(Err(error)) => tracing::debug!(%error, "an upgrade failed"),
-        Err(_) => tracing::debug!("an upgrade took too long"),
+        Ok(Err(error)) => tracing::debug!(%error, "protocol upgrade of proxied connection failed"),
+        Err(_) => tracing::debug!("protocol upgrade of proxied connection timed out"),
     }
 }
 

@@ -99,11 +99,11 @@ async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     request: Request<Body>,
 ) -> Result<Response<Incoming>, ApiError> {
-    let failed = |error: hyper::Error| ApiError::internal(format!("error talking to the backend: {error}"));
+    let failed = |error: hyper::Error| ApiError::internal(format!("request to the proxy backend failed: {error}"));
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "backend connection ended");
+            tracing::debug!(%error, "proxy backend connection closed with an error");
         }
     });
     sender.send_request(request).await.map_err(failed)

@@ -35,10 +35,14 @@ async fn all(call: &Call<'_>) -> Vec<Value> {
 }
 
 fn is_led(lease: Option<&Value>, now: Timestamp) -> Result<(), String> {
-    let lease = lease.map(|lease| &lease["spec"]).ok_or("nobody has led yet")?;
-    let renewed = lease["renewTime"].as_str().and_then(meta::time).ok_or("nobody leads")?;
+    let lease = lease.map(|lease| &lease["spec"]).ok_or("no leader: the leader election Lease does not exist")?;
+    let renewed = lease["renewTime"].as_str().and_then(meta::time).ok_or("no leader: the Lease has no renewTime")?;
     let lasts = SignedDuration::from_secs(lease["leaseDurationSeconds"].as_i64().unwrap_or_default());
-    if now.duration_since(renewed) > lasts { Err(format!("nobody leads since {renewed}")) } else { Ok(()) }
+    if now.duration_since(renewed) > lasts {
+        Err(format!("no leader: the Lease was last renewed at {renewed}"))
+    } else {
+        Ok(())
+    }
 }
 
 fn component(name: &str, health: Result<(), String>) -> Value {

@@ -51,5 +51,5 @@ pub async fn with_all<T>(api: &Api, writer: &Writer<'_>, work: impl Fn() -> T) -
         let converted = Box::pin(converter.convert(api, &to.row, &[sent])).await?.remove(0);
         known.lock().push((object, converted));
     }
-    Err(ApiError::internal("the managers of the object's fields have written it in too many versions"))
+    Err(ApiError::internal("the object's managedFields require too many conversions between API versions"))
 }

@@ -38,7 +38,7 @@ fn from_protobuf(form: Form<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
     let undecodable = |error: protobuf::Error| unrecognized(row, bytes, &error.to_string());
     let unknown = protobuf::envelope(bytes).map_err(undecodable)?;
     schema::check_claim(unknown.api_version, unknown.kind, &form.gvk())?;
-    let node = form.typed().ok_or_else(|| unrecognized(row, bytes, "the kind has no protobuf form"))?;
+    let node = form.typed().ok_or_else(|| unrecognized(row, bytes, "protobuf is not supported for this kind"))?;
     let mut object = Value::Object(protobuf::decode(unknown.raw, node).map_err(undecodable)?);
     meta::set_type(&mut object, row);
     Ok(object)

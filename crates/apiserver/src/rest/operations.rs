@@ -28,7 +28,7 @@ pub enum Refused {
     Copies,
     #[error("the json patch nests the object more than {MAX_DEPTH} levels deep")]
     Depth,
-    #[error("the json patch shifts more than {MAX_SHIFTED} items of lists")]
+    #[error("the json patch shifts more than {MAX_SHIFTED} list items")]
     Shifts,
 }
 

@@ -161,7 +161,10 @@ pub async fn updated(api: &Api, kind: &Kind, writer: &Writer<'_>, subresource: &
         let trial = || changed(kind, writer, subresource, old, &mut new.clone());
         // An update is not refused for the sake of its bookkeeping.
         if let Err(error) = conversions::with_all(api, writer, trial).await {
-            tracing::warn!(%error, "managers of other versions may keep fields that have changed");
+            tracing::warn!(
+                %error,
+                "failed to convert custom resource for managedFields; ownership in other versions may be stale"
+            );
         }
     }
     changed(kind, writer, subresource, old, new);

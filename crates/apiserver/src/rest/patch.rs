@@ -101,7 +101,7 @@ impl Patch {
             Content::Apply(_) => return Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, STRATEGIC])),
         }
         if !new.is_object() {
-            return Err(ApiError::bad_request(format!("the patch does not leave a {}", form.row.kind)));
+            return Err(ApiError::bad_request(format!("the result of the patch is not a {} object", form.row.kind)));
         }
         Ok(new)
     }
@@ -277,7 +277,11 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
             }
         }
     }
-    Err(ApiError::conflict(kind.row.group_resource(), &info.name, "the object is made and deleted again and again"))
+    Err(ApiError::conflict(
+        kind.row.group_resource(),
+        &info.name,
+        "the object was repeatedly created and deleted during apply; please try again",
+    ))
 }
 
 /// Makes a change that has nothing to do with the spec, which is then neither decoded nor given defaults.

@@ -62,7 +62,7 @@ impl Current {
     async fn from_stored(api: &Api, kind: &Kind, stored: Option<Stored>) -> Result<Option<Self>, ApiError> {
         let Some(stored) = stored else { return Ok(None) };
         let value: Value = serde_json::from_slice(&stored.value)
-            .map_err(|e| ApiError::internal(format!("{} does not decode: {e}", stored.key)))?;
+            .map_err(|e| ApiError::internal(format!("failed to decode {}: {e}", stored.key)))?;
         let refreshed = kind.kept_as().refreshed(&value);
         let renewed = refreshed.is_some() || stored.is_stale;
         let mut value = refreshed.unwrap_or(value);

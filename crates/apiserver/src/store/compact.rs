@@ -24,7 +24,7 @@ pub async fn run(store: Store, interval: Duration, stop: CancellationToken) {
         }
         match compact(&store, version, revision).await {
             Ok(next) => (version, revision) = next,
-            Err(error) => tracing::warn!(%error, "compaction failed"),
+            Err(error) => tracing::warn!(%error, "etcd compaction failed"),
         }
     }
 }
@@ -56,7 +56,7 @@ async fn compact(store: &Store, version: i64, revision: u64) -> Result<(i64, u64
             async move { kv.compact(super::signed(revision), None).await }
         })
         .await?;
-        tracing::debug!(revision, "compacted the store");
+        tracing::debug!(revision, "compacted etcd");
     }
     Ok((version + 1, current))
 }

@@ -19,7 +19,7 @@ pub async fn open(config: &Config) -> anyhow::Result<Arc<ArcSwap<Client>>> {
     let watch = config.ca.is_some().then(|| Watch::new(files(config).map(PathBuf::as_path))).transpose();
     let seen = public(config);
     let client = Arc::new(ArcSwap::from_pointee(connect(config).await?));
-    if let Some(watch) = watch.context("cannot watch the certificates for etcd")? {
+    if let Some(watch) = watch.context("cannot watch the etcd certificate files")? {
         tokio::spawn(follow(config.clone(), seen, Arc::downgrade(&client), watch));
     }
     Ok(client)
@@ -61,7 +61,10 @@ async fn follow(config: Config, mut seen: Vec<Option<Vec<u8>>>, client: Weak<Arc
                     client.store(Arc::new(new));
                     seen = now;
                 }
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "keeping the certificate for etcd"),
+                Err(error) => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to reload the etcd certificate files; keeping the previous certificates"
+                ),
             }
         }
     }

@@ -69,17 +69,18 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     let (kind, mut object) = if bytes.starts_with(b"{") {
         let mut object: Value = serde_json::from_slice(bytes)?;
         if object["apiVersion"] == OLD_DEFINITIONS {
-            bring_up_definition(&mut object).context("the definition has no versions")?;
+            bring_up_definition(&mut object).context("the CRD has no versions")?;
             meta::set_type(&mut object, &kept.row);
         }
         (version(kept, object["apiVersion"].as_str().unwrap_or_default())?, object)
     } else {
         let unknown = protobuf::envelope(bytes)?;
         let kind = version(kept, unknown.api_version)?;
-        let object = protobuf::decode(unknown.raw, kind.message.as_ref().context("its kind has no message")?)?;
+        let object =
+            protobuf::decode(unknown.raw, kind.message.as_ref().context("protobuf is not supported for this kind")?)?;
         (kind, object.into())
     };
-    ensure!(fits(&object, MAX_DEPTH), "it is nested more than {MAX_DEPTH} levels deep");
+    ensure!(fits(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
     meta::set_type(&mut object, &kind.row);
     // As upstream does when it reads: the object may be older than some of its fields.
     let mut object = kind.to_kept(object);
@@ -95,7 +96,10 @@ fn version(kept: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
     }
     kept.sibling(api_version).with_context(|| {
         let mend = format!("kubectl get {} -A -o json | kubectl replace -f -", kept.row.group_resource());
-        format!("it is stored as {api_version}; have the server that wrote it store it anew: {mend}")
+        format!(
+            "the object is stored as {api_version}, which is not supported; migrate it with the API server that wrote \
+             it: {mend}"
+        )
     })
 }
 

@@ -55,21 +55,21 @@ pub enum Error {
     Open { key: String, why: String },
     #[error("cannot read {key}: {why}")]
     Decode { key: String, why: String },
-    #[error("reading from etcd")]
+    #[error("failed to read from etcd")]
     Read(#[source] etcd_client::Error),
-    #[error("writing to etcd")]
+    #[error("failed to write to etcd")]
     Write(#[source] etcd_client::Error),
-    #[error("watching etcd")]
+    #[error("failed to watch etcd")]
     Watch(#[source] etcd_client::Error),
-    #[error("granting an etcd lease")]
+    #[error("failed to grant an etcd lease")]
     Lease(#[source] etcd_client::Error),
     #[error("the required revision has been compacted")]
     Compacted,
-    #[error("etcd did not answer in time")]
+    #[error("etcd request timed out")]
     Timeout,
-    #[error("etcd did not say whether the write went through, and the object has changed since")]
+    #[error("the result of the write is unknown: etcd did not confirm it, and the object has changed since")]
     Unheard,
-    #[error("etcd answered without a header")]
+    #[error("etcd response has no header")]
     Protocol,
 }
 
@@ -82,7 +82,7 @@ impl From<Error> for ApiError {
 impl From<&Error> for ApiError {
     fn from(error: &Error) -> Self {
         use std::error::Error as _;
-        tracing::warn!(%error, cause = error.source().map(ToString::to_string), "store request failed");
+        tracing::warn!(%error, cause = error.source().map(ToString::to_string), "etcd storage request failed");
         match error {
             Error::Timeout => Self::timeout("request did not complete within the allotted timeout", 1),
             Error::Compacted => Self::expired(EXPIRED),
@@ -230,7 +230,10 @@ impl Store {
     async fn open_listed(&self, stored: &mut Stored) -> Result<(), Error> {
         match self.open(std::slice::from_mut(stored)).await {
             Err(error @ Error::Decode { .. }) if !self.foreign.is_vital(&stored.key) => {
-                tracing::error!(%error, "no list that may have this object is served");
+                tracing::error!(
+                    %error,
+                    "failed to decode object stored in etcd; lists that could include it will fail"
+                );
                 stored.value.clear();
                 Ok(())
             }
@@ -357,7 +360,12 @@ impl Store {
             Err(Error::Write(error)) if error.to_string().contains("database space exceeded") => {
                 return Err(WatchEnd::Behind);
             }
-            Err(error) => tracing::warn!(%error, "cannot tell how far the caches have come"),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "failed to write the watch progress marker to etcd; consistent reads may be delayed"
+                )
+            }
             Ok(()) => {}
         }
         Ok(())

@@ -28,7 +28,7 @@ pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>
         match timeout_at(deadline, Box::pin(call(attempt))).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) if passes(&error) && Instant::now() + backoff < deadline => {
-                tracing::debug!(%error, attempt, "the store did not answer; trying again");
+                tracing::debug!(%error, attempt, "etcd request failed; retrying");
                 last = Some(error);
             }
             Ok(Err(error)) => return Err(wrap(error)),
@@ -38,7 +38,7 @@ pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
     if let Some(error) = last {
-        tracing::warn!(%error, "the store did not answer in time");
+        tracing::warn!(%error, "etcd request timed out");
     }
     Err(Error::Timeout)
 }

@@ -114,13 +114,15 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
         return Err(proxy::refusal(response).await);
     }
     let reply = proxy::reply(response);
-    let Payload::Stream(body) = reply.payload else { return Err(ApiError::internal("a log that is no stream")) };
+    let Payload::Stream(body) = reply.payload else {
+        return Err(ApiError::internal("the log response is not a stream"));
+    };
     websocket::log(request, Reply::new(StatusCode::OK, TEXT, Payload::Stream(body)))
 }
 
 fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
     if let Some(time) = query.filled("sinceTime").filter(|time| meta::time(time).is_none()) {
-        return Err(ApiError::bad_request(format!("parsing time {time:?}: it is not of RFC 3339")));
+        return Err(ApiError::bad_request(format!("parsing time {time:?}: not in RFC 3339 format")));
     }
     let mut errors = ErrorList::new();
     let mut at_least = |least: i64, name: &str, why: &str| {

@@ -130,11 +130,11 @@ pub fn verifier(bundle: &[u8]) -> Result<Arc<Servers>, String> {
 pub(super) fn trusted(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     if bundle.is_empty() {
         let found = SYSTEM_ROOTS.iter().find_map(|path| daemon::tls::certificates(Path::new(path)).ok());
-        return found.ok_or_else(|| "tls: no caBundle is given, and the system trusts no authority".to_owned());
+        return found.ok_or_else(|| "tls: no caBundle is set and no system CA certificates were found".to_owned());
     }
     let certificates: Vec<_> =
         CertificateDer::pem_slice_iter(bundle).collect::<Result<_, _>>().map_err(|e| format!("caBundle: {e}"))?;
-    if certificates.is_empty() { Err("caBundle: no certificate in it".to_owned()) } else { Ok(certificates) }
+    if certificates.is_empty() { Err("caBundle: no certificate found".to_owned()) } else { Ok(certificates) }
 }
 
 /// The innermost say what happened.

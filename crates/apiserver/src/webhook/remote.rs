@@ -47,7 +47,7 @@ impl Remote {
     }
 
     fn new(ca: Vec<CertificateDer<'static>>, own: Option<CertifiedKey>, timeout: Duration) -> anyhow::Result<Self> {
-        let tls = tls(Arc::new(Servers::new(ca).context("the authorities")?), own)?;
+        let tls = tls(Arc::new(Servers::new(ca).context("invalid CA certificates")?), own)?;
         let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let http = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(https);
         Ok(Self { http, url: String::new(), token: None, timeout })
@@ -72,7 +72,7 @@ impl Remote {
         let answer = async {
             let answer = self.http.request(request).await.map_err(|e| causes(&e))?;
             if !answer.status().is_success() {
-                return Err(format!("the answer is {}", answer.status()));
+                return Err(format!("unexpected HTTP status {}", answer.status()));
             }
             let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| e.to_string())?;
             Ok(serde_json::from_slice(&body.to_bytes()).unwrap_or_default())
@@ -99,7 +99,7 @@ impl Answers {
             return Ok(status.clone());
         }
         let Some(status) = remote.post(review).await?.get("status").filter(|status| status.is_object()).cloned() else {
-            return Err("the webhook's answer has no status".to_owned());
+            return Err("the webhook response has no status".to_owned());
         };
         let mut known = self.0.lock();
         if known.len() >= MAX_REMEMBERED {

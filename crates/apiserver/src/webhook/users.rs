@@ -20,7 +20,10 @@ impl Users {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let users = kubeconfig::read_users(path)?;
         for (name, user) in &users {
-            ensure!(user.identity.is_some() || user.token.is_some(), "user {name:?} needs a certificate or a token");
+            ensure!(
+                user.identity.is_some() || user.token.is_some(),
+                "kubeconfig user {name:?} needs a client certificate or a token"
+            );
         }
         Ok(Self(users.into_iter().collect()))
     }

@@ -282,6 +282,6 @@ async fn the_most_verbose_log_quotes_no_secret() {
     assert_eq!(client.send(Method::POST, SECRETS, "application/json", slip.into()).await.0, 400);
 
     let log = std::fs::read_to_string(log).expect("a log");
-    assert!(log.lines().any(|line| line.contains("refused") && line.contains(&one)), "{log}");
+    assert!(log.lines().any(|line| line.contains("request failed") && line.contains(&one)), "{log}");
     assert_eq!(log.lines().find(|line| line.contains("sesame") || line.contains("c2VzYW1l")), None);
 }

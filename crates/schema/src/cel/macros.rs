@@ -36,7 +36,7 @@ pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
     let within = match (name, &call.args[..]) {
         ("bind", args) if matches!(&target.expr, Expr::Ident(family) if family == "cel") => {
             let [name, value, within] = args else {
-                return Err("cel.bind() takes a name, a value and an expression".to_owned());
+                return Err("cel.bind() requires a name, a value and an expression".to_owned());
             };
             let name = variable(name).map_err(|_| "cel.bind() variable names must be simple identifiers")?;
             return Ok(Some(bind(name, value.clone(), within.clone())));

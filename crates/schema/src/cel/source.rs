@@ -23,7 +23,7 @@ pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
     };
     let stack = super::STACK_BYTES + written.chars().count() * STACK_BYTES_PER_CHARACTER;
     let parsing = std::thread::Builder::new().stack_size(stack).spawn(parse);
-    let parsed = parsing.map_err(|error| format!("ERROR: no room to parse it: {error}"))?.join();
+    let parsed = parsing.map_err(|error| format!("ERROR: failed to start the CEL parser thread: {error}"))?.join();
     parsed.unwrap_or_else(|_| Err("ERROR: Syntax error".to_owned()))
 }
 

@@ -37,11 +37,11 @@ pub fn to_json(value: &Value) -> Result<Json, String> {
         Value::Map(members) => {
             let member = |(key, value): (&Key, &Value)| match key {
                 Key::String(key) => Ok((key.to_string(), to_json(value)?)),
-                _ => Err("a key that is no string cannot be written as JSON".to_owned()),
+                _ => Err("a non-string map key cannot be converted to JSON".to_owned()),
             };
             Json::Object(members.map.iter().map(member).collect::<Result<_, _>>()?)
         }
-        other => return Err(format!("a {} cannot be written as JSON", other.type_of())),
+        other => return Err(format!("a {} cannot be converted to JSON", other.type_of())),
     })
 }
 

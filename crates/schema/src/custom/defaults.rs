@@ -10,7 +10,7 @@ const MAX_FILLED_BYTES: usize = (3 << 20) / 2;
 const VALUE_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("its defaults come to more than {MAX_FILLED_BYTES} bytes")]
+#[error("the schema defaults would add more than {MAX_FILLED_BYTES} bytes to the object")]
 pub struct TooManyDefaults;
 
 #[derive(Debug)]

@@ -123,7 +123,7 @@ fn time(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> {
     };
     match go::parse_time(text, wanted == Scalar::MicroTime) {
         Ok(time) if time.as_second() < meta::FIRST_SECOND => {
-            Err(Refusal::Text("a time is before the year 0".to_owned()))
+            Err(Refusal::Text("timestamp must not be before the year 0".to_owned()))
         }
         Ok(time) if wanted == Scalar::MicroTime => Ok(meta::format_micro_time(time).into()),
         Ok(time) => Ok(meta::format_time(time).into()),

@@ -49,12 +49,12 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
     out.insert(
         WATCH_EVENT.to_owned(),
         json!({
-            "description": "One change of an object that is watched.",
+            "description": "A single change to a watched object.",
             "type": "object",
             "required": ["type", "object"],
             "properties": {
                 "type": {"type": "string"},
-                "object": {"description": "The object as it is now, or was last; a Status if the type is ERROR.",
+                "object": {"description": "The latest state of the object, or a Status if the type is ERROR.",
                     "type": "object"},
             },
         }),

@@ -72,8 +72,7 @@ impl Hook {
             again: hook.reinvocation_policy.as_deref() == Some("IfNeeded"),
             criteria: Criteria::of_webhook(hook),
             conditions: conditions::compile(&hook.match_conditions, Scope::default()),
-            endpoint: Endpoint::new(&client_config)
-                .map_err(|error| format!("its clientConfig cannot be read: {error}")),
+            endpoint: Endpoint::new(&client_config).map_err(|error| format!("invalid webhook clientConfig: {error}")),
             version: review::Version::of(&hook.admission_review_versions),
             timeout: Duration::from_secs(u64::try_from(seconds).unwrap_or_default()),
             ignores_failure: hook.failure_policy.as_deref() == Some("Ignore"),
@@ -172,7 +171,11 @@ impl Hook {
         match failure {
             Failure::Refused(error) => Err(error),
             Failure::Call(why) if self.ignores_failure => {
-                tracing::warn!(webhook = self.name, why, "failed calling a webhook; going on without it");
+                tracing::warn!(
+                    webhook = self.name,
+                    why,
+                    "failed calling admission webhook; ignored because failurePolicy is Ignore"
+                );
                 Ok(())
             }
             Failure::Call(why) => Err(ApiError::internal(format!("failed calling webhook {:?}: {why}", self.name))),
@@ -190,7 +193,7 @@ impl Hook {
             let why = format!("admission webhook {:?} does not support dry run", self.name);
             return Err(Failure::Refused(ApiError::bad_request(why)));
         }
-        let none = || Failure::Call("no known version of AdmissionReview is listed".to_owned());
+        let none = || Failure::Call("admissionReviewVersions lists no supported version".to_owned());
         let spoken = self.version.ok_or_else(none)?;
         let endpoint = self.endpoint.as_ref().map_err(|why| Failure::Call(why.clone()))?;
         let uid = uuid::Uuid::new_v4().to_string();

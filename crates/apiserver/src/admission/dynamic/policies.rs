@@ -352,7 +352,7 @@ async fn mutated(
     if matches!(mutation, Mutation::Patch(_)) {
         return patched(shown, made);
     }
-    let node = subject.node(of.version).ok_or("the kind has no schema to apply a configuration by")?;
+    let node = subject.node(of.version).ok_or("cannot use ApplyConfiguration: the kind has no schema")?;
     schema::apply::overlay(&shown, &made, node).map_err(|why| format!("error applying patch: {why}"))
 }
 

@@ -85,7 +85,9 @@ pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (
                 let (policy, binding) = R::binding(binding);
                 bound.entry(policy).or_default().push(binding);
             }
-            Err(error) => tracing::error!(name = entry.name(), %error, "the binding of a policy does not decode"),
+            Err(error) => {
+                tracing::error!(name = entry.name(), %error, "failed to decode admission policy binding; skipping it")
+            }
         }
     }
     let (mut found, mut now_known) = (Vec::new(), Known::new());
@@ -93,7 +95,7 @@ pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (
         let typed = match entry.typed::<R::Policy>() {
             Ok(typed) => typed,
             Err(error) => {
-                tracing::error!(name = entry.name(), %error, "an admission policy does not decode");
+                tracing::error!(name = entry.name(), %error, "failed to decode admission policy; it is not enforced");
                 continue;
             }
         };

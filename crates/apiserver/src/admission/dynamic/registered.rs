@@ -108,7 +108,11 @@ impl Prepared {
 fn ready(cache: &Cache, webhooks: impl Fn(&Entry) -> Result<Vec<MutatingWebhook>, serde_json::Error>) -> Vec<Hook> {
     let of_entry = |entry: &Arc<Entry>| {
         let hooks = webhooks(entry).unwrap_or_else(|error| {
-            tracing::error!(name = entry.name(), %error, "a webhook configuration does not decode");
+            tracing::error!(
+                name = entry.name(),
+                %error,
+                "failed to decode admission webhook configuration; its webhooks are not called"
+            );
             Vec::new()
         });
         hooks.iter().map(|hook| Hook::new(entry.name(), hook)).collect::<Vec<_>>()

@@ -14,25 +14,26 @@ const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 #[derive(Clone, Debug, Args)]
 #[group(id = "service-accounts")]
 pub struct Flags {
-    /// Issuer of service account tokens; may be repeated: new tokens name the first, those of all are taken
+    /// Issuer of ServiceAccount tokens. May be repeated: new tokens use the first, and all are accepted
     #[arg(long = "service-account-issuer", required = true)]
     pub(super) issuers: Vec<String>,
-    /// Public keys, certificates or private keys that verify them; may be repeated
+    /// File with public keys, certificates or private keys used to verify ServiceAccount tokens. May be repeated
     #[arg(long = "service-account-key-file", required = true)]
     pub(super) key_files: Vec<PathBuf>,
-    /// Private key that signs them
+    /// Private key file used to sign ServiceAccount tokens
     #[arg(long = "service-account-signing-key-file")]
     pub(super) signing_key_file: PathBuf,
-    /// Audiences of the API; the issuers when not given
+    /// Token audiences that the API server accepts. Defaults to --service-account-issuer
     #[arg(long = "api-audiences", value_delimiter = ',')]
     pub(super) audiences: Vec<String>,
-    /// Where discovery says that the keys are; at this server when not given
+    /// JWKS URL published in ServiceAccount issuer discovery. Defaults to a URL on this API server
     #[arg(long = "service-account-jwks-uri", value_parser = https)]
     pub jwks_uri: Option<String>,
-    /// Who asks for a longer life gets this; 0 is no bound
+    /// Maximum lifetime of a requested ServiceAccount token; longer requests are reduced to it. 0 means no limit
     #[arg(long = "service-account-max-token-expiration", default_value = "0", value_parser = longest)]
     longest_seconds: i64,
-    /// The token that every pod gets holds for a year, while the pod is there: for programs that never read it again
+    /// Keep automatically mounted ServiceAccount tokens valid for up to a year while their pod exists, for clients that
+    /// never reload the token
     #[arg(long = "service-account-extend-token-expiration", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     extends: bool,
 }
@@ -50,13 +51,13 @@ impl Flags {
 
 fn https(text: &str) -> Result<String, &'static str> {
     let is_secure = text.parse::<http::Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
-    is_secure.then(|| text.to_owned()).ok_or("it must be a URL of https")
+    is_secure.then(|| text.to_owned()).ok_or("must be an https URL")
 }
 
 fn longest(text: &str) -> Result<i64, String> {
     match duration(text)? {
         Duration::ZERO => Ok(i64::MAX),
         life if (3600..=1 << 32).contains(&life.as_secs()) => Ok(life.as_secs().cast_signed()),
-        _ => Err("it must be between 1 hour and 2^32 seconds".to_owned()),
+        _ => Err("must be between 1 hour and 2^32 seconds, or 0 for no limit".to_owned()),
     }
 }

@@ -51,12 +51,15 @@ pub fn signing(file: &Path, verifying: &[VerifyingKey]) -> anyhow::Result<Signin
     let fits = |k: &&VerifyingKey| {
         k.algorithm == algorithm && jsonwebtoken::decode::<Value>(&probe, &k.key, &validation).is_ok()
     };
-    let paired = verifying.iter().find(fits).context("the signing key is in no --service-account-key-file")?;
+    let paired = verifying
+        .iter()
+        .find(fits)
+        .context("--service-account-signing-key-file matches no key in --service-account-key-file")?;
     Ok(SigningKey { kid: paired.kid.clone(), algorithm, key })
 }
 
 fn unusable(file: &Path) -> String {
-    format!("{}: a key must be in PEM, of RSA or of ECDSA with P-256", file.display())
+    format!("{}: expected a PEM-encoded RSA or ECDSA P-256 key", file.display())
 }
 
 fn private_key(pem: &[u8]) -> Option<(Algorithm, EncodingKey)> {

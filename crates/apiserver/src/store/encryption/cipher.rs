@@ -9,7 +9,7 @@ use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, U
 use ring::rand::{SecureRandom as _, SystemRandom};
 use zeroize::Zeroizing;
 
-const WRONG: &str = "the key is not the one that it was encrypted with, or the value is damaged";
+const WRONG: &str = "wrong encryption key, or the stored value is corrupt";
 
 pub enum Cipher {
     /// Bound to the key in the store: a value cannot be moved to another object.
@@ -21,7 +21,7 @@ pub enum Cipher {
 
 pub fn random(length: usize) -> Result<Vec<u8>, String> {
     let mut bytes = vec![0; length];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system has no random numbers")?;
+    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system random number generator failed")?;
     Ok(bytes)
 }
 
@@ -48,16 +48,18 @@ macro_rules! by_length {
 impl Cipher {
     pub fn gcm(key: &[u8]) -> Result<Self, String> {
         let key = UnboundKey::new(if key.len() == 16 { &AES_128_GCM } else { &AES_256_GCM }, key);
-        Ok(Self::Gcm(Box::new(LessSafeKey::new(key.map_err(|_| "a key must have 16 or 32 bytes")?))))
+        Ok(Self::Gcm(Box::new(LessSafeKey::new(key.map_err(|_| "the key must be 16 or 32 bytes long")?))))
     }
 
     pub fn secretbox(key: &[u8]) -> Result<Self, String> {
-        XSalsa20Poly1305::new_from_slice(key).map(Self::Secretbox).map_err(|_| "a key must have 32 bytes".to_owned())
+        XSalsa20Poly1305::new_from_slice(key)
+            .map(Self::Secretbox)
+            .map_err(|_| "the key must be 32 bytes long".to_owned())
     }
 
     pub fn cbc(key: &[u8]) -> Result<Self, String> {
         let fits = matches!(key.len(), 16 | 24 | 32);
-        fits.then(|| Self::Cbc(key.to_vec().into())).ok_or_else(|| "a key must have 16, 24 or 32 bytes".to_owned())
+        fits.then(|| Self::Cbc(key.to_vec().into())).ok_or_else(|| "the key must be 16, 24 or 32 bytes long".to_owned())
     }
 
     fn nonce_length(&self) -> usize {
@@ -80,7 +82,7 @@ impl Cipher {
                 cbc::Encryptor::<Aes>::new_from_slices(key, &nonce).ok().map(|cbc| cbc.encrypt_padded_vec_mut::<Pkcs7>(plain))
             }),
         };
-        Ok([nonce, sealed.ok_or("the value is too long")?].concat())
+        Ok([nonce, sealed.ok_or("the value is too large to encrypt")?].concat())
     }
 
     pub fn open(&self, store_key: &str, value: &[u8]) -> Result<Vec<u8>, String> {

@@ -127,7 +127,8 @@ fn resource(name: &str, builtin: &[(String, String)]) -> anyhow::Result<(String,
     let is_group = group == "*" || builtin.iter().any(|(known, _)| known == group);
     if name == "*" || !(plural == "*" && is_group || may_be_custom || builtin.contains(&named)) {
         bail!(
-            "{name:?} is nothing that is stored: write secrets, deployments.apps, *.apps, *. for the core group, or *.*"
+            "{name:?} is not a stored resource: use a form such as secrets, deployments.apps, *.apps, *. (the core \
+             group) or *.*"
         );
     }
     Ok(named)
@@ -138,10 +139,10 @@ fn local(
     given: Keys,
     make: fn(&[u8]) -> Result<Cipher, String>,
 ) -> anyhow::Result<Vec<(String, Provider)>> {
-    ensure!(!given.keys.is_empty(), "{kind} has no keys");
+    ensure!(!given.keys.is_empty(), "provider {kind} has no keys");
     let one = |Key { name, secret }| {
         let bytes = base64::prelude::BASE64_STANDARD.decode(Zeroizing::new(secret)).ok().map(Zeroizing::new);
-        let cipher = make(&bytes.with_context(|| format!("the secret of {name} is not base64"))?);
+        let cipher = make(&bytes.with_context(|| format!("the secret of key {name} is not base64"))?);
         let cipher = cipher.map_err(|why| anyhow!("{name}: {why}"))?;
         Ok((format!("k8s:enc:{kind}:v1:{name}:"), Provider::Local(Box::new(cipher))))
     };
@@ -176,11 +177,11 @@ mod tests {
         };
         check("secrets", "{identity: {}}", "");
         check("*.", "{aescbc: {keys: [{name: a, secret: c2VjcmV0IGlzIHNlY3VyZQ==}]}}", "");
-        check("secret", "{identity: {}}", "nothing that is stored");
+        check("secret", "{identity: {}}", "not a stored resource");
         check(
             "secrets",
             "{secretbox: {keys: [{name: a, secret: c2Vj}]}}",
-            "resources[0]: providers[0]: a: a key must have 32",
+            "resources[0]: providers[0]: a: the key must be 32",
         );
         check("secrets", "{aesgcm: {keys: [{name: a, sekret: c2Vj}]}}", "sekret");
         check("secrets", "{aesgcm: {keys: [{name: a, secret:c2VjcmV0IGlzIHNlY3VyZQ==}]}}", "secret:...");
@@ -198,7 +199,7 @@ mod tests {
         assert_eq!(fault(&["*.example.com", "secrets", "secrets", "*.", "*.*"]), "");
         assert_eq!(fault(&["*.", "secrets"]), r#"resources[1]: resource "secrets" is masked by earlier rule "*.""#);
         assert!(fault(&["*.*", "*."]).contains("is masked"));
-        assert!(fault(&["*.core"]).contains("nothing that is stored"));
+        assert!(fault(&["*.core"]).contains("not a stored resource"));
         assert!(fault(&[]).contains("at least one"));
     }
 }

@@ -111,7 +111,7 @@ impl Kms {
         });
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial);
         let asking = Asking { ask_at: Instant::now(), failure: String::new() }.into();
-        let trouble = Mutex::new(Some("the KMS plugin has not answered yet".to_owned()));
+        let trouble = Mutex::new(Some("the KMS plugin has not responded yet".to_owned()));
         let this =
             Arc::new(Self { channel, timeout, asking, trouble, current: Mutex::default(), seeds: Mutex::default() });
         let weak = Arc::downgrade(&this);
@@ -119,7 +119,7 @@ impl Kms {
         tokio::spawn(async move {
             while let Some(kms) = weak.upgrade() {
                 if let Err(error) = kms.check().await {
-                    tracing::warn!(error, "the KMS plugin cannot encrypt");
+                    tracing::warn!(error, "KMS plugin health check failed");
                 }
                 drop(kms);
                 tokio::time::sleep(RETRY).await;
@@ -198,7 +198,9 @@ impl Kms {
     async fn refresh(&self) -> Result<(), String> {
         let Status { version, healthz, key_id } = self.call("Status", ()).await?;
         if healthz != "ok" || !matches!(&*version, "v2" | "v2beta1") || key_id.is_empty() {
-            return Err(format!("the KMS plugin says healthz {healthz:?}, version {version:?}, key {key_id:?}"));
+            return Err(format!(
+                "unhealthy or invalid KMS plugin status: healthz {healthz:?}, version {version:?}, key ID {key_id:?}"
+            ));
         }
         if let Some((_, _, confirmed)) = self.current.lock().as_mut().filter(|(wrapped, ..)| wrapped.key_id == key_id) {
             *confirmed = Instant::now();
@@ -207,7 +209,9 @@ impl Kms {
         let seed = random(SEED)?;
         let wrapped: Wrapped = self.call("Encrypt", Plain { plaintext: seed.clone(), uid: uid() }).await?;
         if wrapped.key_id != key_id || wrapped.ciphertext.is_empty() {
-            return Err(format!("the KMS plugin has the key {key_id:?}, but has not encrypted with it"));
+            return Err(format!(
+                "the KMS plugin reports key ID {key_id:?}, but Encrypt returned another key ID or no ciphertext"
+            ));
         }
         let seed = self.remember(&wrapped.ciphertext, seed);
         *self.current.lock() = Some((wrapped, seed, Instant::now()));
@@ -226,9 +230,8 @@ impl Kms {
             let answer = grpc.unary(tonic::Request::new(asked), path, tonic_prost::ProstCodec::default()).await;
             answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
         };
-        let answer =
-            tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
-        answer.map_err(|why| format!("{name} of the KMS plugin: {why}"))
+        let answer = tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err("timed out".to_owned()));
+        answer.map_err(|why| format!("KMS plugin call {name} failed: {why}"))
     }
 }
 
@@ -240,7 +243,7 @@ fn derive(seed: &[u8], info: &[u8]) -> Result<Cipher, String> {
     let mut key = Zeroizing::new([0; SEED]);
     let expanded =
         Prk::new_less_safe(HKDF_SHA256, seed).expand(&[info], HKDF_SHA256).and_then(|made| made.fill(&mut *key));
-    expanded.map_err(|_| "cannot derive a key")?;
+    expanded.map_err(|_| "failed to derive the data encryption key")?;
     Cipher::gcm(&*key)
 }
 

@@ -123,7 +123,7 @@ impl Encryption {
 
     pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
         let rules = self.rules.as_ref().map(Followed::get).unwrap_or_default();
-        let mut why = "no provider is for what is stored".to_owned();
+        let mut why = "no configured provider and key name match the stored value".to_owned();
         for (nth, (prefix, provider)) in self.providers(&rules, &stored.key).into_iter().enumerate() {
             let opened = match (provider, stored.value.strip_prefix(prefix.as_bytes())) {
                 (Provider::Identity, _) if !stored.value.starts_with(ENCRYPTED) => {

@@ -181,7 +181,7 @@ fn found<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaPr
         return Err("unexpected end of JSON path".to_owned());
     }
     let parsed: api::jsonpath::JsonPath = path.parse().map_err(|error: api::jsonpath::BadPath| error.to_string())?;
-    let names = parsed.fields().ok_or("only names of fields can be in it")?;
+    let names = parsed.fields().ok_or("only field names are allowed in the path")?;
     names.into_iter().try_fold(schema, |schema, name| {
         let found = match (&schema.properties, &schema.additional_properties) {
             (Some(properties), _) => properties.get(name),
