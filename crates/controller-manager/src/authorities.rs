@@ -34,7 +34,7 @@ impl Authority {
         let mut last = self.last.lock();
         match self.files.as_ref().map(|(cert, key)| load(cert, key)) {
             Some(Ok(loaded)) => *last = loaded.into(),
-            Some(Err(error)) => tracing::warn!("signing with the authority as it was: {error:#}"),
+            Some(Err(error)) => tracing::warn!("failed to reload signing CA; using the previous one: {error:#}"),
             None => {}
         }
         last.clone()
@@ -44,37 +44,42 @@ impl Authority {
 #[derive(Debug, clap::Args)]
 #[group(id = "authorities")]
 pub struct Args {
-    /// Authority that signs the certificates which are asked for and approved, unless their signer has its own
+    /// CA certificate used to sign approved CertificateSigningRequests, unless a signer-specific CA is set
     #[arg(long = "cluster-signing-cert-file", value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
+    /// Private key matching --cluster-signing-cert-file
     #[arg(long = "cluster-signing-key-file", value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// Authority for kubernetes.io/kube-apiserver-client alone
+    /// CA certificate for the kubernetes.io/kube-apiserver-client signer
     #[arg(
         long = "cluster-signing-kube-apiserver-client-cert-file",
         value_name = "FILE",
         requires = "kube_apiserver_client_key"
     )]
     kube_apiserver_client_cert: Option<PathBuf>,
+    /// CA private key for the kubernetes.io/kube-apiserver-client signer
     #[arg(
         long = "cluster-signing-kube-apiserver-client-key-file",
         value_name = "FILE",
         requires = "kube_apiserver_client_cert"
     )]
     kube_apiserver_client_key: Option<PathBuf>,
-    /// Authority for kubernetes.io/kube-apiserver-client-kubelet alone
+    /// CA certificate for the kubernetes.io/kube-apiserver-client-kubelet signer
     #[arg(long = "cluster-signing-kubelet-client-cert-file", value_name = "FILE", requires = "kubelet_client_key")]
     kubelet_client_cert: Option<PathBuf>,
+    /// CA private key for the kubernetes.io/kube-apiserver-client-kubelet signer
     #[arg(long = "cluster-signing-kubelet-client-key-file", value_name = "FILE", requires = "kubelet_client_cert")]
     kubelet_client_key: Option<PathBuf>,
-    /// Authority for kubernetes.io/kubelet-serving alone
+    /// CA certificate for the kubernetes.io/kubelet-serving signer
     #[arg(long = "cluster-signing-kubelet-serving-cert-file", value_name = "FILE", requires = "kubelet_serving_key")]
     kubelet_serving_cert: Option<PathBuf>,
+    /// CA private key for the kubernetes.io/kubelet-serving signer
     #[arg(long = "cluster-signing-kubelet-serving-key-file", value_name = "FILE", requires = "kubelet_serving_cert")]
     kubelet_serving_key: Option<PathBuf>,
-    /// Authority for kubernetes.io/legacy-unknown alone
+    /// CA certificate for the kubernetes.io/legacy-unknown signer
     #[arg(long = "cluster-signing-legacy-unknown-cert-file", value_name = "FILE", requires = "legacy_unknown_key")]
     legacy_unknown_cert: Option<PathBuf>,
+    /// CA private key for the kubernetes.io/legacy-unknown signer
     #[arg(long = "cluster-signing-legacy-unknown-key-file", value_name = "FILE", requires = "legacy_unknown_cert")]
     legacy_unknown_key: Option<PathBuf>,
 }
@@ -91,9 +96,9 @@ impl Args {
             if let Some((cert, key)) = cert.as_ref().zip(key.as_ref()).or(self.cert.as_ref().zip(self.key.as_ref())) {
                 all.insert(
                     signer,
-                    Arc::new(
-                        Authority::open(cert, key).with_context(|| format!("--cluster-signing-*-file of {signer}"))?,
-                    ),
+                    Arc::new(Authority::open(cert, key).with_context(|| {
+                        format!("failed to load the CA of signer {signer} (--cluster-signing-*-file)")
+                    })?),
                 );
             }
         }

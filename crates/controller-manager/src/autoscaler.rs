@@ -206,7 +206,7 @@ impl Autoscalers {
             format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, request::escaped(&object.name))
         };
         let list = self.list(&format!("{path}?metricLabelSelector={only}")).await?;
-        Ok(Values::One(list.first().ok_or("no value came back")?.1))
+        Ok(Values::One(list.first().ok_or("the metrics API returned no value")?.1))
     }
 
     async fn external(&self, namespace: &str, metric: &MetricIdentifier) -> Result<Values, String> {

@@ -54,7 +54,7 @@ impl Counted {
     /// There is one handler.
     pub fn on_fewer(&self, handler: impl Fn(&str, &str) + Send + Sync + 'static) {
         if self.handler.set(Box::new(handler)).is_err() {
-            tracing::error!("counts already have a handler");
+            tracing::error!("internal error: ResourceQuota object count handler registered twice");
         }
     }
 

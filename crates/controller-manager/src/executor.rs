@@ -53,11 +53,11 @@ const ASK_AGAIN_MOST: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Somebody else was faster; the caches will tell.
-    #[error("{what} changed meanwhile")]
+    #[error("{what}: conflict with a concurrent change")]
     Conflict { what: String, exists: bool },
     #[error("{what}: {message}")]
     Refused { what: String, code: u16, message: String, causes: Vec<String>, create: bool, delete: bool },
-    #[error("{what}: no answer in time")]
+    #[error("{what}: request timed out")]
     Timeout { what: String },
     #[error("{what}")]
     Transport {
@@ -65,13 +65,13 @@ pub enum Error {
         #[source]
         source: Box<kube::Error>,
     },
-    #[error("{what}: it is not allowed")]
+    #[error("{what}: access denied")]
     NotPermitted { what: String },
-    #[error("{what} is gone or being deleted")]
+    #[error("{what} no longer exists or is being deleted")]
     OwnerGone { what: String },
-    #[error("{what} is there after all")]
+    #[error("{what} exists but was expected to be absent")]
     OwnerBack { what: String },
-    #[error("it is left to the next leader")]
+    #[error("request cancelled because this instance is no longer the leader")]
     Resigned,
 }
 

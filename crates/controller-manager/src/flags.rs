@@ -38,7 +38,7 @@ const SETTLED: &[(&str, &[&str])] = &[
     ("route-reconciliation-period", &[]),
 ];
 
-/// Kubernetes' controllers: they watch the state of the cluster and move it towards what was asked for
+/// Runs the built-in Kubernetes controllers, which move the cluster's current state towards the desired state
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::VERSION, args_override_self = true)]
 #[command(args = daemon::flags::settled(&[SETTLED, client::secure_port::SETTLED].concat()))]
@@ -46,13 +46,13 @@ pub struct Args {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]
     pub kubeconfig: PathBuf,
-    /// Take part in leader election before doing work
+    /// Acquire the leader election Lease before running controllers. Required for high availability
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub leader_elect: bool,
-    /// How long a leadership lasts that is not renewed
+    /// How long other candidates wait after the last Lease renewal before taking over leadership
     #[arg(long, value_parser = duration, default_value = "15s")]
     pub leader_elect_lease_duration: Duration,
-    /// How long the leader tries to renew before it gives up
+    /// How long the leader retries renewing its Lease before it stops leading
     #[arg(long, value_parser = duration, default_value = "10s")]
     pub leader_elect_renew_deadline: Duration,
     /// How long to wait between attempts to acquire or renew leadership
@@ -64,129 +64,151 @@ pub struct Args {
     /// Namespace of the Lease used for leader election
     #[arg(long, default_value = "kube-system")]
     pub leader_elect_resource_namespace: String,
-    /// HTTPS port for health and metrics; 0 serves none
+    /// HTTPS port for health checks and metrics; 0 disables it
     #[arg(long, default_value_t = 10257)]
     pub secure_port: u16,
-    /// Networks for pods, one per address family, comma separated
+    /// Comma-separated CIDR ranges for pods, at most one per IP family
     #[arg(long, value_delimiter = ',')]
     pub cluster_cidr: Vec<IpNet>,
-    /// Networks of Services, comma separated: no node is given a share of them
+    /// Comma-separated CIDR ranges for Services. They are excluded from pod CIDR allocation
     #[arg(long, value_delimiter = ',')]
     pub service_cluster_ip_range: Vec<IpNet>,
-    /// Addresses for Services of type LoadBalancer, as networks or `FIRST-LAST`; kube-podnet needs the same. Without them
-    /// somebody else has to give some
+    /// IP pool for LoadBalancer Services, as comma-separated CIDRs or `FIRST-LAST` ranges. Pass the same value to
+    /// kube-podnet. If unset, an external load balancer controller must assign the IPs
     #[arg(long, value_delimiter = ',')]
     pub load_balancer_addresses: Vec<Range>,
-    /// Allocate a share of --cluster-cidr to every node
+    /// Allocate a pod CIDR from --cluster-cidr to every node
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub allocate_node_cidrs: bool,
-    /// Mask size of a node's share of an IPv4 --cluster-cidr, when it is the only one
+    /// Mask size of each node's pod CIDR, unless overridden per IP family. Defaults to 24 for IPv4 and 64 for IPv6
     #[arg(long)]
     pub node_cidr_mask_size: Option<u8>,
-    /// Mask size of a node's share of an IPv4 --cluster-cidr
+    /// Mask size of each node's IPv4 pod CIDR. Defaults to --node-cidr-mask-size, or 24
     #[arg(long)]
     pub node_cidr_mask_size_ipv4: Option<u8>,
-    /// Mask size of a node's share of an IPv6 --cluster-cidr
+    /// Mask size of each node's IPv6 pod CIDR. Defaults to --node-cidr-mask-size, or 64
     #[arg(long)]
     pub node_cidr_mask_size_ipv6: Option<u8>,
-    /// Authority published to every namespace for verifying the API server; else the kubeconfig's
+    /// CA bundle published in each namespace's kube-root-ca.crt ConfigMap. Defaults to the kubeconfig's CA
     #[arg(long)]
     pub root_ca_file: Option<PathBuf>,
-    /// RSA or ECDSA key that signs the tokens of Secrets; none are made without it
+    /// PEM-encoded RSA or ECDSA private key used to sign ServiceAccount token Secrets. If unset, the token controller
+    /// is disabled
     #[arg(long)]
     pub service_account_private_key_file: Option<PathBuf>,
     #[command(flatten)]
     signing: authorities::Args,
-    /// How long signed certificates live; a request may ask for less
+    /// Maximum validity of signed certificates. A CSR can request less with spec.expirationSeconds
     #[arg(long, value_parser = duration, default_value = "8760h0m0s")]
     pub cluster_signing_duration: Duration,
-    /// Controllers to run: `*` all but those of bootstrap tokens, `foo` the one, `-foo` not the one
+    /// Comma-separated controllers to run: `*` enables all except the bootstrap token controllers, `foo` enables the
+    /// controller named foo, and `-foo` disables it
     #[arg(long, value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
     pub controllers: Vec<String>,
-    /// Have each controller work as a service account of its own, with the rights that it needs
+    /// Run each controller with its own ServiceAccount and RBAC permissions
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub use_service_account_credentials: bool,
-    /// How long a running node may be silent before it counts as unhealthy
+    /// How long a running node can be unresponsive before it is marked unhealthy
     #[arg(long, value_parser = duration, default_value = "50s")]
     pub node_monitor_grace_period: Duration,
-    /// How long a starting node may be silent before it counts as unhealthy
+    /// How long a starting node can be unresponsive before it is marked unhealthy
     #[arg(long, value_parser = duration, default_value = "1m0s")]
     pub node_startup_grace_period: Duration,
-    /// Nodes a second of each zone whose pods are driven out, because the nodes are silent
+    /// Number of failed nodes per second from which pods are evicted in a healthy zone
     #[arg(long, default_value_t = 0.1)]
     pub node_eviction_rate: f64,
-    /// The same in large zones that are unhealthy; in small ones nobody is driven out then
+    /// Number of failed nodes per second from which pods are evicted in an unhealthy zone. Treated as 0 unless the zone
+    /// is larger than --large-cluster-size-threshold
     #[arg(long, default_value_t = 0.01)]
     pub secondary_node_eviction_rate: f64,
-    /// The share of silent nodes, at least three, that makes a zone unhealthy
+    /// Fraction of a zone's nodes (at least 3 nodes) that must be not Ready for the zone to be treated as unhealthy
     #[arg(long, default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
-    /// More nodes than this make a zone large
+    /// Number of nodes above which an unhealthy zone uses --secondary-node-eviction-rate instead of stopping evictions
     #[arg(long, default_value_t = 50)]
     pub large_cluster_size_threshold: usize,
-    /// Terminated pods that may exist before the oldest are deleted; 0 keeps all
+    /// Number of terminated pods that can exist before the oldest are deleted; 0 keeps all
     #[arg(long, default_value_t = 12500)]
     pub terminated_pod_gc_threshold: i32,
-    /// Collect garbage; the API server needs the same setting
+    /// Enable the garbage collector, which deletes objects whose owners no longer exist. Must match the same flag of
+    /// kube-apiserver
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub enable_garbage_collector: bool,
-    /// How often autoscalers look at metrics
+    /// How often each HorizontalPodAutoscaler is reconciled against its metrics
     #[arg(long, value_parser = duration, default_value = "15s")]
     pub horizontal_pod_autoscaler_sync_period: Duration,
-    /// How long autoscalers keep to their highest recommendation, unless their behaviour says otherwise
+    /// Default scale-down stabilization window: a HorizontalPodAutoscaler does not scale below its highest
+    /// recommendation in this period
     #[arg(long, value_parser = duration, default_value = "5m0s")]
     pub horizontal_pod_autoscaler_downscale_stabilization: Duration,
-    /// How far use may be from its target, as a share of it, before autoscalers act
+    /// Minimum deviation of a metric from its target, as a fraction, before a HorizontalPodAutoscaler scales
     #[arg(long, default_value_t = 0.1)]
     pub horizontal_pod_autoscaler_tolerance: f64,
-    /// For how long after a pod's start its use of processors counts only if it was ready all through the reading
+    /// Period after pod start in which autoscaling uses a CPU sample only if the pod was Ready for the whole sample
     #[arg(long, value_parser = duration, default_value = "5m0s")]
     pub horizontal_pod_autoscaler_cpu_initialization_period: Duration,
-    /// A pod that became unready within this time of its start has never been ready
+    /// Period after pod start in which autoscaling treats a pod that becomes unready as never having been Ready
     #[arg(long, value_parser = duration, default_value = "30s")]
     pub horizontal_pod_autoscaler_initial_readiness_delay: Duration,
-    /// Endpoints that are put into one EndpointSlice
+    /// Maximum number of endpoints per EndpointSlice
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub max_endpoints_per_slice: u16,
-    /// Take a volume that is still mounted only from a node with the taint node.kubernetes.io/out-of-service
+    /// Do not force-detach volumes when unmounting times out. Mounted volumes are then detached only from nodes with
+    /// the node.kubernetes.io/out-of-service taint
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub disable_force_detach_on_timeout: bool,
+    /// Number of DaemonSets synced concurrently
     #[arg(long, default_value_t = 2)]
     pub concurrent_daemonset_syncs: usize,
+    /// Number of pods whose ephemeral volumes are synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_ephemeralvolume_syncs: usize,
+    /// Number of HorizontalPodAutoscalers synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_horizontal_pod_autoscaler_syncs: usize,
+    /// Number of Deployments synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_deployment_syncs: usize,
-    /// More than upstream's 5: each set starts slowly, and few writes at a time share few syncs of the store
+    /// Number of ReplicaSets synced concurrently. The default exceeds upstream's 5 so that the store can batch writes
     #[arg(long, default_value_t = 64)]
     pub concurrent_replicaset_syncs: usize,
+    /// Number of ReplicationControllers synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_rc_syncs: usize,
+    /// Number of StatefulSets synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_statefulset_syncs: usize,
+    /// Number of Jobs synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_job_syncs: usize,
+    /// Number of CronJobs synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_cron_job_syncs: usize,
+    /// Number of Endpoints objects synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_endpoint_syncs: usize,
+    /// Number of Services whose EndpointSlices are synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_service_endpoint_syncs: usize,
+    /// Number of Endpoints objects mirrored to EndpointSlices concurrently
     #[arg(long, default_value_t = 5)]
     pub mirroring_concurrent_service_endpoint_syncs: usize,
+    /// Number of terminating namespaces synced concurrently
     #[arg(long, default_value_t = 10)]
     pub concurrent_namespace_syncs: usize,
+    /// Number of concurrent garbage collector workers
     #[arg(long, default_value_t = 20)]
     pub concurrent_gc_syncs: usize,
+    /// Number of ServiceAccount token Secrets synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_serviceaccount_token_syncs: usize,
+    /// Number of concurrent workers that delete finished Jobs after their TTL
     #[arg(long, default_value_t = 5)]
     pub concurrent_ttl_after_finished_syncs: usize,
+    /// Number of ResourceQuotas synced concurrently
     #[arg(long, default_value_t = 5)]
     pub concurrent_resource_quota_syncs: usize,
-    /// How often all that quotas limit is counted anew, whether or not something has changed
+    /// How often ResourceQuota usage is fully recalculated
     #[arg(long, value_parser = duration, default_value = "5m0s")]
     pub resource_quota_sync_period: Duration,
     #[command(flatten)]

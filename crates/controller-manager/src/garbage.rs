@@ -91,7 +91,10 @@ impl Collector {
         for (kind, mut receiver) in receivers {
             // An error of the receiver means that the watch ended: nothing more will come.
             if tokio::time::timeout_at(deadline, receiver.wait_for(|synced| *synced)).await.is_err() {
-                tracing::warn!(kind, "not listed; garbage is collected without it meanwhile");
+                tracing::warn!(
+                    kind,
+                    "garbage collector timed out listing a resource; continuing without it until it syncs"
+                );
             }
         }
     }
@@ -201,7 +204,10 @@ impl Collector {
             match self.look(&node, &owner).await {
                 Ok(state) => drop(looked.insert(owner.uid.clone(), state)),
                 Err(error) => {
-                    tracing::debug!(%error, owner = owner.name, kind = owner.kind, "owner not found out");
+                    tracing::debug!(
+                        %error, owner = owner.name, kind = owner.kind,
+                        "garbage collector failed to look up owner; will retry"
+                    );
                     return Outcome::Retry;
                 }
             }
@@ -218,7 +224,7 @@ impl Collector {
         let done = self.executor.execute(&plan).await;
         match done.error {
             Some(error) => {
-                tracing::debug!(error = ?error, "garbage not collected");
+                tracing::debug!(error = ?error, "garbage collection of an object failed");
                 Outcome::Retry
             }
             None if looked.values().any(|state| *state == OwnerState::Present) && plan.ops.is_empty() => {
@@ -269,9 +275,9 @@ struct Seen {
 
 #[derive(Debug, thiserror::Error)]
 enum LookError {
-    #[error("no kind {0} is served")]
+    #[error("the API server does not serve kind {0}")]
     UnknownKind(String),
-    #[error("cannot read the owner")]
+    #[error("failed to get the owner object")]
     Read(#[from] client::kube::Error),
 }
 

@@ -46,8 +46,10 @@ impl Kinds {
         loop {
             match discover(&self.client).await {
                 Ok(discovered) if !ours.iter().any(|group| discovered.unknown.contains(group)) => return discovered,
-                Ok(discovered) => tracing::warn!(errors = ?discovered.errors, "not all is discovered; will try again"),
-                Err(error) => tracing::warn!(%error, "cannot discover the API; will try again"),
+                Ok(discovered) => {
+                    tracing::warn!(errors = ?discovered.errors, "API discovery failed for some groups; will retry");
+                }
+                Err(error) => tracing::warn!(%error, "API discovery failed; will retry"),
             }
             sleep(wait).await;
             wait = (wait * 2).min(FIRST_RECHECK);
@@ -74,7 +76,7 @@ impl Kinds {
             let discovered = match outcome {
                 Ok(discovered) => discovered.recalling(&known),
                 Err(error) => {
-                    tracing::debug!(%error, "cannot discover the API");
+                    tracing::debug!(%error, "API discovery failed");
                     continue;
                 }
             };

@@ -81,10 +81,9 @@ impl Manager {
         let gauges = Gauges::register(health.metrics(), flags.clone());
         let has_synced = Arc::new(AtomicBool::new(false));
         let seen = has_synced.clone();
-        health.ready(
-            "informer-sync",
-            move || if seen.load(Ordering::Relaxed) { Ok(()) } else { Err("not synced".into()) },
-        );
+        health.ready("informer-sync", move || {
+            if seen.load(Ordering::Relaxed) { Ok(()) } else { Err("informer caches are not synced".into()) }
+        });
         Self {
             has_synced,
             client,
@@ -291,7 +290,7 @@ async fn wear_out(queues: Metrics, term: CancellationToken) {
         tokio::time::sleep(COUNT_KEYS).await;
         let Some(keys) = queues.held_keys() else { return };
         if keys > 2 * *first.get_or_insert(keys) + SPARE_KEYS {
-            tracing::info!(keys, "standing by anew, with empty queues");
+            tracing::info!(keys, "standby work queues grew too large; restarting with empty queues");
             return term.cancel();
         }
     }

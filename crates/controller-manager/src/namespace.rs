@@ -109,7 +109,10 @@ impl Namespaces {
         let plan: Plan = plan(namespace, findings, now);
         let done = self.executor.execute(&plan).await;
         if let Some(error) = done.error {
-            tracing::debug!(namespace = namespace.name(), error = ?error, "namespace not updated");
+            tracing::debug!(
+                namespace = namespace.name(), error = ?error,
+                "failed to update terminating namespace; will retry"
+            );
             return Outcome::Retry;
         }
         let may_rest = self.is_told && findings.discovery_error.is_none() && findings.delete_error.is_none();

@@ -6,9 +6,9 @@ use serde_json::json;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("neither an RSA nor an ECDSA P-256 private key in PEM")]
+    #[error("expected a PEM-encoded RSA or ECDSA P-256 private key")]
     Key,
-    #[error("signing a token")]
+    #[error("failed to sign the token")]
     Sign(#[source] jsonwebtoken::errors::Error),
 }
 

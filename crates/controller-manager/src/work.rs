@@ -94,10 +94,18 @@ impl Metrics {
             queues: Queues::default(),
         };
         metrics.register(|registry| {
-            registry.register("workqueue_adds", "Keys that were added", this.adds.clone());
-            registry.register("workqueue_retries", "Keys that failed and come again", this.retries.clone());
-            registry.register("workqueue_work_duration_seconds", "How long a key was worked on", this.duration.clone());
-            registry.register("workqueue_queue_duration_seconds", "How long it waited before", this.waited.clone());
+            registry.register("workqueue_adds", "Number of items added to the workqueue", this.adds.clone());
+            registry.register("workqueue_retries", "Number of retries handled by the workqueue", this.retries.clone());
+            registry.register(
+                "workqueue_work_duration_seconds",
+                "Seconds taken to process a workqueue item",
+                this.duration.clone(),
+            );
+            registry.register(
+                "workqueue_queue_duration_seconds",
+                "Seconds an item waited in the workqueue",
+                this.waited.clone(),
+            );
             registry.register_collector(Box::new(this.queues.clone()));
         });
         this
@@ -116,11 +124,11 @@ struct Queues(Arc<Mutex<BTreeMap<&'static str, Queue<Key>>>>);
 type Reading = (&'static str, &'static str, fn(&Queue<Key>) -> f64);
 
 const READINGS: [Reading; 3] = [
-    ("workqueue_depth", "Keys that wait", |queue| queue.depth() as f64),
-    ("workqueue_unfinished_work_seconds", "For how long all keys under way have been", |queue| {
+    ("workqueue_depth", "Current depth of the workqueue", |queue| queue.depth() as f64),
+    ("workqueue_unfinished_work_seconds", "Total seconds spent on items still in progress", |queue| {
         queue.under_way().iter().sum::<Duration>().as_secs_f64()
     }),
-    ("workqueue_longest_running_processor_seconds", "For how long the oldest of them has been", |queue| {
+    ("workqueue_longest_running_processor_seconds", "Seconds spent on the oldest item in progress", |queue| {
         queue.under_way().into_iter().max().unwrap_or_default().as_secs_f64()
     }),
 ];
@@ -243,7 +251,9 @@ impl Work {
 /// For [`Controller::confirm`]: whether none of these objects has a use for something.
 pub async fn is_unused<K: Object>(all: Api<K>, mut uses: impl FnMut(&K) -> bool) -> bool {
     let mut page = ListParams::default().limit(500);
-    while let Ok(list) = all.list(&page).await.inspect_err(|error| tracing::warn!(%error, "cannot list {}s", K::KIND)) {
+    while let Ok(list) = all.list(&page).await.inspect_err(
+        |error| tracing::warn!(%error, "failed to list {}s to check whether an object is still in use", K::KIND),
+    ) {
         let holds = !list.items.iter().any(&mut uses);
         page.continue_token = list.metadata.continue_.filter(|token| holds && !token.is_empty());
         if page.continue_token.is_none() {
@@ -329,9 +339,9 @@ impl Runner {
         match error {
             // Nothing is amiss with who may not do what is asked for; somebody may be allowed to later.
             Error::Conflict { .. } | Error::OwnerGone { .. } | Error::OwnerBack { .. } | Error::NotPermitted { .. } => {
-                tracing::debug!(controller = self.name, %key, %error, "will try again");
+                tracing::debug!(controller = self.name, %key, %error, "controller sync failed; will retry");
             }
-            _ => tracing::warn!(controller = self.name, %key, error = ?error, "sync failed"),
+            _ => tracing::warn!(controller = self.name, %key, error = ?error, "controller sync failed"),
         }
         if let Some(failure) = error.failure() {
             self.failures.lock().insert(key, failure);

@@ -25,7 +25,7 @@ pub struct Range {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no network, no address and no two addresses of one family with a dash between them")]
+#[error("{0:?} must be a CIDR, an IP address or a FIRST-LAST range within one IP family")]
 pub struct RangeError(String);
 
 impl FromStr for Range {
@@ -176,17 +176,17 @@ fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, St
         asked.filter(fits).or(known).or_else(|| ranges.flat_map(Range::addresses).find(fits))
     };
     let found: Vec<IpAddr> = families.iter().filter_map(of_family).collect();
-    if found.is_empty() { Err("no address of the pool is free".to_owned()) } else { Ok(found) }
+    if found.is_empty() { Err("no free IP in --load-balancer-addresses".to_owned()) } else { Ok(found) }
 }
 
 fn granted(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -> Result<IpAddr, String> {
-    let address = asked.parse::<IpAddr>().map_err(|_| format!("{asked:?} is no address"))?;
+    let address = asked.parse::<IpAddr>().map_err(|_| format!("{asked:?} is not a valid IP address"))?;
     if !pool.iter().any(|range| range.contains(&address)) {
-        Err(format!("{asked} is not in the pool"))
+        Err(format!("{asked} is not in --load-balancer-addresses"))
     } else if !families.iter().any(|family| address.is_ipv4() == (family == "IPv4")) {
-        Err(format!("{asked} is of no family that the service has"))
+        Err(format!("{asked} does not match the Service's ipFamilies"))
     } else if taken.contains(&address) {
-        Err(format!("{asked} is taken by another service"))
+        Err(format!("{asked} is already allocated to another Service"))
     } else {
         Ok(address)
     }
@@ -272,7 +272,7 @@ mod tests {
         // Not in the cache yet, but handed out.
         check(&[b.clone(), a.clone(), c.clone()], reserved, Some(&["10.0.0.2"]));
         let failed = check(&[c.clone(), a.clone(), b], reserved, None);
-        assert!(said(&failed)[0].contains("no address of the pool is free"), "{failed:?}");
+        assert!(said(&failed)[0].contains("no free IP in --load-balancer-addresses"), "{failed:?}");
         let shown = service("a", json!({}), &["10.0.0.1"]);
         check(&[shown, c.clone()], reserved, None);
         check(&[c], reserved, Some(&["10.0.0.1"]));

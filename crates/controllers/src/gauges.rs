@@ -59,36 +59,51 @@ const OF_CLAIM: [&str; 3] = ["namespace", "storage_class", "volume_attributes_cl
 const OF_SET: [&str; 3] = ["pod_management_policy", "statefulset_name", "statefulset_namespace"];
 
 gauges! {
-    "node_collector_zone_size" ["zone"], "Nodes", |of| nodes(of, |_| true);
-    "node_collector_unhealthy_nodes_in_zone" ["zone"], "Nodes that are not ready", |of| nodes(of, |node| !is_ready(node));
-    "node_collector_zone_health" ["zone"], "Percent of the nodes that are ready", health;
-    "node_ipam_controller_cirdset_max_cidrs" ["clusterCIDR"], "Networks for nodes", |of| pools(of, |_, all| all);
-    "node_ipam_controller_cidrset_usage_cidrs" ["clusterCIDR"], "The share that is taken", |of| pools(of, |taken, all| taken / all);
-    "pv_collector_bound_pv_count" ["storage_class"], "Volumes that are bound", |of| volumes(of, true);
-    "pv_collector_unbound_pv_count" ["storage_class"], "Volumes that are not", |of| volumes(of, false);
-    "pv_collector_total_pv_count" ["plugin_name", "volume_mode"], "All volumes", plugins;
-    "pv_collector_bound_pvc_count" OF_CLAIM, "Claims that are bound", |of| claims(of, true);
-    "pv_collector_unbound_pvc_count" OF_CLAIM, "Claims that are not", |of| claims(of, false);
-    "attachdetach_controller_total_volumes" ["plugin_name", "state"], "Attachments that are asked for, and made", attachments;
-    "storage_count_attachable_volumes_in_use" ["node", "volume_plugin"], "Those that are asked for",
+    "node_collector_zone_size" ["zone"], "Number of nodes per zone", |of| nodes(of, |_| true);
+    "node_collector_unhealthy_nodes_in_zone" ["zone"],
+        "Number of nodes that are not Ready, per zone", |of| nodes(of, |node| !is_ready(node));
+    "node_collector_zone_health" ["zone"], "Percentage of Ready nodes per zone", health;
+    "node_ipam_controller_cirdset_max_cidrs" ["clusterCIDR"],
+        "Maximum number of node CIDRs", |of| pools(of, |_, all| all);
+    "node_ipam_controller_cidrset_usage_cidrs" ["clusterCIDR"],
+        "Fraction of node CIDRs allocated", |of| pools(of, |taken, all| taken / all);
+    "pv_collector_bound_pv_count" ["storage_class"], "Number of bound PersistentVolumes", |of| volumes(of, true);
+    "pv_collector_unbound_pv_count" ["storage_class"], "Number of unbound PersistentVolumes", |of| volumes(of, false);
+    "pv_collector_total_pv_count" ["plugin_name", "volume_mode"], "Total number of PersistentVolumes", plugins;
+    "pv_collector_bound_pvc_count" OF_CLAIM, "Number of bound PVCs", |of| claims(of, true);
+    "pv_collector_unbound_pvc_count" OF_CLAIM, "Number of unbound PVCs", |of| claims(of, false);
+    "attachdetach_controller_total_volumes" ["plugin_name", "state"],
+        "Number of desired and actual volume attachments", attachments;
+    "storage_count_attachable_volumes_in_use" ["node", "volume_plugin"], "Number of attachable volumes in use",
         |of| sum(of.attachments.iter().map(|one| row([&one.spec.node_name, &csi_plugin(&one.spec.attacher)], !one.deleting())));
-    "resourceclaim_controller_resource_claims" ["admin_access", "allocated", "source"], "ResourceClaims", device_claims;
-    "endpoint_slice_controller_num_endpoint_slices" [], "Slices", |of| total(slices(of, SLICED).count());
-    "endpoint_slice_controller_endpoints_desired" [], "Endpoints in them", |of| total(slices(of, SLICED).map(size).sum());
-    "endpoint_slice_controller_desired_endpoint_slices" [], "Slices that would do", |of| packed(of, SLICED, of.max_endpoints);
-    "endpoint_slice_controller_services_count_by_traffic_distribution" ["traffic_distribution"], "Services that name one",
+    "resourceclaim_controller_resource_claims" ["admin_access", "allocated", "source"],
+        "Number of ResourceClaims", device_claims;
+    "endpoint_slice_controller_num_endpoint_slices" [],
+        "Number of managed EndpointSlices", |of| total(slices(of, SLICED).count());
+    "endpoint_slice_controller_endpoints_desired" [],
+        "Number of endpoints in managed EndpointSlices", |of| total(slices(of, SLICED).map(size).sum());
+    "endpoint_slice_controller_desired_endpoint_slices" [],
+        "Number of EndpointSlices needed with optimal packing", |of| packed(of, SLICED, of.max_endpoints);
+    "endpoint_slice_controller_services_count_by_traffic_distribution" ["traffic_distribution"],
+        "Number of Services by spec.trafficDistribution",
         |of| sum(of.services.iter().filter_map(|one| Some(row([one.spec.as_ref()?.traffic_distribution.as_ref()?], 1))));
-    "endpoint_slice_mirroring_controller_num_endpoint_slices" [], "Slices", |of| total(slices(of, MIRRORED).count());
-    "endpoint_slice_mirroring_controller_endpoints_desired" [], "Endpoints in them", |of| total(slices(of, MIRRORED).map(size).sum());
-    "endpoint_slice_mirroring_controller_desired_endpoint_slices" [], "Slices that would do", |of| packed(of, MIRRORED, MAX_PER_SUBSET);
-    "statefulset_controller_statefulset_max_unavailable" OF_SET, "Pods that a rollout may take away at once",
+    "endpoint_slice_mirroring_controller_num_endpoint_slices" [],
+        "Number of mirrored EndpointSlices", |of| total(slices(of, MIRRORED).count());
+    "endpoint_slice_mirroring_controller_endpoints_desired" [],
+        "Number of endpoints in mirrored EndpointSlices", |of| total(slices(of, MIRRORED).map(size).sum());
+    "endpoint_slice_mirroring_controller_desired_endpoint_slices" [],
+        "Number of mirrored EndpointSlices needed with optimal packing", |of| packed(of, MIRRORED, MAX_PER_SUBSET);
+    "statefulset_controller_statefulset_max_unavailable" OF_SET,
+        "Maximum number of unavailable pods allowed during a StatefulSet rolling update",
         |of| stateful_sets(of, |spec, _| max_unavailable(spec) as f64);
-    "statefulset_controller_statefulset_unavailable_replicas" OF_SET, "Pods that are wanted and not available",
+    "statefulset_controller_statefulset_unavailable_replicas" OF_SET, "Number of unavailable StatefulSet replicas",
         |of| stateful_sets(of, |spec, available| (spec.replicas.unwrap_or(1) - available).max(0).into());
-    "horizontal_pod_autoscaler_controller_num_horizontal_pod_autoscalers" [], "Autoscalers", |of| total(of.autoscalers.len());
-    "horizontal_pod_autoscaler_controller_desired_replicas" ["hpa_name", "namespace"], "What each has last asked for",
+    "horizontal_pod_autoscaler_controller_num_horizontal_pod_autoscalers" [],
+        "Number of HorizontalPodAutoscalers", |of| total(of.autoscalers.len());
+    "horizontal_pod_autoscaler_controller_desired_replicas" ["hpa_name", "namespace"],
+        "Desired replica count of each HorizontalPodAutoscaler",
         |of| sum(of.autoscalers.iter().filter_map(|one| Some(row([one.name(), one.namespace()], one.status.as_ref()?.desired_replicas))));
-    "running_managed_controllers" ["manager", "name"], "1 for each controller that runs",
+    "running_managed_controllers" ["manager", "name"], "1 for each running controller",
         |of| sum(of.running.iter().map(|name| row(["kube-controller-manager", name], 1)));
 }
 

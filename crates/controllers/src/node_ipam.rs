@@ -20,11 +20,11 @@ pub struct Pool {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PoolError {
-    #[error("the node mask /{node} must be at least as long as the cluster network's /{cluster}")]
+    #[error("node CIDR mask size /{node} must not be less than the cluster CIDR mask size /{cluster}")]
     MaskTooShort { node: u8, cluster: u8 },
-    #[error("the node mask /{0} is too long for this address family")]
+    #[error("node CIDR mask size /{0} is too large for this IP family")]
     MaskTooLong(u8),
-    #[error("the cluster network /{cluster} holds more than 2^16 node networks of /{node}")]
+    #[error("node CIDR mask size /{node} must not exceed the cluster CIDR mask size /{cluster} by more than 16")]
     TooMany { node: u8, cluster: u8 },
 }
 

@@ -65,7 +65,10 @@ impl Clients {
         }
         let refusals = self.refusals.fetch_add(1, Ordering::Relaxed) + 1;
         if refusals.is_power_of_two() {
-            tracing::warn!(%ip, refusals, "refused a client that is not of the cluster; --allow-from would admit it");
+            tracing::warn!(
+                %ip, refusals,
+                "refused DNS query from outside the cluster; add the client's CIDR to --allow-from to allow it"
+            );
         }
         false
     }

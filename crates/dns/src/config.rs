@@ -12,35 +12,38 @@ use crate::resolv_conf;
 
 const DNS_PORT: u16 = 53;
 
-/// Answers for the names of Services and pods
+/// The cluster DNS server: resolves Service and pod names and forwards other queries
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "kube-dns", version = daemon::VERSION, args_override_self = true)]
 pub struct Flags {
     /// Path to the kubeconfig file with authorization information
     #[arg(long)]
     pub kubeconfig: PathBuf,
-    /// Where to answer, over UDP and TCP: addresses with an optional port, comma-separated
+    /// Comma-separated IP addresses, each with an optional port, on which to serve DNS over UDP and TCP
     #[arg(long, value_delimiter = ',', default_value = "0.0.0.0:53")]
     pub bind_address: Vec<String>,
-    /// Networks that may ask besides private ones and the Nodes' addresses and pod CIDRs; 0.0.0.0/0,::/0 for everybody
+    /// Comma-separated client CIDRs allowed to query, in addition to private ranges, node IPs and pod CIDRs. Use
+    /// 0.0.0.0/0,::/0 to allow all clients
     #[arg(long, value_delimiter = ',')]
     pub allow_from: Vec<IpNet>,
-    /// The domain of the cluster
+    /// DNS domain of the cluster
     #[arg(long, default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// The resolv.conf whose name servers answer for all other names; empty to refuse those
+    /// resolv.conf file listing the upstream nameservers for external names. If set to "", such queries are refused
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: String,
-    /// Domains with name servers of their own, as corp.example=10.1.0.53; name a domain again for a further server
+    /// Comma-separated domains to forward to specific nameservers, such as corp.example=10.1.0.53. Repeat a domain to
+    /// add more servers
     #[arg(long, value_delimiter = ',')]
     pub stub_domains: Vec<String>,
-    /// Walk a pod's search path for it, with the search domains of --resolv-conf; watches all pods
+    /// Resolve a pod's DNS search path on the server, including the search domains of --resolv-conf, to reduce the
+    /// number of queries. Watches all pods
     #[arg(long)]
     pub autopath: bool,
-    /// The address of the metrics and health server; empty to disable
+    /// IP address and port of the metrics and health server; empty to disable
     #[arg(long, default_value = "0.0.0.0:9153")]
     pub metrics_bind_address: String,
-    /// For how many seconds after SIGTERM it goes on answering, and is not ready, so that its endpoint can be taken out first
+    /// Seconds to keep serving DNS after SIGTERM while reporting not ready, so that the endpoint is removed first
     #[arg(long, default_value_t = 0)]
     pub lameduck_seconds: u64,
     #[command(flatten)]
@@ -65,7 +68,7 @@ impl Config {
     pub fn load(flags: Flags) -> anyhow::Result<Self> {
         let bind_addresses: Vec<_> =
             flags.bind_address.iter().map(|text| address(text)).collect::<Result<_, _>>().context("--bind-address")?;
-        ensure!(!bind_addresses.is_empty(), "--bind-address: at least one is needed");
+        ensure!(!bind_addresses.is_empty(), "--bind-address: at least one address is required");
         let metrics = &flags.metrics_bind_address;
         let parsed = || metrics.parse().with_context(|| format!("--metrics-bind-address: invalid address {metrics:?}"));
         let resolv_conf = read(&flags.resolv_conf);
@@ -94,7 +97,8 @@ fn address(text: &str) -> anyhow::Result<SocketAddr> {
 }
 
 fn stub(text: &str) -> anyhow::Result<(Name, SocketAddr)> {
-    let (domain, server) = text.split_once('=').with_context(|| format!("{text:?} is not domain=address"))?;
+    let (domain, server) =
+        text.split_once('=').with_context(|| format!("{text:?} must have the form domain=address"))?;
     let mut name = Name::from_ascii(domain).with_context(|| format!("invalid domain {domain:?}"))?;
     name.set_fqdn(true);
     Ok((name, address(server)?))
@@ -111,8 +115,12 @@ fn read(path: &str) -> String {
     if path.is_empty() {
         return String::new();
     }
-    let warn =
-        |error: &std::io::Error| tracing::warn!(%error, path, "no name servers for other names: they are refused");
+    let warn = |error: &std::io::Error| {
+        tracing::warn!(
+            %error, path,
+            "failed to read --resolv-conf; DNS queries for external names will be refused"
+        )
+    };
     std::fs::read_to_string(path).inspect_err(warn).unwrap_or_default()
 }
 

@@ -36,27 +36,27 @@ const MAX_STRAY: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("there is no upstream server")]
+    #[error("no upstream DNS server is configured")]
     NoServer,
-    #[error("too many questions are under way")]
+    #[error("too many concurrent upstream DNS queries")]
     Busy,
-    #[error("cannot make the question")]
+    #[error("failed to encode the DNS query")]
     Encode(#[source] ProtoError),
-    #[error("cannot read the answer of {server}")]
+    #[error("failed to parse the DNS response from {server}")]
     Decode {
         server: SocketAddr,
         #[source]
         source: DecodeError,
     },
-    #[error("cannot ask {server}")]
+    #[error("failed to query DNS server {server}")]
     Io {
         server: SocketAddr,
         #[source]
         source: std::io::Error,
     },
-    #[error("{server} did not answer within {SERVER_TIMEOUT:?}")]
+    #[error("DNS server {server} did not respond within {SERVER_TIMEOUT:?}")]
     Timeout { server: SocketAddr },
-    #[error("{server} sends answers to other questions")]
+    #[error("the response from DNS server {server} does not match the query")]
     Stray { server: SocketAddr },
 }
 
@@ -128,7 +128,9 @@ impl Forwarder {
                     self.cache.put(key, message, Instant::now());
                     break;
                 }
-                Err(error) => tracing::debug!(error = &*error as &dyn std::error::Error, %name, "no answer"),
+                Err(error) => {
+                    tracing::debug!(error = &*error as &dyn std::error::Error, %name, "upstream DNS query failed");
+                }
             }
         }
         result

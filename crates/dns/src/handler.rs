@@ -237,7 +237,7 @@ impl Handler {
         let none: [&Record; 0] = [];
         let response = builder.build(metadata, sections.answers, sections.authorities, none, sections.additionals);
         if let Err(error) = to.send_response(response).await {
-            tracing::debug!(%error, client = %request.src(), "cannot answer");
+            tracing::debug!(%error, client = %request.src(), "failed to send DNS response");
         }
     }
 

@@ -75,7 +75,7 @@ impl Metrics {
         let cache = registry.sub_registry_with_prefix("cache");
         cache.register("hits", "The count of cache hits", cache_hits.clone());
         cache.register("misses", "The count of cache misses", cache_misses.clone());
-        registry.register("autopath_success", "Search paths that were walked to a name", metrics.walks.clone());
+        registry.register("autopath_success", "Number of queries resolved by autopath", metrics.walks.clone());
         metrics
     }
 

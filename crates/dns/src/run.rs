@@ -49,10 +49,10 @@ pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<(
         namespaces.synced().await;
         synced.store(true, Ordering::Relaxed);
         let (services, slices, names) = (services.len(), slices.len(), index.read().len());
-        tracing::info!(services, slices, names, "all names are known");
+        tracing::info!(services, slices, names, "synced DNS records for Services");
     });
     let _ = tokio::time::timeout(STARTING, known).await;
-    tracing::info!(addresses = ?sockets.addresses()?, upstreams = ?config.upstreams, "answering");
+    tracing::info!(addresses = ?sockets.addresses()?, upstreams = ?config.upstreams, "serving DNS");
     daemon::notify::ready();
     let served = sockets.serve(handler, token).await;
     daemon::notify::stopping();
@@ -71,7 +71,11 @@ async fn serve_side_port(
     health.page("/health", || ("text/plain; charset=utf-8", "OK".to_owned()));
     let ready = synced.clone();
     health.ready("kubernetes", move || {
-        if ready.load(Ordering::Relaxed) { Ok(()) } else { Err("the cluster's Services are not known yet".into()) }
+        if ready.load(Ordering::Relaxed) {
+            Ok(())
+        } else {
+            Err("Services and EndpointSlices are not synced yet".into())
+        }
     });
     health.ready(
         "shutdown",
@@ -98,7 +102,7 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
         .start(token);
     nodes.synced().await;
     clients.set_synced();
-    tracing::info!(nodes = nodes.len(), "strangers are refused from now on");
+    tracing::info!(nodes = nodes.len(), "synced Nodes; refusing DNS queries from outside the cluster and --allow-from");
 }
 
 /// Nothing waits for them: a pod that is not known walks its path by itself.

@@ -40,7 +40,7 @@ impl Sockets {
         self.udp.into_iter().for_each(|one| drop(listening.spawn(udp::serve(one, handler.clone()))));
         tokio::select! {
             () = token.cancelled() => Ok(()),
-            Some(ended) = listening.join_next() => ended.context("the server failed"),
+            Some(ended) = listening.join_next() => ended.context("DNS listener failed"),
         }
     }
 }

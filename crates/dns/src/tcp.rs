@@ -75,7 +75,7 @@ async fn exchange(stream: &mut TcpStream, from: SocketAddr, handler: &Handler) -
     let length = timeout(IDLE, stream.read_u16()).await??;
     let mut question = vec![0; usize::from(length)];
     timeout(IDLE, stream.read_exact(&mut question)).await??;
-    let answer = handler.answer(question, from, Protocol::Tcp).await.context("no question")?;
+    let answer = handler.answer(question, from, Protocol::Tcp).await.context("invalid DNS query")?;
     let framed = [&u16::try_from(answer.len())?.to_be_bytes()[..], &answer].concat();
     timeout(IDLE, stream.write_all(&framed)).await??;
     Ok(())

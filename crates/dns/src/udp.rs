@@ -48,7 +48,7 @@ pub async fn serve(udp: UdpSocket, handler: Handler) {
             let (udp, handler) = &*shared;
             let Some(answer) = handler.answer(question, from, Protocol::Udp).await else { return };
             if let Err(error) = udp.async_io(Interest::WRITABLE, || send(udp, &answer, from, asked)).await {
-                tracing::debug!(%error, client = %from, "cannot answer");
+                tracing::debug!(%error, client = %from, "failed to send DNS response");
             }
         });
     }

@@ -44,7 +44,7 @@ fn is_preferred(message: &AddressMessage) -> bool {
 
 impl Addresses {
     pub fn connect() -> anyhow::Result<Self> {
-        let (connection, handle, _) = new_connection().context("cannot open a netlink socket")?;
+        let (connection, handle, _) = new_connection().context("failed to open a netlink socket")?;
         tokio::spawn(connection);
         Ok(Self(handle))
     }
@@ -82,40 +82,54 @@ impl Addresses {
     }
 
     async fn remove(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
-        self.0.address().del(message.clone()).execute().await.with_context(|| format!("cannot remove {ip}"))?;
-        tracing::info!(address = %ip, "no longer answering for the address of a service");
+        self.0
+            .address()
+            .del(message.clone())
+            .execute()
+            .await
+            .with_context(|| format!("failed to remove load balancer IP {ip}"))?;
+        tracing::info!(address = %ip, "removed load balancer IP from this node");
         Ok(())
     }
 
     async fn list(&self) -> anyhow::Result<BTreeMap<IpAddr, AddressMessage>> {
         let all: Vec<AddressMessage> =
-            self.0.address().get().execute().try_collect().await.context("cannot list addresses")?;
+            self.0.address().get().execute().try_collect().await.context("failed to list the node's IP addresses")?;
         Ok(all.into_iter().filter_map(|message| Some((address(&message)?, message))).collect())
     }
 
     async fn take(&self, home: Option<&AddressMessage>, ip: IpAddr) -> anyhow::Result<()> {
-        let link = home.with_context(|| format!("{ip}: this node has no address of that family"))?.header.index;
+        let link = home
+            .with_context(|| {
+                format!("cannot assign load balancer IP {ip}: this node has no address in that IP family")
+            })?
+            .header
+            .index;
         self.hold(link, ip).await?;
-        tracing::info!(address = %ip, "answering for the address of a service");
+        tracing::info!(address = %ip, "assigning load balancer IP to this node");
         self.announce(link, ip).await
     }
 
     async fn hold(&self, link: u32, ip: IpAddr) -> anyhow::Result<()> {
         let mut request = self.0.address().add(link, ip, if ip.is_ipv4() { 32 } else { 128 }).replace();
         mark(request.message_mut());
-        request.execute().await.with_context(|| format!("cannot add {ip}"))
+        request.execute().await.with_context(|| format!("failed to add load balancer IP {ip}"))
     }
 
     /// Others may still send to the node that had the address before.
     async fn announce(&self, index: u32, ip: IpAddr) -> anyhow::Result<()> {
         let mut found = self.0.link().get().match_index(index).execute();
-        let Some(link) = found.try_next().await.context("cannot read the interface")? else { return Ok(()) };
+        let Some(link) = found.try_next().await.context("failed to read the node's network interface")? else {
+            return Ok(());
+        };
         let hardware = link.attributes.iter().find_map(|a| match a {
             LinkAttribute::Address(bytes) => <[u8; 6]>::try_from(bytes.as_slice()).ok(),
             _ => None,
         });
         match hardware {
-            Some(hardware) => arp::announce(index, hardware, ip).with_context(|| format!("cannot announce {ip}")),
+            Some(hardware) => {
+                arp::announce(index, hardware, ip).with_context(|| format!("failed to announce load balancer IP {ip}"))
+            }
             None => Ok(()),
         }
     }

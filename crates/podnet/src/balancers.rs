@@ -65,7 +65,7 @@ impl Balancers {
                 Ok(()) => CHECK_PERIOD,
                 Err(error) => {
                     let error = format!("{error:#}");
-                    tracing::error!(error, "cannot answer for the addresses of services; will retry");
+                    tracing::error!(error, "failed to sync load balancer IPs on this node; will retry");
                     RETRY
                 }
             };

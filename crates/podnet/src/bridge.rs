@@ -19,7 +19,7 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
     let Some(link) = netlink.link(bridge).await? else { return Ok(()) };
     let addresses = netlink.handle().address();
     let all = addresses.get().set_link_index_filter(link.header.index).execute();
-    let all: Vec<AddressMessage> = all.try_collect().await.context("cannot list the bridge's addresses")?;
+    let all: Vec<AddressMessage> = all.try_collect().await.context("failed to list the bridge's IP addresses")?;
     for message in all.into_iter().filter(|message| message.header.scope == AddressScope::Universe) {
         let Some(own) = address(&message).and_then(|ip| IpNet::new(ip, message.header.prefix_len).ok()) else {
             continue;
@@ -29,8 +29,12 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
             own.subnets(own.max_prefix_len()).into_iter().flatten().nth(1).is_some_and(|it| it.addr() == own.addr());
         let range = own.trunc();
         if is_gateway && !pod_cidrs.contains(&range) {
-            addresses.del(message).execute().await.with_context(|| format!("cannot take {own} off {bridge}"))?;
-            tracing::info!(%range, "took a range off the bridge that is the node's no more");
+            addresses
+                .del(message)
+                .execute()
+                .await
+                .with_context(|| format!("failed to remove address {own} from bridge {bridge}"))?;
+            tracing::info!(%range, "removed stale pod CIDR from the bridge");
         }
     }
     Ok(())
@@ -38,9 +42,15 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
 
 /// The MTU of the links that have the node's addresses; none if no link has one, as behind NAT.
 pub async fn uplink_mtu(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<Option<u32>> {
-    let all: Vec<AddressMessage> =
-        netlink.handle().address().get().execute().try_collect().await.context("cannot list the node's addresses")?;
+    let all: Vec<AddressMessage> = netlink
+        .handle()
+        .address()
+        .get()
+        .execute()
+        .try_collect()
+        .await
+        .context("failed to list the node's IP addresses")?;
     let ours = all.iter().filter(|message| address(message).is_some_and(|ip| own.contains(&ip)));
     let links = ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK);
-    netlink.least_mtu(links.collect()).await.context("cannot read the node's link")
+    netlink.least_mtu(links.collect()).await.context("failed to read the node's network interface")
 }

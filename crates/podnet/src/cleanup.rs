@@ -21,14 +21,14 @@ pub async fn run(flags: &Flags) -> anyhow::Result<()> {
             Ok(save) => save,
             // A host may lack ip6tables; then there is nothing of ours to remove.
             Err(error) if family == 1 => {
-                tracing::debug!(%error, "no IPv6 rules");
+                tracing::debug!(%error, "failed to read ip6tables rules; skipping IPv6 cleanup");
                 continue;
             }
-            Err(error) => return Err(error).context("cannot read the rules"),
+            Err(error) => return Err(error).context("failed to read iptables rules"),
         };
         let text = rules::cleanup(&save);
         if !text.is_empty() {
-            iptables.restore(&text).await.context("cannot remove the rules")?;
+            iptables.restore(&text).await.context("failed to remove pod network iptables rules")?;
         }
     }
     Table::default().sync(None).await?;

@@ -10,45 +10,47 @@ use ipnet::IpNet;
 /// Longest name of a network interface.
 const MAX_INTERFACE_NAME: usize = 15;
 
-/// Connects the pods of this node
+/// Sets up pod networking on this node: CNI configuration, routes, masquerading and NetworkPolicy enforcement
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "kube-podnet", version = daemon::VERSION, args_override_self = true)]
 pub struct Flags {
     /// Path to the kubeconfig file with authorization information
     #[arg(long, required_unless_present = "cleanup")]
     pub kubeconfig: Option<PathBuf>,
-    /// The kubelet's kubeconfig, by which the node's own condition is set; no role can say "its own" [default: --kubeconfig]
+    /// Kubeconfig used to set this node's NetworkUnavailable condition. Use the kubelet's, which can only modify its
+    /// own Node [default: --kubeconfig]
     #[arg(long)]
     pub node_kubeconfig: Option<PathBuf>,
-    /// Name of this node, when it differs from the host's name
+    /// Name of this node. Defaults to the hostname
     #[arg(long)]
     pub node_name: Option<String>,
-    /// Where the CNI configuration is written
+    /// Directory in which to write the CNI configuration
     #[arg(long, default_value = "/etc/cni/net.d")]
     pub cni_conf_dir: PathBuf,
-    /// Where the CNI plugins keep the addresses they have given out
+    /// Directory in which the CNI plugins record allocated pod IPs
     #[arg(long, default_value = "/var/lib/cni/networks")]
     pub cni_state_dir: PathBuf,
-    /// The networks of all pods, at most one per IP family: traffic within is not masqueraded
+    /// Comma-separated CIDR ranges of the cluster's pods, at most one per IP family. Traffic within them is not
+    /// masqueraded
     #[arg(long, value_delimiter = ',', default_value = "10.244.0.0/16")]
     pub cluster_cidr: Vec<IpNet>,
-    /// The bridge that the pods of this node are attached to
+    /// Name of the Linux bridge that this node's pods are attached to
     #[arg(long, default_value = "cni0")]
     pub bridge_name: String,
-    /// MTU of the pods' interfaces; 0 takes that of the link with the node's address
+    /// MTU of pod interfaces; 0 detects it from the interface that has the node's IP
     #[arg(long, default_value_t = 0)]
     pub mtu: u32,
-    /// Addresses of Services of type LoadBalancer that one node each answers for, as networks or `FIRST-LAST`; the same as
-    /// kube-controller-manager's
+    /// IP pool for LoadBalancer Services, as comma-separated CIDRs or `FIRST-LAST` ranges. Each assigned IP is
+    /// announced by one node. Must match the same flag of kube-controller-manager
     #[arg(long, value_delimiter = ',')]
     pub load_balancer_addresses: Vec<Range>,
-    /// Enforce NetworkPolicies, which takes `nft`; false also removes what was enforced before
+    /// Enforce NetworkPolicies (requires `nft`). If false, existing NetworkPolicy rules are removed from the node
     #[arg(long, action = clap::ArgAction::Set, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub network_policy: bool,
-    /// The address of the metrics and health server; empty to disable
+    /// IP address and port of the metrics and health server; empty to disable
     #[arg(long, default_value = "127.0.0.1:10244")]
     pub metrics_bind_address: String,
-    /// Remove bridge, tunnels, routes, rules and CNI configuration, and exit
+    /// Remove the pod network's bridge, VXLAN interfaces, routes, firewall rules and CNI configuration, then exit
     #[arg(long, action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub cleanup: bool,
     #[command(flatten)]
@@ -77,10 +79,10 @@ impl Config {
         let metrics_address = if address.is_empty() { None } else { Some(parsed()?) };
         let name = &flags.bridge_name;
         let valid = !name.is_empty() && name.len() <= MAX_INTERFACE_NAME && !name.contains(['/', ' ', '"', '*']);
-        ensure!(valid, "--bridge-name: {name:?} is no valid name of an interface");
+        ensure!(valid, "--bridge-name: {name:?} is not a valid network interface name");
         let v4 = flags.cluster_cidr.iter().filter(|cidr| cidr.addr().is_ipv4()).count();
         let one_each = v4 <= 1 && flags.cluster_cidr.len() - v4 <= 1;
-        ensure!(one_each, "--cluster-cidr: only one network per IP family is allowed");
+        ensure!(one_each, "--cluster-cidr: only one CIDR per IP family is allowed");
         Ok(Self {
             kubeconfig: flags.kubeconfig.context("--kubeconfig is required")?,
             node_kubeconfig: flags.node_kubeconfig,
@@ -101,12 +103,12 @@ fn node_name(given: Option<String>) -> anyhow::Result<String> {
     let name = match given {
         Some(name) => name,
         None => {
-            let host = nix::unistd::gethostname().context("cannot read the host's name")?;
-            host.into_string().ok().context("the host's name is not UTF-8")?
+            let host = nix::unistd::gethostname().context("failed to get the hostname")?;
+            host.into_string().ok().context("the hostname is not valid UTF-8")?
         }
     };
     let name = name.trim().to_lowercase();
-    ensure!(!name.is_empty(), "--node-name: empty");
+    ensure!(!name.is_empty(), "--node-name: must not be empty");
     Ok(name)
 }
 
@@ -123,7 +125,7 @@ mod tests {
             assert!(format!("{error:#}").contains(words), "{error:#}");
         };
         check("--bridge-name=a-name-that-is-too-long", "--bridge-name");
-        check("--cluster-cidr=10.0.0.0/8,11.0.0.0/8", "only one network per IP family");
+        check("--cluster-cidr=10.0.0.0/8,11.0.0.0/8", "only one CIDR per IP family");
         check("--metrics-bind-address=here", "--metrics-bind-address");
         assert!(Flags::try_parse_from(["kube-podnet"]).is_err(), "a kubeconfig is required");
     }

@@ -20,10 +20,10 @@ impl Metrics {
             routes: Gauge::default(),
         };
         let registry = registry.sub_registry_with_prefix("kubepodnet");
-        let help = "Time to bring this node's pod network about";
+        let help = "Pod network sync duration in seconds";
         registry.register("sync_duration_seconds", help, metrics.sync_duration.clone());
-        registry.register("sync_errors", "Failed attempts to do so", metrics.sync_errors.clone());
-        registry.register("routes", "Routes to other nodes' pods that are wanted", metrics.routes.clone());
+        registry.register("sync_errors", "Number of failed pod network syncs", metrics.sync_errors.clone());
+        registry.register("routes", "Number of desired routes to other nodes' pod CIDRs", metrics.routes.clone());
         metrics
     }
 }
@@ -49,14 +49,18 @@ impl PolicyMetrics {
             egress_isolated: Gauge::default(),
         };
         let registry = registry.sub_registry_with_prefix("kubepodnet_policy");
-        let help = "Time to decide what NetworkPolicies allow and to write it";
+        let help = "NetworkPolicy sync duration in seconds";
         registry.register("sync_duration_seconds", help, metrics.sync_duration.clone());
-        registry.register("sync_errors", "Failed attempts to do so", metrics.sync_errors.clone());
-        registry.register("writes", "Transactions that changed the table", metrics.writes.clone());
-        registry.register("repairs", "Times that somebody else was found to have changed it", metrics.repairs.clone());
-        let help = "Pods of this node that receive only what a policy allows";
+        registry.register("sync_errors", "Number of failed NetworkPolicy syncs", metrics.sync_errors.clone());
+        registry.register("writes", "Number of updates to the NetworkPolicy nftables table", metrics.writes.clone());
+        registry.register(
+            "repairs",
+            "Number of external changes detected in NetworkPolicy rules",
+            metrics.repairs.clone(),
+        );
+        let help = "Number of pods on this node isolated for ingress by a NetworkPolicy";
         registry.register("ingress_isolated_pods", help, metrics.ingress_isolated.clone());
-        let help = "Pods of this node that send only what a policy allows";
+        let help = "Number of pods on this node isolated for egress by a NetworkPolicy";
         registry.register("egress_isolated_pods", help, metrics.egress_isolated.clone());
         metrics
     }

@@ -18,7 +18,7 @@ pub const PROTOCOL: RouteProtocol = RouteProtocol::Other(99);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot open a netlink socket")]
+    #[error("failed to open a netlink socket")]
     Connect(#[source] std::io::Error),
     #[error("cannot list routes")]
     List(#[source] rtnetlink::Error),
@@ -35,13 +35,13 @@ pub enum Error {
         #[source]
         source: rtnetlink::Error,
     },
-    #[error("cannot look for the link {name}")]
+    #[error("cannot look up network interface {name}")]
     FindLink {
         name: String,
         #[source]
         source: rtnetlink::Error,
     },
-    #[error("cannot delete the link {name}")]
+    #[error("cannot delete network interface {name}")]
     DeleteLink {
         name: String,
         #[source]
@@ -128,7 +128,7 @@ impl Netlink {
         let gateway = hop.gateway(destination);
         let request = self.handle.route().add(message(destination, hop)).replace();
         request.execute().await.map_err(|source| Error::Add { destination, gateway, source })?;
-        tracing::info!(%destination, %gateway, "added the route to a node's pods");
+        tracing::info!(%destination, %gateway, "added route to a node's pod CIDR");
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Netlink {
         let gateway = hop.gateway(destination);
         let request = self.handle.route().del(message(destination, hop));
         request.execute().await.map_err(|source| Error::Delete { destination, source })?;
-        tracing::info!(%destination, %gateway, "deleted the route to a node's pods");
+        tracing::info!(%destination, %gateway, "deleted route to a node's pod CIDR");
         Ok(())
     }
 

@@ -144,7 +144,7 @@ impl Loop {
                 Err(error) => {
                     failures = failures.saturating_add(1);
                     self.metrics.sync_errors.inc();
-                    tracing::error!(error = format!("{error:#}"), "cannot set up the pod network; will retry");
+                    tracing::error!(error = format!("{error:#}"), "failed to set up the pod network; will retry");
                 }
             }
             self.woken(failures, &mut checks).await;
@@ -156,7 +156,7 @@ impl Loop {
         let started = Instant::now();
         let nodes = self.nodes.list();
         let Some(plan) = plan(&self.node_name, nodes.iter().map(AsRef::as_ref)) else {
-            tracing::info!(node = self.node_name, "waiting for this node's pod network (spec.podCIDR)");
+            tracing::info!(node = self.node_name, "waiting for spec.podCIDR to be assigned to this node");
             return Ok(());
         };
         self.metrics.routes.set(i64::try_from(plan.routes.len()).unwrap_or(i64::MAX));
@@ -189,7 +189,10 @@ impl Loop {
                 Ok(false) => {}
                 Ok(true) => return,
                 Err(error) => {
-                    tracing::warn!(error = format!("{error:#}"), "cannot check the pod network");
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to verify this node's pod network configuration"
+                    );
                     return;
                 }
             }

@@ -32,8 +32,11 @@ pub struct Network {
 impl Network {
     /// `lost` is notified when something that was brought about is gone.
     pub async fn new(config: Config, lost: Arc<Notify>) -> anyhow::Result<Self> {
-        let random_fully =
-            Iptables::V4.abilities().await.map(|able| able.random_fully).context("iptables is needed")?;
+        let random_fully = Iptables::V4
+            .abilities()
+            .await
+            .map(|able| able.random_fully)
+            .context("iptables is required but is missing or not working")?;
         let (netlink, changes) = (Netlink::connect(lost)?, Changes::watch()?);
         Ok(Self {
             config,
@@ -91,9 +94,9 @@ impl Network {
                 continue;
             }
             let iptables = iptables(family);
-            let save = iptables.save().await.context("cannot read the rules")?;
+            let save = iptables.save().await.context("failed to read iptables rules")?;
             let text = rules::render(*pod_cidr, *cluster_cidr, self.random_fully, &save);
-            iptables.restore(&text).await.context("cannot write the masquerade rules")?;
+            iptables.restore(&text).await.context("failed to write iptables masquerade rules")?;
             *written = Some(wanted);
         }
         Ok(())
@@ -106,11 +109,14 @@ impl Network {
             match list_ours(iptables(family)).await {
                 Ok(save) if rules::are_live(&save) => {}
                 Ok(_) => {
-                    tracing::warn!("the rules have been flushed by somebody else: writing them again");
+                    tracing::warn!("pod network iptables rules were flushed by another process; restoring them");
                     live = false;
                     *written = None;
                 }
-                Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "cannot look for the rules"),
+                Err(error) => tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to check pod network iptables rules"
+                ),
             }
         }
         live

@@ -21,7 +21,8 @@ pub fn apply(ipv6: bool) -> anyhow::Result<()> {
     }
     load_bridge_netfilter();
     for key in BRIDGE_NETFILTER {
-        set(key, "1").context("is the module br_netfilter loaded?")?;
+        set(key, "1")
+            .context("failed to enable bridge netfilter; check that the br_netfilter kernel module is loaded")?;
     }
     Ok(())
 }
@@ -39,7 +40,7 @@ fn advertised(routes: &str) -> impl Iterator<Item = &str> {
 fn load_bridge_netfilter() {
     if !path(BRIDGE_NETFILTER[0]).exists() {
         let loaded = std::process::Command::new("modprobe").arg("br_netfilter").output();
-        tracing::debug!(?loaded, "modprobe br_netfilter");
+        tracing::debug!(?loaded, "ran modprobe br_netfilter");
     }
 }
 

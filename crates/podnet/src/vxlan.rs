@@ -60,7 +60,7 @@ pub async fn sync(netlink: &Netlink, plan: &Plan) -> (Routes, anyhow::Result<()>
             Some(own) => tunnel(netlink, family, *own, remotes, &mut routes).await,
             None => netlink.delete_link(DEVICES[family]).await.map_err(anyhow::Error::from),
         };
-        result = result.and(synced.with_context(|| format!("cannot set up the tunnel {}", DEVICES[family])));
+        result = result.and(synced.with_context(|| format!("failed to set up VXLAN interface {}", DEVICES[family])));
     }
     (routes, result)
 }
@@ -83,20 +83,22 @@ async fn tunnel(
     let handle = netlink.handle();
     let below = netlink.least_mtu(remotes.iter().map(|remote| remote.link).collect()).await;
     let mtu = below
-        .context("cannot read the link below it")?
-        .context("the link below it has gone")?
+        .context("failed to read the underlying network interface")?
+        .context("the underlying network interface no longer exists")?
         .saturating_sub(OVERHEAD_BYTES[family]);
     let index = device(netlink, DEVICES[family], own, mtu).await?;
     // From here on, a failure must not take away the routes that work.
     routes.extend(remotes.iter().map(|remote| (remote.pods, Hop::Tunnel(index))));
     // What the node itself sends then has a source whose replies come back through the tunnel.
     let address = handle.address().add(index, own.network(), own.max_prefix_len());
-    address.replace().execute().await.context("cannot add its address")?;
+    address.replace().execute().await.context("failed to add the interface's IP address")?;
     let forwarding = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.node));
-    entries(handle, index, AddressFamily::Bridge, forwarding.collect()).await.context("cannot set where nodes are")?;
+    entries(handle, index, AddressFamily::Bridge, forwarding.collect())
+        .await
+        .context("failed to set forwarding database (FDB) entries")?;
     let neighbours = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.pods.network()));
     let table = [AddressFamily::Inet, AddressFamily::Inet6][family];
-    entries(handle, index, table, neighbours.collect()).await.context("cannot set its neighbours")
+    entries(handle, index, table, neighbours.collect()).await.context("failed to set neighbor entries")
 }
 
 /// Returns its index.
@@ -109,13 +111,13 @@ async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32) -> anyhow::
         let new = LinkVxlan::new(name, VNI).port(PORT).learning(false).address(address).mtu(mtu);
         // The family of this address is that of the device's socket.
         let new = if own.addr().is_ipv6() { new.local6(Ipv6Addr::UNSPECIFIED) } else { new };
-        handle.link().add(new.build()).execute().await.context("cannot create it")?;
-        tracing::info!(name, mtu, "created a tunnel to the nodes behind routers");
+        handle.link().add(new.build()).execute().await.context("failed to create the interface")?;
+        tracing::info!(name, mtu, "created VXLAN interface to reach nodes on other subnets");
     }
-    let link = netlink.link(name).await?.context("somebody has deleted it")?;
+    let link = netlink.link(name).await?.context("the interface was deleted by another process")?;
     if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(mtu)) {
         let change = LinkUnspec::new_with_index(link.header.index).mtu(mtu).up().build();
-        handle.link().set(change).execute().await.context("cannot bring it up")?;
+        handle.link().set(change).execute().await.context("failed to bring the interface up")?;
     }
     Ok(link.header.index)
 }

@@ -21,20 +21,22 @@ use serde_json::{Value, json};
 /// The endpoints are spread over so many: with 10,000 Services ours has a hundred, as many as a node has pods.
 const NODES: u32 = 300;
 
-/// Measures kube-proxy's syncs
+/// Measures kube-proxy's rule sync latency
 #[derive(Debug, Parser)]
 struct Flags {
+    /// Comma-separated numbers of Services to measure
     #[arg(long, value_delimiter = ',', default_value = "100,1000,10000", value_parser = clap::value_parser!(u32).range(1..65_536))]
     services: Vec<u32>,
+    /// Comma-separated proxy modes to measure
     #[arg(long, value_delimiter = ',', default_value = "iptables,nftables", value_parser = ["iptables", "nftables"])]
     modes: Vec<String>,
-    /// Endpoints of each Service
+    /// Number of endpoints per Service
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..64))]
     endpoints: u32,
-    /// How often each kind of change is made; the median is told
+    /// Number of repetitions of each kind of change; the median is reported
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..))]
     changes: u32,
-    /// A mode and size that takes longer is given up
+    /// Timeout in seconds for each combination of mode and Service count
     #[arg(long, default_value_t = 60)]
     seconds: u64,
 }
@@ -69,7 +71,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn in_namespace(&self) -> anyhow::Result<()> {
-        unshare(CloneFlags::CLONE_NEWNET).context("cannot make a network namespace")?;
+        unshare(CloneFlags::CLONE_NEWNET).context("failed to create a network namespace")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let limit = Duration::from_secs(self.flags.seconds);
         runtime.block_on(async { tokio::time::timeout(limit, self.measure()).await }).unwrap_or_else(|_| {

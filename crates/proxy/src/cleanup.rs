@@ -10,10 +10,10 @@ pub async fn run() -> anyhow::Result<()> {
     let mut result = Ok(());
     for mode in Mode::ALL {
         let removed = Kernel { mode, family: Family::V4 }.remove().await;
-        result = result.and(removed.with_context(|| format!("cannot remove the rules of {}", mode.as_str())));
+        result = result.and(removed.with_context(|| format!("failed to remove {} rules", mode.as_str())));
         // A kernel may lack IPv6; then there is nothing of ours to remove.
         if let Err(error) = (Kernel { mode, family: Family::V6 }).remove().await {
-            tracing::warn!(%error, mode = mode.as_str(), "cannot remove IPv6 rules");
+            tracing::warn!(%error, mode = mode.as_str(), "failed to remove IPv6 proxy rules");
         }
     }
     result
@@ -24,7 +24,7 @@ pub(crate) async fn other_modes(ours: Kernel) -> bool {
     let mut is_done = true;
     for mode in Mode::ALL.into_iter().filter(|mode| *mode != ours.mode) {
         if let Err(error) = (Kernel { mode, ..ours }).remove().await {
-            tracing::warn!(%error, mode = mode.as_str(), "cannot remove the rules of the other mode, if it left any");
+            tracing::warn!(%error, mode = mode.as_str(), "failed to clean up leftover rules of the unused proxy mode");
             is_done = false;
         }
     }

@@ -31,66 +31,67 @@ const IGNORED: [&str; 11] = [
     "winkernel",
 ];
 
-/// Maintains the rules that make Services work on this node
+/// The Kubernetes network proxy: maintains the iptables or nftables rules for Services on this node
 #[derive(Debug, clap::Parser)]
 #[command(name = "kube-proxy", version = daemon::VERSION, args_override_self = true)]
 pub struct Flags {
-    /// The path to the configuration file
+    /// Path to a KubeProxyConfiguration file. Flags override its values
     #[arg(long)]
     pub config: Option<PathBuf>,
     /// Path to the kubeconfig file with authorization information
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
-    /// The API server's URL, instead of that in the kubeconfig file
+    /// URL of the API server; overrides the server in the kubeconfig
     #[arg(long)]
     pub master: Option<http::Uri>,
-    /// kube-proxy has no gates: any that is named is refused
+    /// Accepted for compatibility with upstream. Must be empty, because kube-proxy has no feature gates
     #[arg(long, default_value = "")]
     pub feature_gates: String,
-    /// How readily the kernel ends this process when memory runs out, from -1000 to 1000 [default: as inherited]
+    /// OOM score adjustment of the kube-proxy process, from -1000 to 1000 [default: inherited]
     #[arg(long, allow_negative_numbers = true)]
     pub oom_score_adj: Option<i32>,
-    /// Name of this node, when it differs from the host's name
+    /// Name of this node. Defaults to the hostname
     #[arg(long)]
     pub hostname_override: Option<String>,
-    /// The networks of the cluster's pods, comma-separated, at most one per IP family
+    /// Comma-separated CIDR ranges of the cluster's pods, at most one per IP family
     #[arg(long)]
     pub cluster_cidr: Option<String>,
-    /// The address of the health check server; empty to disable
+    /// IP address and port of the health check server; empty to disable [default: 0.0.0.0:10256]
     #[arg(long)]
     pub healthz_bind_address: Option<String>,
-    /// The address of the metrics server; empty to disable
+    /// IP address and port of the metrics server; empty to disable [default: 127.0.0.1:10249]
     #[arg(long)]
     pub metrics_bind_address: Option<String>,
-    /// Which mode to use: iptables (the default) or nftables
+    /// Proxy mode: iptables (the default) or nftables
     #[arg(long)]
     pub proxy_mode: Option<String>,
-    /// The least time between two writes of the rules, such as 1s; in either mode
+    /// Minimum interval between proxy rule syncs, in both iptables and nftables mode [default: 1s]
     #[arg(long)]
     pub iptables_min_sync_period: Option<String>,
-    /// How often to check that the rules have not been flushed by others, such as 30s; in either mode
+    /// How often to check whether another process flushed the proxy rules, in both iptables and nftables mode [default:
+    /// 30s]
     #[arg(long)]
     pub iptables_sync_period: Option<String>,
     /// Masquerade all traffic sent to a Service's cluster IP
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub masquerade_all: Option<bool>,
-    /// Let node ports be reached on 127.0.0.1; in the iptables mode only
+    /// Allow NodePort Services to be reached on 127.0.0.1 (iptables mode only)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub iptables_localhost_nodeports: Option<bool>,
-    /// Networks whose addresses of this node serve node ports, or "primary"; when empty, all (iptables) or
-    /// "primary" (nftables)
+    /// Comma-separated CIDRs that select the node IPs that accept NodePort traffic, or "primary" for the node's primary
+    /// IPs. Defaults to all IPs in iptables mode and "primary" in nftables mode
     #[arg(long, value_delimiter = ',')]
     pub nodeport_addresses: Option<Vec<String>>,
-    /// Connections that the kernel may track for each processor; 0 leaves its limit alone [default: 32768]
+    /// Maximum number of conntrack entries per CPU core; 0 leaves the kernel's limit unchanged [default: 32768]
     #[arg(long)]
     pub conntrack_max_per_core: Option<u32>,
-    /// The node's primary address, instead of that of its Node
+    /// Primary IP address of this node; overrides the address in the Node object
     #[arg(long)]
     pub bind_address: Option<String>,
-    /// How traffic of pods is told from other: ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix
+    /// How to detect traffic from pods: ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix
     #[arg(long)]
     pub detect_local_mode: Option<String>,
-    /// Remove the rules of both modes and exit
+    /// Remove kube-proxy's iptables and nftables rules and exit
     #[arg(long, action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub cleanup: bool,
     #[command(flatten)]
@@ -179,7 +180,10 @@ pub struct Config {
 impl Config {
     pub fn load(flags: &Flags) -> anyhow::Result<Self> {
         let gates = flags.feature_gates.trim();
-        ensure!(gates.is_empty(), "--feature-gates: unrecognized feature gate: {gates}; there are none");
+        ensure!(
+            gates.is_empty(),
+            "--feature-gates: unrecognized feature gate: {gates}; kube-proxy has no feature gates"
+        );
         let file = match &flags.config {
             Some(path) => read(path)?,
             None => File::default(),
@@ -195,7 +199,7 @@ impl Config {
         let address = |flag: &Option<String>, field: &Option<String>, port| {
             bind_address(flag.as_ref().or(field.as_ref().filter(|said| !said.is_empty())).map(String::as_str), port)
         };
-        ensure!(flags.master.iter().all(|url| url.scheme().is_some()), "--master must be a URL, with https://");
+        ensure!(flags.master.iter().all(|url| url.scheme().is_some()), "--master must be a URL starting with https://");
         let bit = section.masquerade_bit.unwrap_or(14);
         ensure!(bit < 32, "{}.masqueradeBit must be within [0, 31]", mode.as_str());
         Ok(Self {
@@ -246,7 +250,7 @@ fn read(path: &std::path::Path) -> anyhow::Result<File> {
         }
         ensure!(IGNORED.contains(&field.as_str()), "{}: unknown field {field:?}", path.display());
         if !is_empty(value) {
-            tracing::warn!(%field, "this field of the configuration has no effect");
+            tracing::warn!(%field, "ignoring unsupported field in the configuration file");
         }
     }
     Ok(file)
@@ -274,13 +278,13 @@ fn mode(name: &str) -> anyhow::Result<Mode> {
 
 fn node_name(name: &str) -> anyhow::Result<String> {
     let name = if name.is_empty() {
-        let host = nix::unistd::gethostname().context("cannot read the host's name")?;
-        host.into_string().ok().context("the host's name is not UTF-8")?
+        let host = nix::unistd::gethostname().context("failed to get the hostname")?;
+        host.into_string().ok().context("the hostname is not valid UTF-8")?
     } else {
         name.to_owned()
     };
     let name = name.trim().to_lowercase();
-    ensure!(!name.is_empty(), "empty node name");
+    ensure!(!name.is_empty(), "the node name is empty: set --hostname-override");
     Ok(name)
 }
 
@@ -293,11 +297,11 @@ fn bind_ip(address: &str) -> anyhow::Result<Option<IpAddr>> {
 }
 
 fn cidrs(listed: &str) -> anyhow::Result<Vec<IpNet>> {
-    let parse = |cidr: &str| cidr.parse::<IpNet>().with_context(|| format!("clusterCIDR: invalid network {cidr:?}"));
+    let parse = |cidr: &str| cidr.parse::<IpNet>().with_context(|| format!("clusterCIDR: invalid CIDR {cidr:?}"));
     let cidrs = listed.split(',').map(str::trim).filter(|cidr| !cidr.is_empty());
     let cidrs: Vec<_> = cidrs.map(parse).collect::<Result<_, _>>()?;
     let v4 = cidrs.iter().filter(|cidr| cidr.addr().is_ipv4()).count();
-    ensure!(v4 <= 1 && cidrs.len() - v4 <= 1, "clusterCIDR: only one network per IP family is allowed: {listed}");
+    ensure!(v4 <= 1 && cidrs.len() - v4 <= 1, "clusterCIDR: only one CIDR per IP family is allowed: {listed}");
     Ok(cidrs)
 }
 
@@ -332,7 +336,7 @@ fn node_port_addresses(
         return Ok(listed);
     }
     for address in &listed {
-        address.parse::<IpNet>().with_context(|| format!("nodePortAddresses: invalid network {address:?}"))?;
+        address.parse::<IpNet>().with_context(|| format!("nodePortAddresses: invalid CIDR {address:?}"))?;
     }
     Ok(listed)
 }
@@ -419,7 +423,7 @@ mod tests {
         check("iptables:\n  syncPeriod: soon\n", &[], "iptables.syncPeriod: invalid duration");
         check("", &["--feature-gates=A=true"], "unrecognized feature gate: A");
         check("", &["--proxy-mode=ipvs"], "unsupported proxy mode \"ipvs\"");
-        check("", &["--cluster-cidr=10.0.0.0/8,11.0.0.0/8"], "only one network per IP family");
+        check("", &["--cluster-cidr=10.0.0.0/8,11.0.0.0/8"], "only one CIDR per IP family");
         check("", &["--nodeport-addresses=primary,10.0.0.0/8"], "cannot be combined");
         let error = load(None, &[]).expect_err("a kubeconfig is required");
         assert!(error.to_string().contains("kubeconfig"), "{error}");

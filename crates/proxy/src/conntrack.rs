@@ -42,7 +42,7 @@ impl Conntrack {
             let now = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
             let is_due = if name == "max" { now < Some(value) } else { now != Some(value) };
             if is_due && let Err(error) = std::fs::write(&path, value.to_string()) {
-                tracing::warn!(%error, path, value, "cannot set it");
+                tracing::warn!(%error, path, value, "failed to set conntrack sysctl");
             }
         }
     }

@@ -56,7 +56,7 @@ async fn connection(stream: tokio::net::TcpStream, handler: Handler) {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(%error, "health connection");
+        tracing::debug!(%error, "health check connection failed");
     }
 }
 

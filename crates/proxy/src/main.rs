@@ -14,7 +14,7 @@ fn main() -> anyhow::Result<()> {
         if let Some(score) = config.oom_score_adj
             && let Err(error) = std::fs::write("/proc/self/oom_score_adj", score.to_string())
         {
-            tracing::warn!(%error, score, "cannot set the OOM score");
+            tracing::warn!(%error, score, "failed to set oom_score_adj of kube-proxy");
         }
         let token = daemon::shutdown::token()?;
         proxy::run::run(config, token).await

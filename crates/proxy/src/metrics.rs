@@ -106,7 +106,11 @@ impl Metrics {
         registry.register("iptables_restore_failures", help, self.restore_failures.clone());
         let help = "Cumulative proxy iptables partial restore failures";
         registry.register("iptables_partial_restore_failures", help, self.partial_restore_failures.clone());
-        registry.register("nftables_sync_failures", "Transactions that nft refused", self.nftables_failures.clone());
+        registry.register(
+            "nftables_sync_failures",
+            "Cumulative proxy nftables sync failures",
+            self.nftables_failures.clone(),
+        );
         registry.register("iptables_total", "Total number of iptables rules owned by kube-proxy", self.rules.clone());
         let help = "Number of iptables rules written by kube-proxy in last sync";
         registry.register("iptables_last", help, self.rules_last.clone());

@@ -100,7 +100,7 @@ fn local_ips() -> Vec<IpAddr> {
     let interfaces = match nix::ifaddrs::getifaddrs() {
         Ok(interfaces) => interfaces,
         Err(error) => {
-            tracing::warn!(%error, "cannot list this host's addresses");
+            tracing::warn!(%error, "failed to list this node's IP addresses");
             return Vec::new();
         }
     };

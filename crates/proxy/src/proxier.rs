@@ -147,7 +147,7 @@ impl Proxier {
                     failures += 1;
                     self.full_wanted.store(true, Ordering::Release);
                     let error = &error as &dyn std::error::Error;
-                    tracing::error!(error, full, "cannot sync the rules; will retry");
+                    tracing::error!(error, full, "failed to sync proxy rules; will retry");
                 }
             }
             let next = async {
@@ -179,11 +179,14 @@ impl Proxier {
             match self.kernel.is_intact(&probe).await {
                 Ok(true) => {}
                 Ok(false) => {
-                    tracing::warn!("the rules have been flushed by somebody else: writing them again");
+                    tracing::warn!("proxy rules were flushed by another process; restoring them");
                     self.full_wanted.store(true, Ordering::Release);
                     return;
                 }
-                Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "cannot look for the canary"),
+                Err(error) => tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to check whether proxy rules were flushed"
+                ),
             }
         }
     }
@@ -236,9 +239,11 @@ impl Proxier {
             match conntrack::delete_udp(is_ipv6, move |to, replier| filter.is_stale(to, replier)).await {
                 Ok(flows) => {
                     self.stale_flows.lock().clear();
-                    tracing::debug!(flows, "deleted the stale UDP flows");
+                    tracing::debug!(flows, "deleted stale UDP conntrack entries");
                 }
-                Err(error) => tracing::warn!(%error, "cannot delete stale UDP flows: the next sync tries again"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to delete stale UDP conntrack entries; will retry at the next sync");
+                }
             }
         }
         Ok(())
@@ -259,7 +264,7 @@ impl Proxier {
             self.metrics.programmed(now.duration_since(*trigger).as_secs_f64().max(0.0));
         }
         let (ports, endpoints) = (stats.service_ports, stats.endpoints);
-        tracing::debug!(full, bytes = text.len(), ports, endpoints, ?took, "synced the rules");
+        tracing::debug!(full, bytes = text.len(), ports, endpoints, ?took, "synced proxy rules");
     }
 }
 

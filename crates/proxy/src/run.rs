@@ -43,7 +43,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let wait = facts.wait_for(|facts| facts.as_ref().is_some_and(|facts| facts.suffice(&config)));
     let first = tokio::select! {
         () = token.cancelled() => return Ok(()),
-        facts = wait => facts.context("the watch of the node ended")?.clone().unwrap_or_default(),
+        facts = wait => facts.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
     };
     let proxiers = proxiers(&config, &first, abilities, &proxy_health, &metrics)?;
     let services = watch_services(&client, proxiers.clone(), &token);
@@ -52,7 +52,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         () = token.cancelled() => return Ok(()),
         () = async { services.synced().await; slices.synced().await } => {}
     }
-    tracing::info!(services = services.len(), slices = slices.len(), "starting to proxy");
+    tracing::info!(services = services.len(), slices = slices.len(), "caches synced; starting proxy");
     let service_health = Arc::new(ServiceHealth::new(proxy_health));
     let spawn = |proxier: &Arc<Proxier>| {
         let (proxier, health, token) = (proxier.clone(), service_health.clone(), token.clone());
@@ -61,7 +61,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let loops: Vec<_> = proxiers.iter().map(spawn).collect();
     follow_node(&config, facts, abilities, &proxiers, &token).await;
     for running in loops {
-        running.await.context("a sync loop failed")?;
+        running.await.context("proxy rule sync loop failed")?;
     }
     daemon::notify::stopping();
     Ok(())
@@ -70,17 +70,21 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 fn connect(config: &Config) -> anyhow::Result<kube::Client> {
     let Some(server) = config.master.clone() else { return client::connect(&config.kubeconfig, "kube-proxy") };
     let file = client::kubeconfig::read(&config.kubeconfig)?;
-    anyhow::ensure!(file.others.is_empty(), "--master does not go with a kubeconfig that names several servers");
+    anyhow::ensure!(
+        file.others.is_empty(),
+        "--master cannot be used with a kubeconfig that lists multiple API servers"
+    );
     client::connect::connect_to(client::kubeconfig::Kubeconfig { server, ..file }, "kube-proxy")
 }
 
 /// Also finds out early that the mode's command is missing.
 async fn abilities(mode: Mode) -> anyhow::Result<Abilities> {
     match mode {
-        Mode::Iptables => Iptables::V4.abilities().await.context("iptables is needed"),
-        Mode::Nftables => {
-            nft::list_chains(Family::V4.nft()).await.map(|_| Abilities::ALL).context("nftables is needed")
-        }
+        Mode::Iptables => Iptables::V4.abilities().await.context("iptables is required but is missing or not working"),
+        Mode::Nftables => nft::list_chains(Family::V4.nft())
+            .await
+            .map(|_| Abilities::ALL)
+            .context("nft is required but is missing or not working"),
     }
 }
 
@@ -120,7 +124,8 @@ fn proxiers(
         let rules = rules_config(config, facts, family, abilities);
         if rules.serves_localhost() {
             let path = "/proc/sys/net/ipv4/conf/all/route_localnet";
-            std::fs::write(path, "1").with_context(|| format!("cannot let node ports answer on loopback: {path}"))?;
+            std::fs::write(path, "1")
+                .with_context(|| format!("failed to set {path} to enable NodePorts on localhost"))?;
         }
         Ok(Arc::new(Proxier::new(rules, periods, health.clone(), metrics.of(family))))
     };
@@ -209,7 +214,7 @@ fn warn_if_cut<Port>(of: &ObjectMeta, ports: Option<&[Port]>, served: usize) {
             namespace = of.namespace,
             name = of.name,
             served,
-            "too many ports for so many addresses: the later ones get no rules"
+            "Service or EndpointSlice has too many port and address combinations; the excess ports are not proxied"
         );
     }
 }

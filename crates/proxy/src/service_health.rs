@@ -76,7 +76,12 @@ impl ServiceHealth {
             }
             match self.start(&key, &check).await {
                 Ok(server) => drop(state.servers.insert(key, server)),
-                Err(error) => tracing::error!(%error, service = %key, port = check.port, "cannot serve health checks"),
+                Err(error) => {
+                    tracing::error!(
+                        %error, service = %key, port = check.port,
+                        "failed to listen on the Service's healthCheckNodePort"
+                    );
+                }
             }
         }
     }

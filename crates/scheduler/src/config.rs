@@ -201,7 +201,7 @@ impl File {
             ("clientConnection.acceptContentTypes", connection.accept_content_types.is_some()),
         ];
         for (field, _) in ignored.iter().filter(|(_, given)| *given) {
-            tracing::info!(field, "configuration field has no effect");
+            tracing::info!(field, "ignoring unsupported field in the configuration file");
         }
     }
 }

@@ -235,7 +235,7 @@ impl Core {
         let Decision { outcome, evaluated, feasible } =
             decide(profile, &self.snapshot, pod, seed, Some(&mut self.memory), shared, &mut passed);
         self.metrics.algorithm(started.elapsed());
-        tracing::debug!(pod = pod.key(), seed, evaluated, feasible, ?outcome, "decided");
+        tracing::debug!(pod = pod.key(), seed, evaluated, feasible, ?outcome, "scheduling cycle finished");
         if let Some(records) = self.records.as_mut().filter(|_| pod.is_recorded) {
             let (outcome, snapshot) = (record::words(&outcome), &self.snapshot);
             if !records.keep(started, || Record {
@@ -245,7 +245,7 @@ impl Core {
                 pod: pod.clone(),
                 snapshot: snapshot.clone(),
             }) {
-                tracing::info!(pod = pod.key(), "not recorded: too many decisions were lately");
+                tracing::info!(pod = pod.key(), "scheduling decision not recorded: recording limit reached");
             }
         }
         self.seed = seed.wrapping_add(1);
@@ -269,7 +269,7 @@ impl Core {
         steps(
             &self.snapshot.devices,
             pod,
-            self.snapshot.node(node).ok_or("the node has gone")?,
+            self.snapshot.node(node).ok_or("the node no longer exists")?,
             self.seed,
             jiff::Timestamp::now(),
         )

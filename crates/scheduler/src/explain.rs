@@ -40,7 +40,7 @@ pub async fn explain(
     let client = client::connect(kubeconfig, "kubeadm")?;
     let (file, config) = (config, Config::load(config)?);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let unread = |error| anyhow!("cannot read the pod {namespace}/{name}: {}", words(&error));
+    let unread = |error| anyhow!("failed to get pod {namespace}/{name}: {}", words(&error));
     let pod = PodInfo::new(&pods.get(name).await.map_err(unread)?);
     let shared =
         Shared::new(Core::new(Config::load(file)?.profiles, config.backoff, 0, Metrics::new(&Registry::default())));
@@ -49,7 +49,7 @@ pub async fn explain(
     let informers = informers::start(&client, &shared, &token);
     ensure!(
         tokio::time::timeout(PATIENCE, informers.synced()).await.is_ok(),
-        "the API server has not told everything in {PATIENCE:?}"
+        "timed out after {PATIENCE:?} listing cluster state from the API server"
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
@@ -66,9 +66,9 @@ async fn group_of(
     pods: &Api<Pod>,
 ) -> anyhow::Result<(Option<PodGroup>, Vec<PodInfo>)> {
     let Some(name) = &pod.group else { return Ok((None, Vec::new())) };
-    let group = groups.get_opt(name).await.context("cannot read the pod's group")?;
+    let group = groups.get_opt(name).await.context("failed to get the pod's PodGroup")?;
     let living = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
-    let all = pods.list(&living).await.context("cannot list the pods of its group")?;
+    let all = pods.list(&living).await.context("failed to list the pods of the PodGroup")?;
     let fellows = all.items.iter().map(PodInfo::new).filter(|other| other.group == pod.group && other.uid != pod.uid);
     Ok((group, fellows.collect()))
 }
@@ -76,17 +76,17 @@ async fn group_of(
 /// What else may hold a pod back, and what the scheduler, which has asked them all, has last said then.
 fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>, fellows: &[PodInfo]) -> Vec<Objection> {
     let of_group = pod.group.as_ref().and_then(|name| {
-        let Some(group) = group else { return Some(format!("there is no PodGroup {name:?}")) };
+        let Some(group) = group else { return Some(format!("PodGroup {name:?} not found")) };
         let count = usize::try_from(group.spec.scheduling_policy.gang.as_ref()?.min_count).ok()?;
         if fellows.len() + 1 < count {
-            return Some(format!("only once {count} pods of PodGroup {name:?} are there and fit"));
+            return Some(format!("requires {count} pods of PodGroup {name:?} to exist and be schedulable"));
         }
         let placed = fellows.iter().filter(|other| !other.node_name.is_empty()).count();
-        (placed + 1 < count).then(|| format!("only if enough other pods of PodGroup {name:?} fit, too"))
+        (placed + 1 < count).then(|| format!("requires enough other pods of PodGroup {name:?} to be schedulable"))
     });
     let extenders = config.extenders.iter().filter(|extender| extender.is_interested(pod));
-    let extenders =
-        extenders.map(|extender| ("Extender", format!("{} has a say, and is not asked here", extender.url())));
+    let extenders = extenders
+        .map(|extender| ("Extender", format!("{} also affects scheduling but was not queried", extender.url())));
     let mut all = Vec::from_iter(of_group.map(|why| ("GangScheduling", why)).into_iter().chain(extenders));
     if let Some(waiting) = pod.waiting.as_ref().filter(|_| !all.is_empty()) {
         all.push(("PodScheduled", waiting.message.to_string()));
@@ -97,18 +97,24 @@ fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>, fell
 /// Makes a recorded decision again: what it has come to, and why. Another outcome than the recorded one is an error.
 pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Explanation)> {
     let json = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let record = Record::read(&json).with_context(|| format!("{} is no decision of this release", file.display()))?;
+    let record = Record::read(&json)
+        .with_context(|| format!("{} is not a scheduling decision recorded by this release", file.display()))?;
     let config = Config::load(config)?;
     let profile = profile(&config, &record.pod)?;
     let (pod, then, now) = (record.pod.key(), &record.outcome, record.replay(profile));
-    ensure!(now == *then, "recorded: {pod} {then}\nreplayed: {pod} {now}\ngive the --config that the scheduler had");
+    ensure!(
+        now == *then,
+        "recorded: {pod} {then}\nreplayed: {pod} {now}\npass the --config file that the scheduler used"
+    );
     let explanation = scheduling::explain::explain(profile, &record.snapshot, &record.pod, Some(record.seed));
     Ok((format!("{pod} {now}"), explanation))
 }
 
 fn profile<'a>(config: &'a Config, pod: &PodInfo) -> anyhow::Result<&'a Profile> {
     let profile = config.profiles.iter().find(|profile| profile.scheduler_name == pod.scheduler_name);
-    profile.ok_or_else(|| anyhow!("the pod is for another scheduler, {:?}", &*pod.scheduler_name))
+    profile.ok_or_else(|| {
+        anyhow!("the pod uses scheduler {:?}, which matches no configured profile", &*pod.scheduler_name)
+    })
 }
 
 #[cfg(test)]
@@ -124,7 +130,7 @@ mod tests {
         let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));
         assert_eq!(beside_plugins(&config, &pod, None, &[]), []);
         pod.group = Some("g".into());
-        assert_eq!(beside_plugins(&config, &pod, None, &[])[0].1, r#"there is no PodGroup "g""#);
+        assert_eq!(beside_plugins(&config, &pod, None, &[])[0].1, r#"PodGroup "g" not found"#);
         config.extenders.push(from_value(json!({"urlPrefix": "http://x"})).expect("an extender"));
         let group = from_value(json!({"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})).expect("a group");
         let who = Vec::from_iter(beside_plugins(&config, &pod, Some(&group), &[]).into_iter().map(|(who, _)| who));
@@ -134,7 +140,7 @@ mod tests {
                 PodInfo::new(&from_value(json!({"spec": {"containers": [], "nodeName": node}})).expect("a pod"));
             beside_plugins(&config, &pod, Some(&group), &[fellow]).remove(0)
         };
-        assert_eq!(beside("").1, r#"only if enough other pods of PodGroup "g" fit, too"#);
+        assert_eq!(beside("").1, r#"requires enough other pods of PodGroup "g" to be schedulable"#);
         assert_eq!(beside("n").0, "Extender");
     }
 }

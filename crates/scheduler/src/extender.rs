@@ -93,7 +93,7 @@ impl Default for ExtenderConfig {
 pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
     for (at, one) in all.iter().enumerate() {
         let uri: http::Uri = one.url_prefix.parse().with_context(|| format!("extenders[{at}].urlPrefix"))?;
-        ensure!(uri.authority().is_some(), "extenders[{at}].urlPrefix: Invalid value: a whole URL is needed");
+        ensure!(uri.authority().is_some(), "extenders[{at}].urlPrefix: Invalid value: must be an absolute URL");
         let weighed = one.prioritize_verb.is_empty() || one.weight > 0;
         ensure!(weighed, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
         ensure!(
@@ -102,7 +102,7 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
                     .tls_config
                     .as_ref()
                     .is_some_and(|tls| !tls.insecure && (tls.ca_file.is_some() || tls.ca_data.is_some())),
-            "extenders[{at}].tlsConfig.caFile: Required value: it, or caData, says whom to believe; insecure is not supported"
+            "extenders[{at}].tlsConfig.caFile: Required value: set caFile or caData; insecure is not supported"
         );
     }
     let mut managed = BTreeSet::new();
@@ -229,7 +229,7 @@ impl Extenders {
 
     async fn weighed(&self, asked: &Consultation) -> anyhow::Result<Choice> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &asked.pod.namespace);
-        let pod = pods.get(&asked.pod.name).await.context("cannot read the pod")?;
+        let pod = pods.get(&asked.pod.name).await.context("failed to get the pod for the extender request")?;
         let mut scores: BTreeMap<Arc<str>, i64> = asked.candidates.iter().map(|node| (node.clone(), 0)).collect();
         let mut failed = BTreeMap::new();
         let interested = || self.all.iter().filter(|(config, _)| config.is_interested(&asked.pod));
@@ -243,7 +243,12 @@ impl Extenders {
                     scores.retain(|node, _| fitting.contains(&**node));
                     failed.extend(why);
                 }
-                Err(error) if config.ignorable => tracing::warn!(extender = config.url_prefix, %error, "ignored"),
+                Err(error) if config.ignorable => {
+                    tracing::warn!(
+                        extender = config.url_prefix, %error,
+                        "scheduler extender failed to filter nodes; skipping it because it is ignorable"
+                    );
+                }
                 Err(error) => return Err(error),
             }
             if scores.is_empty() {
@@ -264,7 +269,12 @@ impl Extenders {
                     }
                 }),
                 // Upstream goes on without them, too.
-                Err(error) => tracing::warn!(extender = config.url_prefix, %error, "cannot prioritize nodes"),
+                Err(error) => {
+                    tracing::warn!(
+                        extender = config.url_prefix, %error,
+                        "scheduler extender failed to prioritize nodes; ignoring its scores"
+                    );
+                }
             }
         }
         Ok(Choice::Nodes(scores))
@@ -276,7 +286,7 @@ impl Extenders {
             return Ok(json!({"Pod": pod, "Nodes": null, "NodeNames": names}));
         }
         let all = Api::<Node>::all(self.client.clone()).list(&ListParams::default().match_any()).await;
-        let mut items = all.context("cannot read the nodes")?.items;
+        let mut items = all.context("failed to list nodes for the extender request")?.items;
         items.retain(|node| node.metadata.name.as_deref().is_some_and(|name| nodes.contains_key(name)));
         Ok(json!({"Pod": pod, "Nodes": {"metadata": {}, "items": items}, "NodeNames": null}))
     }
@@ -306,7 +316,7 @@ async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value
         anyhow::ensure!(answer.status() == http::StatusCode::OK, "{}, code {}", failed(), answer.status().as_u16());
         serde_json::from_slice(&answer.into_body().collect_bytes().await.with_context(failed)?).with_context(failed)
     };
-    tokio::time::timeout(patience, exchange).await.with_context(|| format!("{}: no answer in time", failed()))?
+    tokio::time::timeout(patience, exchange).await.with_context(|| format!("{}: request timed out", failed()))?
 }
 
 type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);

@@ -13,7 +13,7 @@ use crate::core::Groups;
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const GANG_SCHEDULING: &str = "GangScheduling";
 
-/// The Kubernetes scheduler: finds a node for every pod that has none
+/// The Kubernetes scheduler: assigns pods to nodes
 #[derive(Debug, Parser)]
 #[command(name = "kube-scheduler", version = daemon::VERSION, args_override_self = true)]
 #[command(args = daemon::flags::settled(&[("leader-elect-resource-lock", &["leases"])]))]
@@ -28,10 +28,10 @@ pub struct Flags {
     /// Start a leader election client and gain leadership before executing the main loop
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub leader_elect: Option<bool>,
-    /// How long a leadership lasts that is not renewed
+    /// How long other candidates wait after the last Lease renewal before taking over leadership
     #[arg(long, value_parser = duration)]
     pub leader_elect_lease_duration: Option<Duration>,
-    /// How long the leader tries to renew before it gives up
+    /// How long the leader retries renewing its Lease before it stops leading
     #[arg(long, value_parser = duration)]
     pub leader_elect_renew_deadline: Option<Duration>,
     /// How long to wait between attempts to acquire or renew leadership
@@ -45,13 +45,15 @@ pub struct Flags {
     pub leader_elect_resource_namespace: Option<String>,
     #[command(flatten)]
     pub writes: client::rate::Args,
-    /// GenericWorkload=true: pods wait for their PodGroup. With GangScheduling=true its minCount is heeded, too
+    /// Comma-separated feature gates. GenericWorkload=true makes pods wait for their PodGroup; GangScheduling=true also
+    /// enforces the group's minCount
     #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
     pub feature_gates: Gates,
-    /// Keep the last decisions about pods with the annotation coxswain.io/record-decisions here, for `kubeadm explain decision`
+    /// Directory in which to record recent scheduling decisions for pods annotated with coxswain.io/record-decisions.
+    /// Read them with `kubeadm explain decision`
     #[arg(long)]
     pub record_decisions_dir: Option<PathBuf>,
-    /// The port on which to serve HTTPS with health checks and metrics; 0 serves nothing
+    /// HTTPS port for health checks and metrics; 0 disables it
     #[arg(long, default_value_t = 10259)]
     pub secure_port: u16,
     #[command(flatten)]
@@ -70,7 +72,7 @@ impl Flags {
     /// `None`: groups are not switched on.
     pub fn groups(&self) -> anyhow::Result<Option<Groups>> {
         let [groups, gangs] = [GENERIC_WORKLOAD, GANG_SCHEDULING].map(|gate| self.feature_gates.is_on(gate));
-        anyhow::ensure!(groups || !gangs, "--feature-gates: {GANG_SCHEDULING} needs {GENERIC_WORKLOAD}=true");
+        anyhow::ensure!(groups || !gangs, "--feature-gates: {GANG_SCHEDULING} requires {GENERIC_WORKLOAD}=true");
         Ok(groups.then(|| Groups::new(gangs)))
     }
 

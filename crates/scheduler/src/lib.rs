@@ -42,11 +42,12 @@ const NAME: &str = "kube-scheduler";
 pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> anyhow::Result<()> {
     flags.elect(&mut config.leader_election)?;
     let kubeconfig = flags.kubeconfig.as_ref().or(config.kubeconfig.as_ref());
-    let kubeconfig = kubeconfig.context("no kubeconfig: give --kubeconfig or clientConnection.kubeconfig")?;
+    let kubeconfig = kubeconfig.context("no kubeconfig: set --kubeconfig or clientConnection.kubeconfig")?;
     let client = client::connect(kubeconfig, NAME)?;
     let health = Health::new();
     let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
-    let extenders = Extenders::connect(&config.extenders, client.clone()).context("extenders")?;
+    let extenders =
+        Extenders::connect(&config.extenders, client.clone()).context("failed to set up scheduler extenders")?;
     let metrics = Metrics::new(health.metrics());
     let core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
@@ -57,7 +58,9 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     let watches_at_once = !elect || !config.delay_cache_until_active;
     if watches_at_once {
         let seen = shared.clone();
-        health.ready("informer-sync", move || if seen.is_synced() { Ok(()) } else { Err("not synced".into()) });
+        health.ready("informer-sync", move || {
+            if seen.is_synced() { Ok(()) } else { Err("informer caches are not synced".into()) }
+        });
     }
     flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     daemon::notify::ready();
@@ -105,7 +108,7 @@ fn fenced(client: kube::Client, tenure: Tenure) -> kube::Client {
             let writes = request.method() != http::Method::GET;
             tokio::select! {
                 biased;
-                () = tenure.lapse(), if writes => Err(kube::Error::Service("this scheduler leads no more".into())),
+                () = tenure.lapse(), if writes => Err(kube::Error::Service("scheduler lost leadership".into())),
                 answer = client.send(request) => answer,
             }
         }

@@ -25,7 +25,7 @@ pub fn serve(health: &Health, pods: Api<Pod>) {
             Some(match scrape(&pods?).await {
                 Ok(text) => (StatusCode::OK, CONTENT_TYPE, text),
                 Err(error) => {
-                    (StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("cannot list the pods: {error}\n"))
+                    (StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("failed to list pods: {error}\n"))
                 }
             })
         })

@@ -37,13 +37,13 @@ impl Records {
 
 /// They are written on a thread of their own.
 pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
-    fs::create_dir_all(&dir).with_context(|| format!("--record-decisions-dir: cannot make {}", dir.display()))?;
+    fs::create_dir_all(&dir).with_context(|| format!("--record-decisions-dir: failed to create {}", dir.display()))?;
     let (writer, waiting) = sync_channel::<Record>(BURST as usize);
     std::thread::spawn(move || {
         for record in waiting {
             match write(&dir, &record) {
-                Ok(file) => tracing::info!(pod = record.pod.key(), ?file, "recorded a decision"),
-                Err(error) => tracing::warn!(pod = record.pod.key(), %error, "cannot record a decision"),
+                Ok(file) => tracing::info!(pod = record.pod.key(), ?file, "recorded scheduling decision"),
+                Err(error) => tracing::warn!(pod = record.pod.key(), %error, "failed to record scheduling decision"),
             }
         }
     });

@@ -111,7 +111,7 @@ async fn due(deadline: Option<Instant>) {
 async fn write(shared: Arc<Shared>, writer: Arc<Writer>, effect: Effect, held: Held, writing: Gauge) {
     writing.inc();
     if AssertUnwindSafe(carry_out_boxed(&shared, &writer, effect)).catch_unwind().await.is_err() {
-        tracing::error!("a write has panicked; its pod would stay in flight for ever");
+        tracing::error!("scheduler API write task panicked; exiting so that its pod is not left unscheduled");
         std::process::exit(1);
     }
     writing.dec();

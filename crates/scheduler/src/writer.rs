@@ -96,7 +96,7 @@ impl Writer {
             return outcome.map(|()| Bound::Yes);
         }
         let taker = binding.binders.bind.iter().find_map(|binder| Some((binder.name(), binder.bind(self, binding)?)));
-        let (name, requests) = taker.ok_or("no Bind plugin takes the pod")?;
+        let (name, requests) = taker.ok_or("no Bind plugin handled the pod")?;
         requests.await.map_err(|why| format!("running Bind plugin {name:?}: {why}"))
     }
 
@@ -104,12 +104,12 @@ impl Writer {
         let pod = &binding.pod;
         let note = format!("Successfully assigned {} to {}", pod.key(), binding.node);
         self.event(pod, pod, Type::Normal, "Scheduled", note);
-        tracing::debug!(pod = pod.key(), node = %binding.node, "bound");
+        tracing::debug!(pod = pod.key(), node = %binding.node, "bound pod to node");
         for binder in &binding.binders.post_bind {
             if let Some(requests) = binder.post_bind(self, binding)
                 && let Err(error) = requests.await
             {
-                tracing::warn!(pod = pod.key(), plugin = binder.name(), error, "failed at PostBind");
+                tracing::warn!(pod = pod.key(), plugin = binder.name(), error, "PostBind plugin failed");
             }
         }
     }
@@ -145,7 +145,10 @@ impl Writer {
             self.turn().await;
             let volumes = Api::<core::PersistentVolume>::all(self.client.clone());
             if let Err(error) = volumes.patch(name, &PatchParams::default(), &patch).await {
-                tracing::warn!(pod = selection.pod.key(), volume = name, %error, "cannot tell a volume its claim");
+                tracing::warn!(
+                    pod = selection.pod.key(), volume = name, %error,
+                    "failed to set claimRef on PersistentVolume"
+                );
                 return Err(words(&error));
             }
         }
@@ -155,7 +158,7 @@ impl Writer {
             let patch = Patch::Merge(json!({"metadata": metadata}));
             self.turn().await;
             if let Err(error) = claims.patch(claim, &PatchParams::default(), &patch).await {
-                tracing::warn!(pod = selection.pod.key(), %claim, %error, "cannot tell a claim its node");
+                tracing::warn!(pod = selection.pod.key(), %claim, %error, "failed to set selected node on PVC");
                 return Err(words(&error));
             }
         }
@@ -165,7 +168,7 @@ impl Writer {
 
     async fn binding_failed(&self, binding: &Binding, error: &str) -> Bound {
         let pod = &binding.pod;
-        tracing::warn!(pod = pod.key(), node = %binding.node, error, "binding failed");
+        tracing::warn!(pod = pod.key(), node = %binding.node, error, "failed to bind pod to node");
         // Its room is given to nobody else while the API server, which may have taken the binding, is away.
         let (mut outcome, mut pause) = (self.outcome(binding).await, ASK_AGAIN);
         while outcome.is_err() && pause < ASK_AGAIN_MOST {
@@ -221,11 +224,11 @@ impl Writer {
             Ok(_) => {
                 let note = format!("Preempted by pod {} on node {node}", preemptor.uid);
                 self.event(preemptor, victim, Type::Normal, "Preempted", note);
-                tracing::info!(pod = victim.key(), by = preemptor.key(), node, "preempted");
+                tracing::info!(pod = victim.key(), by = preemptor.key(), node, "preempted pod");
             }
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
             Err(error) => {
-                tracing::warn!(pod = victim.key(), %error, "cannot preempt");
+                tracing::warn!(pod = victim.key(), %error, "failed to preempt pod");
                 return false;
             }
         }
@@ -241,7 +244,7 @@ impl Writer {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => {}
             Err(error) => {
-                tracing::warn!(pod = pod.key(), %error, "cannot update the status");
+                tracing::warn!(pod = pod.key(), %error, "failed to update pod status");
                 return false;
             }
         }

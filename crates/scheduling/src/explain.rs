@@ -71,11 +71,12 @@ impl Explanation {
             return;
         };
         let is_taken = found == [at];
-        let why = if is_taken { "it is kept for the pod, and no other is tried" } else { "it is kept for the pod" };
+        let why =
+            if is_taken { "nominated for the pod, so no other node is evaluated" } else { "nominated for the pod" };
         self.nodes[at].remarks.push(("nominatedNodeName", why.to_owned()));
         self.nodes[at].is_chosen = is_taken;
         if is_taken && snapshot.storage.claims_of(pod) != Claims::Bound {
-            self.anywhere.push((volume_binding::NAME, "its claims are not bound yet".to_owned()));
+            self.anywhere.push((volume_binding::NAME, "the pod's PVCs are not bound yet".to_owned()));
         }
     }
 
@@ -83,8 +84,10 @@ impl Explanation {
         let fitting = Vec::from_iter((0..self.nodes.len()).filter(|at| self.nodes[*at].against.is_empty()));
         self.score(profile, cycle, &fitting);
         if (2..fitting.len()).contains(&found) {
-            let why =
-                format!("a decision scores only {found} of the {} nodes that fit, others each time", fitting.len());
+            let why = format!(
+                "each scheduling cycle scores a varying subset of {found} of the {} feasible nodes",
+                fitting.len()
+            );
             self.anywhere.push((SHARE, why));
         }
     }
@@ -97,9 +100,13 @@ impl Explanation {
         for (at, opinion) in self.nodes.iter_mut().enumerate().filter(|(_, it)| it.against.is_empty()) {
             opinion.is_chosen = at == chosen;
             opinion.remarks.extend(match found.contains(&at) {
-                true => (at != chosen && opinion.total() == best).then(|| ("seed", "as good as the best".to_owned())),
-                false if is_nominated => Some(("nominatedNodeName", "not looked at".to_owned())),
-                false => Some((SHARE, format!("not looked at: the search had found {} that fit", found.len()))),
+                true => {
+                    (at != chosen && opinion.total() == best).then(|| ("seed", "tied for the highest score".to_owned()))
+                }
+                false if is_nominated => Some(("nominatedNodeName", "not evaluated".to_owned())),
+                false => {
+                    Some((SHARE, format!("not evaluated: the search stopped after {} feasible nodes", found.len())))
+                }
             });
         }
     }
@@ -142,7 +149,7 @@ fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> 
             if let Err(rejection) = verdict(&mut *filter, cycle, node) {
                 against.push((plugin.name(), rejection.to_string()));
             } else if only.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
-                against.push((plugin.name(), "not among the nodes that are asked for".to_owned()));
+                against.push((plugin.name(), "not among the nodes that the pod requires".to_owned()));
             }
         }
     }
@@ -229,16 +236,16 @@ mod tests {
         assert_eq!(
             Vec::from_iter(explained.nodes.iter().map(|opinion| &*opinion.remarks[0].1)),
             [
-                "would evict default/low, which is the least harm",
-                "would evict default/mid, of a higher priority",
-                "no room can be made: No preemption victims found for incoming pod"
+                "would evict default/low, which is the least disruptive option",
+                "would evict default/mid, but another node has lower-priority victims",
+                "preemption is not possible: No preemption victims found for incoming pod"
             ]
         );
         snapshot.remove_pod("b", "low");
         snapshot.remove_pod("a", "mid");
         pod.nominated_node = "b".into();
         let explained = explain(&Profile::default(), &snapshot, &pod, Some(0));
-        assert_eq!((&*explained.nodes[0].node, &*explained.nodes[1].remarks[0].1), ("b", "not looked at"));
+        assert_eq!((&*explained.nodes[0].node, &*explained.nodes[1].remarks[0].1), ("b", "not evaluated"));
     }
 
     #[test]

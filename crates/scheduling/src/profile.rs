@@ -84,7 +84,7 @@ pub struct ProfileConfig {
 pub enum ProfileError {
     #[error("profile {profile:?}: plugin {plugin:?} does not exist")]
     UnknownPlugin { profile: String, plugin: String },
-    #[error("profile {profile:?}: pluginConfig of {plugin}")]
+    #[error("profile {profile:?}: invalid pluginConfig of {plugin}")]
     Args { profile: String, plugin: String, source: ArgsError },
     #[error("only one queue sort plugin required for profile with scheduler name {profile:?}, but got {count}")]
     QueueSort { profile: String, count: usize },

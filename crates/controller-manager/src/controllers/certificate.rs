@@ -19,12 +19,12 @@ struct Signing<'a> {
 
 impl certificate::Signer for Signing<'_> {
     fn subject(&self, request: &str) -> Result<Subject, String> {
-        request::subject(request).map_err(|error| format!("the request cannot be read: {error}"))
+        request::subject(request).map_err(|error| format!("failed to parse the certificate request: {error}"))
     }
 
     fn sign(&self, request: &str, usages: &[String], lifetime: SignedDuration) -> Result<String, String> {
         self.authority
-            .ok_or("there is no authority")?
+            .ok_or("no CA is configured for this signer")?
             .current()
             .sign(request, usages, lifetime, self.now)
             .map_err(|error| error.to_string())

@@ -24,7 +24,7 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.cron_jobs);
     work.on_owned::<CronJob, Job>(&mut setup.informers.jobs);
     let local_zone = TimeZone::try_system().unwrap_or_else(|error| {
-        tracing::warn!(%error, "the local time zone is not known: CronJobs without a timeZone go by UTC");
+        tracing::warn!(%error, "failed to determine the local time zone; CronJobs without spec.timeZone use UTC");
         TimeZone::UTC
     });
     let shell = Shell { cron_jobs: setup.caches.cron_jobs.clone(), indexes: setup.indexes.clone(), local_zone };

@@ -26,7 +26,7 @@ struct Signed {
 impl Issuer for Signed {
     fn sign(&self, claims: &Claims) -> Option<String> {
         let signed = self.signer.sign(claims);
-        signed.inspect_err(|error| tracing::error!(?error, "cannot sign a token")).ok()
+        signed.inspect_err(|error| tracing::error!(?error, "failed to sign ServiceAccount token")).ok()
     }
 
     fn root_ca(&self) -> Option<&str> {

@@ -49,7 +49,8 @@ impl View<'_> {
             _ => "FailedGetExternalMetric",
         };
         let failed = |why: String| (reason, why);
-        let values = self.observed.custom.get(&at).cloned().unwrap_or_else(|| Err("it was not read".to_owned()));
+        let values =
+            self.observed.custom.get(&at).cloned().unwrap_or_else(|| Err("the metric was not fetched".to_owned()));
         let values = values.map_err(|why| failed(words::unread(metric, self.hpa.namespace(), &why)))?;
         match (&metric.pods, &metric.object, &metric.external, values) {
             (Some(of), _, _, Values::Pods(values)) => {

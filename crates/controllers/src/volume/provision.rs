@@ -36,11 +36,12 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
         return ask(claim, &class.provisioner, plan);
     }
     if let Some(what) = beyond_a_directory(claim) {
-        let message = format!("{LOCAL} makes empty directories, and knows no {what}");
+        let message = format!("{LOCAL} only provisions empty directories and does not support {what}");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
     let Some(node) = node else {
-        let message = format!("a class of {LOCAL} must have the volumeBindingMode WaitForFirstConsumer");
+        let message =
+            format!("a StorageClass with provisioner {LOCAL} must set volumeBindingMode WaitForFirstConsumer");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     };
     let message = format!("Successfully provisioned volume {{name}} using {LOCAL}");

@@ -102,7 +102,8 @@ fn filter(
                 _ if with_it.is_none() => {
                     tracing::warn!(
                         policy = key(metadata),
-                        "its namespace has too many rules and selectors: it allows nothing"
+                        "namespace has too many NetworkPolicy rules and selectors; this policy allows no \
+                             traffic until they are reduced"
                     );
                     Vec::new()
                 }

@@ -63,7 +63,10 @@ impl Enforcer {
         let mut table = Table::default();
         if !config.network_policy {
             if let Err(error) = table.sync(None).await {
-                tracing::warn!(error = format!("{error:#}"), "policies that were enforced before may still be");
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "NetworkPolicy enforcement is disabled, but removing old rules failed; they may still apply"
+                );
             }
             return None;
         }
@@ -90,7 +93,8 @@ impl Enforcer {
     pub async fn run(mut self) {
         while tokio::time::timeout(2 * CHECK_PERIOD, self.policies.synced()).await.is_err() {
             tracing::error!(
-                "cannot list NetworkPolicies: is the API server there, and may kube-podnet's role read them?"
+                "timed out listing NetworkPolicies; check API server connectivity and kube-podnet's RBAC \
+                     permissions"
             );
         }
         let mut checks = tokio::time::interval(CHECK_PERIOD);
@@ -105,7 +109,7 @@ impl Enforcer {
             self.enforced.send_replace(result.is_ok());
             if let Err(error) = result {
                 self.metrics.sync_errors.inc();
-                tracing::error!(error = format!("{error:#}"), "cannot enforce NetworkPolicies; will retry");
+                tracing::error!(error = format!("{error:#}"), "failed to enforce NetworkPolicies; will retry");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
@@ -154,9 +158,13 @@ impl Enforcer {
                 Ok(true) => {}
                 Ok(false) => {
                     self.metrics.repairs.inc();
-                    return tracing::warn!("the table of policies has been changed by somebody else: writing it again");
+                    return tracing::warn!(
+                        "NetworkPolicy nftables table was modified by another process; restoring it"
+                    );
                 }
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot check the table of policies"),
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "failed to check the NetworkPolicy nftables table");
+                }
             }
         }
     }

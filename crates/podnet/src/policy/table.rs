@@ -29,10 +29,13 @@ impl Table {
         self.known = None;
         let script = script(outline().await?.as_deref(), wanted.as_deref());
         if let Some(script) = &script {
-            nft::apply(script).await.context("cannot write the table of policies")?;
+            nft::apply(script).await.context("failed to write the NetworkPolicy nftables table")?;
         }
         let outline = outline().await?;
-        anyhow::ensure!(outline.is_some() == wanted.is_some(), "somebody else is changing the table of policies");
+        anyhow::ensure!(
+            outline.is_some() == wanted.is_some(),
+            "another process is modifying the NetworkPolicy nftables table"
+        );
         self.known = Some(Known { text: wanted, outline });
         Ok(script.is_some())
     }
@@ -48,7 +51,7 @@ impl Table {
 }
 
 async fn outline() -> anyhow::Result<Option<String>> {
-    nft::outline(FAMILY, TABLE).await.context("cannot read the table of policies")
+    nft::outline(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
 }
 
 /// Input for `nft --check` that fails when a map has been flushed, which no outline shows: it deletes the first element of each.

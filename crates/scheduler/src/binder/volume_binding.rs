@@ -47,7 +47,7 @@ async fn check_claims(writer: &Writer, Binding { pod, volumes, .. }: &Binding) -
         writer.turn().await;
         let live = claims.get(name).await.map_err(|error| words(&error))?;
         if volume_name(&live) != volume || live.metadata.deletion_timestamp.is_some() {
-            return Err(format!("persistentvolumeclaim {name:?} has changed meanwhile"));
+            return Err(format!("persistentvolumeclaim {name:?} was rebound or deleted during scheduling"));
         }
     }
     Ok(())

@@ -37,7 +37,7 @@ pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
     for (point, needed, names) in NEEDS {
         for &plugin in names {
             let is_whole = !is_on(point, plugin) || is_on(needed, plugin);
-            ensure!(is_whole, "plugins.{needed}: {plugin} is needed here as long as it is on at {point}");
+            ensure!(is_whole, "plugins.{needed}: {plugin} must be enabled here because it is enabled at {point}");
         }
     }
     Ok(())
@@ -45,10 +45,13 @@ pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
 
 fn check_point(point: &str, set: &PluginSet) -> anyhow::Result<()> {
     let mut named = set.enabled.iter().map(|(name, _)| name).chain(&set.disabled);
-    ensure!(named.all(|name| name != "GangScheduling"), "GangScheduling is switched by its feature gate alone");
+    ensure!(
+        named.all(|name| name != "GangScheduling"),
+        "GangScheduling can only be enabled or disabled with its feature gate"
+    );
     for (at, (name, weight)) in set.enabled.iter().enumerate() {
         ensure!(plugins::is_known(name), "plugin {name:?} does not exist");
-        ensure!(extends(name, point), "plugin {name:?} does not extend this point");
+        ensure!(extends(name, point), "plugin {name:?} does not extend this extension point");
         ensure!(set.enabled[..at].iter().all(|(other, _)| other != name), "plugin {name:?} is enabled twice");
         let is_in_range = (0..=i64::from(i32::MAX)).contains(&weight.unwrap_or(0));
         ensure!(is_in_range, "plugin {name:?} has a weight that is out of range");

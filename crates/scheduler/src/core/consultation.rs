@@ -82,7 +82,7 @@ impl Core {
         if self.snapshot.nomination(&pod.uid).is_some_and(|kept| asked.candidates.contains(&kept.into())) {
             self.give_up_node(&pod, "", now);
             self.queue.fail(&pod.uid, Failure::Error, now);
-            let message = "an extender refuses the node that was kept for the pod".to_owned();
+            let message = "a scheduler extender rejected the pod's nominated node".to_owned();
             return Effect::Report(Report {
                 nomination: Nomination::Clear,
                 ..Report::new(pod, "Unschedulable", message)

@@ -22,8 +22,8 @@ use crate::queue::{Failure, Place, Taken};
 /// The type of a group's condition.
 pub const SCHEDULED: &str = "PodGroupScheduled";
 const INCOMPLETE: &str = "pod group is missing or has too few pods";
-const AWAITS_CLAIMS: &str = "pod group is waiting for its claims";
-const MIXED: &str = "the pods of its group name different schedulers";
+const AWAITS_CLAIMS: &str = "pod group is waiting for its PVCs or ResourceClaims";
+const MIXED: &str = "pods in the pod group specify different schedulers in spec.schedulerName";
 /// Whose hints wake a member that waits for that.
 const FOR_CLAIMS: [&str; 1] = ["VolumeBinding"];
 const TELL_AGAIN: Duration = Duration::from_secs(10);
@@ -328,7 +328,8 @@ impl Core {
             return (self.prepare(members, seats, started, now), Some(AWAITS_CLAIMS));
         }
         let will_do = seats.iter().filter(|seat| !matches!(seat, Seat::None(_))).count() >= lacking;
-        let why = if will_do { "pod group is waiting for preempted pods to end" } else { "pod group is unschedulable" };
+        let why =
+            if will_do { "pod group is waiting for preempted pods to terminate" } else { "pod group is unschedulable" };
         (self.refuse(members, seats, why, will_do, now), Some(why))
     }
 

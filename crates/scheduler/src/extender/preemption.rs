@@ -26,7 +26,7 @@ struct OnNode {
 impl Extenders {
     pub async fn plead(&self, plea: &Plea) -> anyhow::Result<Victims> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &plea.pod.namespace);
-        let pod = pods.get(&plea.pod.name).await.context("cannot read the pod")?;
+        let pod = pods.get(&plea.pod.name).await.context("failed to get the pod for the extender request")?;
         let mut victims = Victims::new();
         for room in &plea.rooms {
             let uids = room.victims.iter().map(|victim| victim.uid.to_string()).collect();
@@ -36,7 +36,12 @@ impl Extenders {
             let body = self.shown(config, &pod, &victims).await?;
             match post(config, client, &config.preempt_verb, &body).await.and_then(granted) {
                 Ok(granted) => victims = granted,
-                Err(error) if config.ignorable => tracing::warn!(extender = config.url_prefix, %error, "ignored"),
+                Err(error) if config.ignorable => {
+                    tracing::warn!(
+                        extender = config.url_prefix, %error,
+                        "scheduler extender failed to process preemption; skipping it because it is ignorable"
+                    );
+                }
                 Err(error) => return Err(error),
             }
             if victims.is_empty() {
@@ -54,8 +59,10 @@ impl Extenders {
                 uids.iter().map(|uid| json!({"UID": uid})).collect()
             } else {
                 let there = ListParams::default().match_any().fields(&format!("spec.nodeName={node}"));
-                let mut there =
-                    Api::<Pod>::all(self.client.clone()).list(&there).await.context("cannot read the victims")?;
+                let mut there = Api::<Pod>::all(self.client.clone())
+                    .list(&there)
+                    .await
+                    .context("failed to list preemption victims")?;
                 there.items.retain(|pod| pod.metadata.uid.as_ref().is_some_and(|uid| uids.contains(uid)));
                 json!(there.items)
             };
@@ -68,7 +75,8 @@ impl Extenders {
 }
 
 fn granted(answer: Value) -> anyhow::Result<Victims> {
-    let uid = |victim| folded(victim)["uid"].as_str().map(str::to_owned).context("a victim has no UID");
+    let uid =
+        |victim| folded(victim)["uid"].as_str().map(str::to_owned).context("extender returned a victim without a UID");
     let read = |(node, on)| {
         let OnNode { pods, violations } = serde_json::from_value(folded(on))?;
         Ok((node, (pods.into_iter().flatten().map(uid).collect::<anyhow::Result<_>>()?, violations)))

@@ -57,7 +57,7 @@ impl Writer {
             Step::Release(_) => self.put_status(&claims, released(claim, pod)).await,
         };
         let Err(error) = written else { return Claimed { claim: written.ok().map(Arc::new), error: None } };
-        tracing::debug!(pod = pod.key(), claim = name, %error, "a claim was not written");
+        tracing::debug!(pod = pod.key(), claim = name, %error, "failed to write ResourceClaim");
         let claim = read_back(&claims, name).await.map(Arc::new);
         let has_changed =
             claim.as_ref().is_some_and(|now| now.metadata.resource_version != step.claim().metadata.resource_version);

@@ -38,7 +38,7 @@ impl Writer {
             Ok(_) => true,
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => true,
             Err(error) => {
-                tracing::warn!(namespace, name, %error, "cannot update the status of a group");
+                tracing::warn!(namespace, name, %error, "failed to update PodGroup status");
                 false
             }
         }

@@ -78,16 +78,16 @@ impl Room {
     fn drawback(&self, best: &Room) -> &'static str {
         let (own, best) = (self.regret, best.regret);
         let counts = [
-            (own.0 > best.0, "which breaks more PodDisruptionBudgets"),
-            (own.1 > best.1, "of a higher priority"),
-            (own.2 > best.2, "who are more, or of higher priorities in all"),
-            (own.3 > best.3, "who are more"),
-            (own.4 > best.4, "which has been running longer"),
+            (own.0 > best.0, "which violates more PodDisruptionBudgets"),
+            (own.1 > best.1, "but another node has lower-priority victims"),
+            (own.2 > best.2, "but another node has fewer victims or a lower sum of victim priorities"),
+            (own.3 > best.3, "but another node has fewer victims"),
+            (own.4 > best.4, "but another node has more recently started victims"),
         ];
         counts
             .into_iter()
             .find(|(is_worse, _)| *is_worse)
-            .map_or("which is as good, but was found later", |(_, why)| why)
+            .map_or("but an equally good node was found first", |(_, why)| why)
     }
 }
 
@@ -259,7 +259,7 @@ pub(crate) fn account(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<Strin
         return Vec::new();
     }
     let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.rooms));
-    let mut said = vec!["evicting would not help".to_owned(); nodes.len()];
+    let mut said = vec!["preemption would not help".to_owned(); nodes.len()];
     for at in helpful_nodes(attempt).into_iter().map(|at| at as usize) {
         said[at] = match select_victims(attempt, &nodes[at]) {
             Ok(room) => {
@@ -267,13 +267,13 @@ pub(crate) fn account(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<Strin
                 let victims = Vec::from_iter(room.victims.iter().map(|victim| victim.key())).join(", ");
                 match chosen.as_ref().filter(|_| is_weighed) {
                     Some(chosen) if chosen.node == room.node => {
-                        format!("would evict {victims}, which is the least harm")
+                        format!("would evict {victims}, which is the least disruptive option")
                     }
                     Some(chosen) => format!("would evict {victims}, {}", room.drawback(chosen)),
-                    None => format!("would evict {victims}, but enough other nodes had been weighed"),
+                    None => format!("would evict {victims}, but enough candidate nodes were already found"),
                 }
             }
-            Err(rejection) => format!("no room can be made: {rejection}"),
+            Err(rejection) => format!("preemption is not possible: {rejection}"),
         };
     }
     said

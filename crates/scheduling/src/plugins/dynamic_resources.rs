@@ -29,11 +29,11 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let args: Args = parse(args)?;
     if args.filter_timeout.is_some_and(|time| time != "10s") {
         return Err(ArgsError::Invalid(
-            "filterTimeout: the search for devices is bounded by steps; leave it out".into(),
+            "filterTimeout: not supported, device allocation has a fixed step limit; remove the field".into(),
         ));
     }
     if args.binding_timeout.is_some_and(|time| !matches!(&*time, "10m0s" | "10m" | "600s")) {
-        return Err(ArgsError::Invalid("bindingTimeout: it is always 10m; leave it out".into()));
+        return Err(ArgsError::Invalid("bindingTimeout: only 10m is supported; remove the field".into()));
     }
     Ok(Box::new(DynamicResources))
 }

@@ -39,7 +39,7 @@ pub struct Row {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArgsError {
-    #[error("arguments: {0}")]
+    #[error("invalid plugin arguments: {0}")]
     Parse(#[from] serde_json::Error),
     #[error("{0}")]
     Invalid(String),

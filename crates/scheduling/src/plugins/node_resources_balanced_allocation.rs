@@ -26,7 +26,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let plugin: NodeResourcesBalancedAllocation = parse(args)?;
     for (at, ResourceSpec { name, weight }) in plugin.resources.iter().enumerate() {
         if *weight != 1 || plugin.resources[..at].iter().any(|other| other.name == *name) {
-            return Err(ArgsError::Invalid(format!("resource {name:?}: must be named once, with weight 1")));
+            return Err(ArgsError::Invalid(format!("resource {name:?}: must be listed once, with weight 1")));
         }
     }
     Ok(Box::new(plugin))

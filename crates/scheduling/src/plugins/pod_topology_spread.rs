@@ -60,7 +60,8 @@ fn listed(constraints: &[core::TopologySpreadConstraint]) -> Result<Box<dyn Plug
             || !["DoNotSchedule", "ScheduleAnyway"].contains(&c.when_unsatisfiable.as_str())
     };
     if constraints.iter().any(invalid) {
-        let text = "defaultConstraints: need a positive maxSkew, a topologyKey, a valid whenUnsatisfiable and no labelSelector";
+        let text = "defaultConstraints: each requires a positive maxSkew, a topologyKey, a valid whenUnsatisfiable and \
+             no labelSelector";
         return Err(ArgsError::Invalid(text.into()));
     }
     Ok(Box::new(PodTopologySpread { defaults: constraints.iter().map(constraint).collect(), system_defaulted: false }))
