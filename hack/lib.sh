@@ -171,7 +171,7 @@ build_only() {
     [ "$profile" = dev ] || build_whole "${whole[@]}"
 }
 
-# build_whole CRATE...: their daemons, optimized as a whole (docs/decisions/0197, 0217), and put beside the others.
+# build_whole CRATE...: their daemons, optimized as a whole (docs/design/build.md), and put beside the others.
 build_whole() {
     local crate built
     for crate in "$@"; do

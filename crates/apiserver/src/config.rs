@@ -20,7 +20,7 @@ use crate::{audit, authn, authz, store};
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
-/// docs/operations/migration.md says what is so instead.
+/// docs/migration.md says what is so instead.
 const SETTLED: &[(&str, &[&str])] = &[
     ("apiserver-count", &[]),
     ("audit-log-format", &["json"]),

@@ -7,8 +7,8 @@ use tikv_jemallocator::Jemalloc;
 use tokio::net::TcpListener;
 use zeroizing_alloc::ZeroAlloc;
 
-// A write decodes, copies and encodes its object many times over: docs/decisions/0106.
-// Any of them may be of a Secret: docs/decisions/0223.
+// A write decodes, copies and encodes its object many times over: docs/design/build.md.
+// Any of them may be of a Secret: docs/design/security.md.
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 

@@ -1,5 +1,5 @@
 //! One HTTP/2 connection with gRPC on it, bare: what is measured are the servers, and what the client takes of a
-//! processor that both share hides how they differ (docs/decisions/0174).
+//! processor that both share hides how they differ (docs/design/build.md).
 
 use std::future::poll_fn;
 use std::marker::PhantomData;

@@ -5,8 +5,8 @@ use controller_manager::flags::Args;
 use tikv_jemallocator::Jemalloc;
 use zeroizing_alloc::ZeroAlloc;
 
-// Every event of a watch is decoded into many small parts: docs/decisions/0106.
-// Any of them may be of a Secret: docs/decisions/0223.
+// Every event of a watch is decoded into many small parts: docs/design/build.md.
+// Any of them may be of a Secret: docs/design/security.md.
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 

@@ -1,6 +1,6 @@
 //! Builds the controllers, starts the informers, and runs everything until leadership ends.
 //!
-//! A standby does all that a leader does but take keys from its queues (docs/decisions/0214).
+//! A standby does all that a leader does but take keys from its queues (docs/design/controllers.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -23,7 +23,7 @@ pub enum Event {
     OutOfMemory { id: String },
 }
 
-/// Where events come from. A runtime may have both, one or none (decision 0130).
+/// Where events come from. A runtime may have both, one or none (docs/design/node.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Cri,

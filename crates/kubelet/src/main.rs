@@ -9,7 +9,7 @@ use kubelet::flags::Flags;
 use nix::sys::stat::{Mode, umask};
 use zeroizing_alloc::ZeroAlloc;
 
-// Secrets and tokens pass through it: docs/decisions/0223.
+// Secrets and tokens pass through it: docs/design/security.md.
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 

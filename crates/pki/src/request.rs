@@ -261,7 +261,7 @@ impl Authority {
         self.sign_again(draft.der(), Some((request.raw_subject, request.raw_key)))
     }
 
-    /// In PEM, with names and key that rcgen cannot write: docs/decisions/0209.
+    /// In PEM, with names and key that rcgen cannot write: docs/design/security.md.
     pub(crate) fn sign_again(
         &self,
         draft: &[u8],

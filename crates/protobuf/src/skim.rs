@@ -1,5 +1,6 @@
 //! Walks along a text of JSON that a decoder has accepted before, and hands out its parts as the bytes that they are
-//! (docs/decisions/0218). It checks only what it needs to find its way: any other text gives an error or nonsense, never a panic.
+//! (docs/design/api-server.md). It checks only what it needs to find its way: any other text gives an error or
+//! nonsense, never a panic.
 
 use std::borrow::Cow;
 

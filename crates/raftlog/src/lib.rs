@@ -13,7 +13,7 @@
 //!   that is no longer needed. What lies behind its last frame is never taken for a frame.
 //! - After a failed write or sync nothing more is accepted: what the disk holds is unknown.
 
-/// A place at which a test may end the process as a power cut would, or make it wait: docs/decisions/0107.
+/// A place at which a test may end the process as a power cut would, or make it wait: docs/design/build.md.
 macro_rules! failpoint {
     ($name:literal) => {
         fail::fail_point!($name, |_| -> _ { std::process::abort() })

@@ -32,7 +32,7 @@ pub trait Strategy: Send + Sync + 'static {
     const FRACTIONS: bool = false;
 
     /// Whether its spec has its defaults whatever the rest is, and the reverse. In a write of the status `prepare_update` is then given no specs,
-    /// and `validate_update` only the old one, which stays (docs/decisions/0216).
+    /// and `validate_update` only the old one, which stays (docs/design/api-server.md).
     const STATUS_APART: bool = false;
 
     /// Fills in what upstream's defaulting fills in. Must be idempotent.

@@ -7,7 +7,7 @@ use scheduler::config::Config;
 use scheduler::flags::Flags;
 use scheduling::devices::STACK_BYTES;
 
-// Every event of a watch is decoded into many small parts: docs/decisions/0106.
+// Every event of a watch is decoded into many small parts: docs/design/build.md.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

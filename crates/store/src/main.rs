@@ -5,7 +5,7 @@ use nix::sys::stat::Mode;
 use store::config::{Command, Flags, check_environment, unrecognized, with_environment};
 
 // Requests are allocated by the runtime's threads and freed by the raft thread, at which glibc's
-// allocator is slow: docs/decisions/0106.
+// allocator is slow: docs/design/build.md.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -1,4 +1,4 @@
-//! One task for a connection and all calls on it: docs/decisions/0196.
+//! One task for a connection and all calls on it: docs/design/store.md.
 //!
 //! The streams of an HTTP/2 connection share one lock and one socket. As tasks of their own, calls would meet at that lock
 //! from all processors, and each would wake the connection for its answer alone. Here the two take turns: the connection

@@ -1,4 +1,4 @@
-//! A node whose certificate has expired is somebody else, who may ask for a new one (docs/decisions/0206).
+//! A node whose certificate has expired is somebody else, who may ask for a new one (docs/design/security.md).
 
 use jiff::Timestamp;
 

@@ -1,5 +1,5 @@
 //! Who may do what is read from the caches. So that a right or an account that was taken away before a request began does not
-//! count for it, the request waits for them (decision 0224).
+//! count for it, the request waits for them (docs/design/api-server.md).
 
 use api::ApiError;
 

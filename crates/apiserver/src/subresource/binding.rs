@@ -77,8 +77,8 @@ async fn bind(
     Ok(Reply::json(StatusCode::CREATED, &status))
 }
 
-/// Binds the pod as the cache has it, without decoding it (docs/decisions/0215). False if nothing is written: a refusal, or a cache
-/// that is behind, is left to the way of all other updates.
+/// Binds the pod as the cache has it, without decoding it (docs/design/api-server.md). False if nothing is written: a
+/// refusal, or a cache that is behind, is left to the way of all other updates.
 async fn bind_cached(api: &Api, target: &Target<'_>, change: Mutation<'_>) -> Result<bool, ApiError> {
     let Target { kind, namespace, name, .. } = *target;
     let Some(old) = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name))) else { return Ok(false) };

@@ -1,5 +1,5 @@
 //! Lists and watches for an informer. Unlike kube's watcher it knows how far it has come while nothing changes, and can be asked to
-//! come up to a revision (docs/decisions/0214).
+//! come up to a revision (docs/design/controllers.md).
 
 use std::fmt::Debug;
 use std::sync::Arc;

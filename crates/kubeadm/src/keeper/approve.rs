@@ -1,4 +1,5 @@
-//! Which requests of nodes a control plane approves, beside those that the controller manager does (docs/decisions/0206).
+//! Which requests of nodes a control plane approves, beside those that the controller manager does
+//! (docs/design/security.md).
 
 use std::net::IpAddr;
 

@@ -1,7 +1,7 @@
 //! `kubelet.sock`, where device plugins announce themselves: the one gRPC call `Register`, served frame by frame.
 //!
 //! Many plugins send the path of the socket as `:authority`, for which the HTTP/2 library resets the stream
-//! (docs/decisions/0202). With one method there is nothing in the headers to know, so they are not read.
+//! (docs/design/node.md). With one method there is nothing in the headers to know, so they are not read.
 
 use std::collections::HashMap;
 use std::io;

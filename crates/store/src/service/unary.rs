@@ -1,5 +1,5 @@
 //! gRPC calls of one message each way, for the service that is asked most. tonic treats them as streams, with buffers of
-//! 8 KiB in both directions; here a message takes one buffer of its own size: docs/decisions/0196.
+//! 8 KiB in both directions; here a message takes one buffer of its own size: docs/design/store.md.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -100,7 +100,7 @@ fn until(server: &Server, arguments: &str, mut is_as_expected: impl FnMut(&Outpu
     }
 }
 
-/// What `docs/operations` has an operator do to the members of a cluster.
+/// What `docs/store.md` has an operator do to the members of a cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_added_promoted_updated_and_removed() {
     need("etcdctl");

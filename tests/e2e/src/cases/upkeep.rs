@@ -105,7 +105,7 @@ pub fn a_deleted_node_comes_back_with_its_kubelet_and_another_range(c: &Cluster)
     run("before")?;
     let range = c.k("get node node-2 -o=jsonpath={.spec.podCIDR}")?;
     c.k("delete node node-2")?;
-    eventually(PATIENCE, || contains(&c.log("node-2.kubelet")?, &["this node has been deleted"]))?;
+    eventually(PATIENCE, || contains(&c.log("node-2.kubelet")?, &["Node object was deleted"]))?;
     c.refused(&["get", "node", "node-2"])?;
     c.apply(&format!("apiVersion: v1\nkind: Node\nmetadata: {{name: heir}}\nspec: {{podCIDR: {range}}}\n"))?;
     c.stop("node-2.kubelet")?;
@@ -138,7 +138,7 @@ pub fn a_runtime_needs_nothing_but_cri(c: &Cluster) -> anyhow::Result<()> {
             c.apply(&pod)?;
             c.await_json("pod patient", "{.status.phase}", "Running")?;
             let log = std::fs::read_to_string(c.dir().join("nodes/node-2/pressed.log"))?;
-            ensure!(log.contains("following the runtime's events") == (offered == "events" && !is_old), "{log}");
+            ensure!(log.contains("subscribed to container runtime events") == (offered == "events" && !is_old), "{log}");
             c.k("delete pod patient").map(drop)
         })?;
     }
@@ -244,7 +244,7 @@ pub fn a_host_path_that_hangs_holds_up_nothing_else(c: &Cluster) -> anyhow::Resu
         c.xtask_up(&[])?;
         follow("second")?;
         c.apply(&pod("late"))?;
-        eventually(PATIENCE, || contains(&c.k("describe pod late")?, &["FailedMount", "does not answer"]))?;
+        eventually(PATIENCE, || contains(&c.k("describe pod late")?, &["FailedMount", "timed out accessing"]))?;
         c.k(&format!("delete pod late {}", names.join(" "))).map(drop)
     })();
     drop(server);
