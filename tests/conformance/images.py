@@ -8,6 +8,8 @@ import os
 import subprocess
 import tarfile
 
+BUSYBOX = os.environ.get("COXSWAIN_BUSYBOX", "/bin/busybox")
+ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}.get(os.uname().machine, os.uname().machine)
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 E2E = "gcr.io/kubernetes-e2e-test-images/"
 TOOLS = {
@@ -64,8 +66,8 @@ def userland():
         path: (tarfile.DIRTYPE, mode, None)
         for path, mode in [("tmp", 0o1777), ("var", 0o755), ("var/tmp", 0o1777), ("uploads", 0o777), ("root", 0o700)]
     }
-    entries["bin/busybox"] = file("/bin/busybox")
-    for path in subprocess.check_output(["/bin/busybox", "--list-full"], text=True).split():
+    entries["bin/busybox"] = file(BUSYBOX)
+    for path in subprocess.check_output([BUSYBOX, "--list-full"], text=True).split():
         if path != "bin/busybox":
             entries[path] = (tarfile.SYMTYPE, 0o777, "/bin/busybox")
     entries["etc/passwd"] = text("root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/home:/bin/false\n")
@@ -97,7 +99,7 @@ def write(out, name, layers, **config):
 
     layers = [blob(data, "layer.v1.tar") for data in layers]
     root = {"type": "layers", "diff_ids": [layer["digest"] for layer in layers]}
-    image = {"architecture": "amd64", "os": "linux", "config": {"Env": [PATH], **config}, "rootfs": root}
+    image = {"architecture": ARCHITECTURE, "os": "linux", "config": {"Env": [PATH], **config}, "rootfs": root}
     manifest = {"schemaVersion": 2, "config": blob(json.dumps(image).encode(), "config.v1+json"), "layers": layers}
     listed = blob(json.dumps(manifest).encode(), "manifest.v1+json")
     listed["annotations"] = {"io.containerd.image.name": name}

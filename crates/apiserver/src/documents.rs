@@ -160,7 +160,7 @@ fn version() -> Value {
         "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "none",
         "compiler": "rustc",
-        "platform": "linux/amd64",
+        "platform": format!("linux/{}", daemon::architecture()),
     })
 }
 

@@ -8,14 +8,14 @@ mod reflector;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::{self, Debug};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use futures::{FutureExt as _, Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Resource};
@@ -23,7 +23,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use reflector::{Ask, Reflector};
+use reflector::{Ask, Cache, Reflector};
 
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_MOST: Duration = Duration::from_secs(5);
@@ -224,20 +224,19 @@ where
         let handlers = Arc::new(Mutex::new(self.handlers));
         let informer =
             Informer { objects: Arc::default(), handlers: handlers.clone(), is_listing: Arc::default(), synced, asks };
-        let state =
-            State { objects: informer.objects.clone(), handlers: handlers.clone(), trim: self.trim, fresh: None };
-        let (api, config, is_listing) = (self.api, self.config, informer.is_listing.clone());
-        let reflector = Reflector { api, config, state, is_listing, version: None, errors: 0 };
-        tokio::spawn(async move {
-            let following = AssertUnwindSafe(reflector.run(&sender, asked)).catch_unwind();
-            if let Some(Err(_)) = token.run_until_cancelled(following).await {
-                tracing::error!("informer panicked; exiting because its cache would no longer be updated");
-                std::process::exit(1);
-            }
-            drop(sender);
-            // They may hold this informer, and so themselves.
-            handlers.lock().clear();
-        });
+        let state = State { objects: informer.objects.clone(), handlers, trim: self.trim, fresh: None };
+        let reflector = Reflector {
+            kind: std::any::type_name::<K>(),
+            requests: kube::core::Request::new(self.api.resource_url()),
+            is_metadata_only: K::metadata_api(),
+            client: self.api.into_client(),
+            config: self.config,
+            cache: Box::new(state),
+            is_listing: informer.is_listing.clone(),
+            version: None,
+            errors: 0,
+        };
+        reflector.spawn(sender, asked, token);
         informer
     }
 }
@@ -248,6 +247,35 @@ struct State<K> {
     trim: Option<Trim<K>>,
     /// The keys seen in the list under way.
     fresh: Option<HashSet<Key>>,
+}
+
+impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
+    fn begin_list(&mut self) {
+        self.step(Event::Init);
+    }
+
+    fn add_page(&mut self, json: &str) -> serde_json::Result<ListMeta> {
+        let (items, metadata) = codec::from_list(json)?;
+        for object in items {
+            self.step(Event::InitApply(object));
+        }
+        Ok(metadata)
+    }
+
+    fn end_list(&mut self) {
+        self.step(Event::InitDone);
+    }
+
+    fn apply_event(&mut self, json: &str, is_deleted: bool) -> serde_json::Result<Option<String>> {
+        let object: K = codec::from_event(json)?;
+        let version = object.meta().resource_version.clone();
+        self.step(if is_deleted { Event::Delete(object) } else { Event::Apply(object) });
+        Ok(version)
+    }
+
+    fn drop_handlers(&mut self) {
+        self.handlers.lock().clear();
+    }
 }
 
 impl<K: Resource + Clone> State<K> {
@@ -282,7 +310,7 @@ impl<K: Resource + Clone> State<K> {
         }
         let key = Key::of(&object);
         // A decoder leaves room for four items in every list, and items are hundreds of bytes. A copy has none to spare.
-        let (new, handlers) = (Arc::new(object.clone()), self.handlers.lock());
+        let (new, handlers) = (Arc::new(codec::clone(&object)), self.handlers.lock());
         let old = self.objects.write().entry(key.namespace).or_default().insert(key.name, new.clone());
         match old {
             // A re-list brings what is already here: not a change.

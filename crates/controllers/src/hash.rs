@@ -7,7 +7,7 @@ const SAFE: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// FNV-1a over the canonical JSON of `object` and the collision count, written in the safe alphabet.
 pub fn compute<T: Serialize>(object: &T, collision_count: Option<i32>) -> String {
-    let json = serde_json::to_vec(object).expect("a Kubernetes object has string keys only");
+    let json = codec::to_vec(object).expect("a Kubernetes object has string keys only");
     let mut hash = fnv1a(0x811c_9dc5, &json);
     if let Some(count) = collision_count.filter(|count| *count != 0) {
         hash = fnv1a(hash, &count.to_le_bytes());

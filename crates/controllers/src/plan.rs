@@ -348,7 +348,7 @@ impl Op {
 }
 
 fn to_value<K: Serialize>(object: &K) -> Value {
-    serde_json::to_value(object).expect("a Kubernetes object has string keys only")
+    codec::to_value(object).expect("a Kubernetes object has string keys only")
 }
 
 /// What went wrong the last time the plan of an object was executed; the next plan turns it into a condition.

@@ -26,7 +26,7 @@ pub struct Ensured {
 }
 
 pub fn template_data(template: &PodTemplateSpec) -> Value {
-    let mut template = serde_json::to_value(template).expect("a template has string keys only");
+    let mut template = codec::to_value(template).expect("a template has string keys only");
     template["$patch"] = Value::from("replace");
     json!({"spec": {"template": template}})
 }
@@ -35,7 +35,7 @@ pub fn template_data(template: &PodTemplateSpec) -> Value {
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.as_ref()?.0.get("spec")?.get("template")?.clone();
     template.as_object_mut()?.remove("$patch");
-    serde_json::from_value(template).ok()
+    codec::from_value(&template).ok()
 }
 
 /// Finds or makes the revision of `template` and sees to it that it has the highest number. `None` when the name is

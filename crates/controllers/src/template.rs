@@ -13,9 +13,8 @@ const FALSE_BY_DEFAULT: [&str; 7] = ["hostIPC", "hostNetwork", "hostPID", "readO
 const SELECTORS: [&str; 2] = ["labelSelector", "namespaceSelector"];
 
 pub fn same(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
-    let canonical = |template: &PodTemplateSpec| {
-        canonical(serde_json::to_value(template).expect("a template has string keys only"))
-    };
+    let canonical =
+        |template: &PodTemplateSpec| canonical(codec::to_value(template).expect("a template has string keys only"));
     a == b || canonical(a) == canonical(b)
 }
 

@@ -68,6 +68,7 @@ pub fn load_any<T: DeserializeOwned>(path: &Path, versions: &[&'static str], kin
 
 /// YAML as Kubernetes reads it: YAML 1.1 booleans and octal numbers, duplicate keys refused.
 pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
+    crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
     serde_saphyr::from_str_with_options(text, options)
 }

@@ -11,6 +11,7 @@ pub mod flags;
 pub mod framing;
 pub mod gates;
 pub mod health;
+pub mod indentation;
 pub mod join;
 pub mod metrics;
 pub mod notify;
@@ -29,3 +30,14 @@ pub use tokio_util::sync::CancellationToken;
 
 /// The version every daemon reports: the API it serves, and whose it is.
 pub const VERSION: &str = "v1.36.0+coxswain";
+
+/// The CPU architecture of this build, as Kubernetes and OCI images name it.
+pub fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        "x86" => "386",
+        "powerpc64" if cfg!(target_endian = "little") => "ppc64le",
+        other => other,
+    }
+}

@@ -60,7 +60,7 @@ const CHECKS: [Check; 27] = [
         "CRI",
         When::Always,
         runtime,
-        "run `apt install containerd runc`, enable containerd's CRI plugin, and run `systemctl start containerd`",
+        "install containerd (Docker's containerd.io works too), enable its CRI plugin, and run `systemctl start containerd`",
     ),
     check("Swap", When::Always, swap, "run `swapoff -a`, or set failSwapOn: false in the KubeletConfiguration"),
     check(
@@ -185,18 +185,17 @@ fn systemd(_: &Host) -> anyhow::Result<String> {
     system::systemctl("cat", &daemons::all()).map(|_| "all units are installed".to_owned())
 }
 
-fn programs(_: &Host) -> anyhow::Result<String> {
+fn programs(host: &Host) -> anyhow::Result<String> {
     let missing = ["iptables-restore", "nft"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
-    let has_plugins = ["/usr/lib/cni/bridge", "/opt/cni/bin/bridge"].iter().any(|path| Path::new(path).exists());
-    none_of(
-        missing.chain((!has_plugins).then_some("the CNI bridge plugin")).map(|name| format!("{name} is missing")),
-        "all required programs are installed",
-    )
+    // Another network add-on installs its own plugins.
+    let socket = (!host.cluster.podnet.is_off()).then_some(host.local.node_registration.cri_socket.as_str());
+    let plugins = crate::cni::problem(&socket.map(crate::runtime::cni_dirs).unwrap_or_default());
+    none_of(missing.map(|name| format!("{name} is missing")).chain(plugins), "all required programs are installed")
 }
 
 fn runtime(host: &Host) -> anyhow::Result<String> {
     let socket = &host.local.node_registration.cri_socket;
-    let version = system::runtime_version(socket)?;
+    let version = system::runtime_version(socket).map_err(crate::runtime::explain_disabled_cri)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
     if configuration.contains("SystemdCgroup = true") {
         system::run("busctl", &["status", "org.freedesktop.systemd1"])

@@ -8,6 +8,7 @@ mod backup;
 mod belongings;
 pub mod certs;
 pub mod cli;
+pub mod cni;
 mod config;
 mod daemons;
 mod doctor;
@@ -30,3 +31,5 @@ mod step;
 mod subnets;
 pub mod system;
 mod token;
+
+pub use config::documents as yaml_documents;

@@ -9,12 +9,35 @@ use crate::system::{self, RUNTIME};
 
 /// Those of its default runtime. None is missed of a containerd that is no unit, or does not tell its configuration.
 pub fn missing_programs(socket: &str) -> anyhow::Result<Vec<String>> {
-    let status = RUNTIME
-        .block_on(async { anyhow::Ok(cri::Client::new(socket)?.status(StatusRequest { verbose: true }).await?) })?;
-    let config = status.info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let config = configuration(socket)?;
     let Some(dirs) = search_path() else { return Ok(Vec::new()) };
     let is_there = |program: &String| dirs.split(':').any(|dir| Path::new(dir).join(program).is_file());
     Ok(Vec::from_iter(programs(&config).into_iter().filter(|program| !is_there(program))))
+}
+
+/// The configuration that a running containerd reports. It is null for other runtimes.
+fn configuration(socket: &str) -> anyhow::Result<Value> {
+    let status = RUNTIME
+        .block_on(async { anyhow::Ok(cri::Client::new(socket)?.status(StatusRequest { verbose: true }).await?) })?;
+    Ok(status.info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default())
+}
+
+/// The directories in which the runtime looks for CNI plugins, if it reports them.
+pub fn cni_dirs(socket: &str) -> Vec<String> {
+    let cni = &configuration(socket).unwrap_or_default()["cni"];
+    let dirs = crate::rest::each(&cni["binDirs"]).chain([&cni["binDir"]]).filter_map(Value::as_str);
+    dirs.filter(|dir| !dir.is_empty()).map(str::to_owned).collect()
+}
+
+/// Adds the cause and the fix to the error of a containerd that runs without its CRI plugin.
+pub fn explain_disabled_cri(error: anyhow::Error) -> anyhow::Error {
+    if !error.downcast_ref::<cri::Error>().is_some_and(cri::Error::is_unimplemented) {
+        return error;
+    }
+    error.context(
+        "containerd's CRI plugin is disabled, as in Docker's default configuration: remove \"cri\" from \
+         disabled_plugins in /etc/containerd/config.toml and run `systemctl restart containerd`",
+    )
 }
 
 /// Its `PATH`, and its own directory, where it looks for shims, too.

@@ -108,11 +108,7 @@ pub(crate) fn remove_pods(socket: &str) -> anyhow::Result<()> {
 /// Unmounts everything below a directory, so that it can be removed without what is on volumes.
 pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-    let mounted = || -> anyhow::Result<Vec<PathBuf>> {
-        let table = std::fs::read("/proc/self/mountinfo").context("cannot read the mount table")?;
-        let points = table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-        Ok(points.map(unescaped).filter(|point| point.starts_with(&directory) && *point != directory).collect())
-    };
+    let mounted = || mounts_below(&directory);
     for point in mounted()?.iter().rev() {
         match umount2(point, MntFlags::MNT_DETACH) {
             Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
@@ -120,6 +116,13 @@ pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
         }
     }
     mounted()?.first().map_or(Ok(()), |point| bail!("{} is still mounted", point.display()))
+}
+
+/// Lists the mount points below a canonical path, in the order in which they were mounted.
+pub fn mounts_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let table = std::fs::read("/proc/self/mountinfo").context("failed to read the mount table")?;
+    let points = table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
+    Ok(points.map(unescaped).filter(|point| point.starts_with(directory) && point != directory).collect())
 }
 
 /// The mount table writes blanks as `\040` and the like.

@@ -1,5 +1,7 @@
 //! Reads a JSON value into a typed object as Go's decoder would where serde's differs: a quantity may be a number, and
 //! is kept in canonical form from the moment it is read. Types say which fields are quantities; no field names here.
+//!
+//! The public functions are `#[inline(never)]` so that other crates reuse the instances compiled here; see `codec`.
 
 use std::sync::LazyLock;
 
@@ -19,11 +21,13 @@ const CHANGED: &str = "lastTransitionTime";
 const CLAIM: &str = "PersistentVolumeClaim";
 static NO_TIME: LazyLock<Value> = LazyLock::new(|| "0001-01-01T00:00:00Z".into());
 
+#[inline(never)]
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
     T::deserialize(Typed(value, Part::Any))
 }
 
 /// A whole object but for who owns its fields: that is a third of it, and of no interest to the rules of its kind.
+#[inline(never)]
 pub fn unowned<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     T::deserialize(Typed(object, Part::Object))
 }
@@ -34,6 +38,7 @@ pub(crate) fn without_spec<T: DeserializeOwned>(object: &Value) -> Result<T, Err
 }
 
 /// The same of its metadata alone.
+#[inline(never)]
 pub fn unowned_metadata<T: DeserializeOwned>(metadata: &Value) -> Result<T, Error> {
     T::deserialize(Typed(metadata, Part::Metadata))
 }
@@ -85,7 +90,11 @@ impl<'de> Deserializer<'de> for Typed<'de> {
             Value::Object(fields) => {
                 visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, lacks: None })
             }
-            plain => plain.deserialize_any(visitor),
+            // Delegating to `Value` would compile a second decoder for every struct.
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(value) => visitor.visit_bool(*value),
+            Value::Number(number) => number.deserialize_any(visitor),
+            Value::String(text) => visitor.visit_borrowed_str(text),
         }
     }
 

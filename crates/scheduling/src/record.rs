@@ -20,7 +20,7 @@ pub struct Record {
 
 impl Record {
     pub fn read(json: &[u8]) -> serde_json::Result<Self> {
-        let mut record: Self = serde_json::from_slice(json)?;
+        let mut record: Self = codec::from_slice(json)?;
         record.snapshot.recount();
         Ok(record)
     }

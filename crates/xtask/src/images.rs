@@ -2,15 +2,12 @@
 //! small server. Built without a network, the same bytes every time.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, bail};
-
-use crate::network;
-use crate::node_config::PAUSE_IMAGE;
-use crate::oci::{Entry, Image, Store};
+use anyhow::Context;
+use coxswain::images::{import, pause, static_binary};
+use coxswain::oci::{Entry, Image, Store};
 
 pub const USER_IMAGE: &str = "busybox:1.36";
 pub const WEB_IMAGE: &str = "coxswain/web:v1";
@@ -19,12 +16,14 @@ const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin
 
 /// Builds what is missing in `out`. `bin` holds the static binaries `pause` and `web`.
 pub fn ensure(root: &Path, bin: &Path, out: &Path) -> anyhow::Result<()> {
-    let pause = static_binary(root, bin, "pause")?;
-    let web = static_binary(root, bin, "web")?;
-    let busybox = fs::read(BUSYBOX).with_context(|| format!("cannot read {BUSYBOX} (package busybox-static)"))?;
+    let rebuild = || format!("run {}/hack/images to build the images", root.display());
+    let web = static_binary(&bin.join("web")).with_context(rebuild)?;
+    // The scripts in hack/ set this variable if the host's busybox is dynamically linked.
+    let program = std::env::var("COXSWAIN_BUSYBOX").unwrap_or_else(|_| BUSYBOX.to_owned());
+    let busybox = static_binary(program.as_ref()).with_context(rebuild)?;
     let mut store = Store::create(&out.join("oci"))?;
-    store.add(&pause_image(pause))?;
-    let userland = userland(busybox, &applets()?);
+    store.add(&pause(bin)?)?;
+    let userland = userland(busybox, &applets(&program)?);
     for tag in ["1.36", "latest"] {
         store.add(&busybox_image(tag, &userland))?;
     }
@@ -44,25 +43,9 @@ pub fn import_user(images: &Path, socket: &Path) -> anyhow::Result<()> {
     import(&images.join("busybox-1.36.tar"), socket)
 }
 
-fn import(archive: &Path, socket: &Path) -> anyhow::Result<()> {
-    let (archive, socket) = (archive.display().to_string(), socket.display().to_string());
-    network::run("ctr", &["--address", &socket, "--namespace", "k8s.io", "images", "import", &archive]).map(drop)
-}
-
-/// A binary that runs in an empty file system must carry its libraries.
-fn static_binary(root: &Path, bin: &Path, name: &str) -> anyhow::Result<Vec<u8>> {
-    let path = bin.join(name);
-    let data = fs::read(&path)
-        .with_context(|| format!("{} is not built: run {}/hack/images", path.display(), root.display()))?;
-    // An ELF program header of type PT_INTERP names the dynamic loader.
-    if data.windows(17).any(|window| window == b"/lib64/ld-linux-x") {
-        bail!("{} is linked dynamically: run {}/hack/images", path.display(), root.display());
-    }
-    Ok(data)
-}
-
-fn applets() -> anyhow::Result<Vec<String>> {
-    let output = Command::new(BUSYBOX).arg("--list-full").output().with_context(|| format!("cannot run {BUSYBOX}"))?;
+fn applets(busybox: &str) -> anyhow::Result<Vec<String>> {
+    let output =
+        Command::new(busybox).arg("--list-full").output().with_context(|| format!("failed to run {busybox}"))?;
     let text = String::from_utf8(output.stdout).context("busybox lists its applets in ASCII")?;
     Ok(text.lines().filter(|l| *l != "bin/busybox").map(ToOwned::to_owned).collect())
 }
@@ -73,18 +56,6 @@ fn file(path: &str, mode: u32, data: impl Into<Vec<u8>>) -> Entry {
 
 fn dir(path: &str, mode: u32) -> Entry {
     Entry::Dir { path: path.to_owned(), mode }
-}
-
-fn pause_image(pause: Vec<u8>) -> Image {
-    Image {
-        repository: "pause".to_owned(),
-        tag: "3.10".to_owned(),
-        name: PAUSE_IMAGE.to_owned(),
-        layers: vec![vec![file("pause", 0o755, pause)]],
-        entrypoint: vec!["/pause".to_owned()],
-        cmd: vec![],
-        env: vec![PATH.to_owned()],
-    }
 }
 
 /// A root file system with every applet linked to busybox.

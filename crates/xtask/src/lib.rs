@@ -1,17 +1,10 @@
-//! What hack/ runs: clusters up and down, images, checks.
+//! Development tasks behind `hack/`: test clusters, test images, and the flag reference.
 
 pub mod bench;
-pub mod cluster;
-pub mod cni_results;
-pub mod down;
+mod compat;
+pub mod flag_reference;
 pub mod images;
-pub mod network;
-pub mod node_config;
-pub mod oci;
 pub mod registry;
-pub mod reservation;
-pub mod steps;
-pub mod sweep;
-pub mod unit;
-pub mod units;
 pub mod up;
+
+pub use compat::*;

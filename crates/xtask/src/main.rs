@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use xtask::{down, images, registry, up};
+use xtask::{flag_reference, images, registry, up};
 
 #[derive(Debug, Parser)]
 #[command(name = "hack")]
@@ -15,15 +15,11 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Bring a cluster up, or find it running
+    /// Create or resume a local cluster with the stand-in test images
     Up {
-        /// Worker nodes, each in a network namespace of its own [default: 1, or as many as there are]
-        #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(xtask::cluster::MAX_NODES)))]
-        nodes: Option<u8>,
-        /// What keeps the state: 1, 3 or 5 members of kube-store, or etcd [default: 1, or as it was]
-        #[arg(long)]
-        store: Option<xtask::cluster::Store>,
-        /// Where all state and logs are kept
+        #[command(flatten)]
+        flags: Box<coxswain::config::Flags>,
+        /// Data directory of the cluster
         #[arg(long, default_value = "/var/lib/coxswain")]
         dir: PathBuf,
         /// Measure the time to the first running pod, and the daemons' memory
@@ -35,12 +31,12 @@ enum Command {
         #[arg(long, hide = true, default_value = ".")]
         root: PathBuf,
     },
-    /// Stop a cluster; its data stays
+    /// Stop a cluster and keep its data
     Down {
-        /// Where all state and logs are kept
+        /// Data directory of the cluster
         #[arg(long, default_value = "/var/lib/coxswain")]
         dir: PathBuf,
-        /// Remove the data too
+        /// Also delete the cluster's data
         #[arg(long)]
         wipe: bool,
     },
@@ -51,7 +47,16 @@ enum Command {
         #[arg(long, hide = true, default_value = ".")]
         root: PathBuf,
     },
-    /// Serve built images, to be pulled only
+    /// Generate the flag reference from the built programs
+    Flags {
+        /// Directory of the pages
+        #[arg(long, default_value = "docs/flags")]
+        dir: PathBuf,
+        /// Write nothing, and fail if a page is out of date
+        #[arg(long)]
+        check: bool,
+    },
+    /// Serve the built images from a read-only registry
     Registry {
         #[arg(long)]
         dir: PathBuf,
@@ -62,10 +67,11 @@ enum Command {
 
 fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Up { nodes, store, dir, bench, no_registry, root } => {
-            up::run(&up::Options { dir, nodes, store, bench, registry: !no_registry, root })
+        Command::Up { flags, dir, bench, no_registry, root } => {
+            up::run_with(&up::Options { dir, nodes: None, store: None, bench, registry: !no_registry, root }, *flags)
         }
-        Command::Down { dir, wipe } => down::run(&dir, wipe),
+        Command::Down { dir, wipe } => coxswain::down::run(&dir, wipe).map(drop),
+        Command::Flags { dir, check } => flag_reference::run(&coxswain::host::bin_dir()?, &dir, check),
         Command::Images { dir, root } => {
             let exe = std::env::current_exe()?;
             images::ensure(&root, exe.parent().unwrap_or(&root), &dir)
@@ -75,6 +81,7 @@ fn run(command: Command) -> anyhow::Result<()> {
 }
 
 fn main() -> std::process::ExitCode {
+    coxswain::host::set_umask();
     match run(Cli::parse().command) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {

@@ -114,10 +114,7 @@ fn mirror(hosts: &Path, registry: SocketAddr) {
 
 #[test]
 fn containerd_pulls_through_a_mirror_entry() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("not run: containerd needs root");
-        return;
-    }
+    assert!(nix::unistd::geteuid().is_root(), "this test starts containerd, so it must run as root");
     let dir = TempDir::new().expect("a temp dir");
     let digest = build(&dir.path().join("oci"));
     let hosts = dir.path().join("hosts");

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 11] = [
+const PURE: [&str; 12] = [
     "api",
     "bolt",
+    "codec",
     "controllers",
     "mvcc",
     "pki",
@@ -36,6 +37,17 @@ fn pure_crates_depend_on_nothing_that_does_io() {
         for name in tree.lines().filter_map(|line| line.split(' ').next()) {
             assert!(!IMPURE.contains(&name), "{krate} is pure, but depends on {name}");
         }
+    }
+}
+
+/// Clippy checks a crate's code against the minimum Rust version only if the crate declares one.
+#[test]
+fn every_crate_declares_the_minimum_rust_version() {
+    let args = ["metadata", "--offline", "--no-deps", "--format-version=1"];
+    let output = Command::new(env!("CARGO")).args(args).current_dir(root()).output().expect("cargo runs");
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    for package in metadata["packages"].as_array().expect("a list") {
+        assert_eq!(package["rust_version"], env!("CARGO_PKG_RUST_VERSION"), "{}", package["name"]);
     }
 }
 

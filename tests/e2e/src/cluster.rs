@@ -44,7 +44,7 @@ impl Cluster {
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
         let bin = match std::env::var("PROFILE").as_deref() {
             Ok("dev") => target.join("debug"),
-            _ => target.join("release"),
+            other => target.join(other.unwrap_or("release")),
         };
         let dir = tempfile::Builder::new().prefix("coxswain-e2e.").tempdir().context("temp dir")?;
         Ok(Self { dir, bin, root, before: Snapshot::take()?, changing: ReentrantMutex::new(()) })
@@ -73,6 +73,10 @@ impl Cluster {
         let dir = self.dir().display().to_string();
         let root = self.root.display().to_string();
         let mut all = vec!["up", "--root", &root, "--dir", &dir, "--nodes", &nodes];
+        // The cases stop daemons and decide when they come back. Their plugins are Python programs that run in a node.
+        let mounts = Vec::from_iter(python_dirs()?.iter().chain([&root]).map(|dir| format!("--mount={dir}:ro")));
+        all.extend(mounts.iter().map(String::as_str).filter(|mount| !mount.starts_with("--mount=/usr")));
+        all.push("--no-restart");
         let store = std::env::var("COXSWAIN_STORE").unwrap_or_default();
         if !store.is_empty() {
             all.extend(["--store", &store]);
@@ -200,6 +204,25 @@ impl Cluster {
         text.split(' ').next().and_then(|pid| pid.parse().ok()).with_context(|| format!("{}", path.display()))
     }
 
+    /// Starts a command in the namespaces of a node.
+    pub fn spawn_in(&self, node: &str, command: &mut Command) -> anyhow::Result<Child> {
+        coxswain::namespaces::spawn_inside(self.pid(&format!("{node}.init"))?, command)
+    }
+
+    /// Like [`Background::start`], in the namespaces of a node.
+    pub fn background_in(&self, node: &str, command: Command) -> anyhow::Result<Background> {
+        Background::start_by(command, |command| self.spawn_in(node, command))
+    }
+
+    /// Runs a shell script in a node and returns its output. It must succeed.
+    pub fn sh_in(&self, node: &str, script: &str) -> anyhow::Result<String> {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", script]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let output = self.spawn_in(node, &mut shell)?.wait_with_output()?;
+        ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
     /// What a daemon has printed.
     pub fn log(&self, unit: &str) -> anyhow::Result<String> {
         let path = self.dir().join("log").join(format!("{unit}.log"));
@@ -229,6 +252,13 @@ impl Cluster {
     }
 }
 
+/// The directories of the tests' virtual environment and of its interpreter.
+fn python_dirs() -> anyhow::Result<Vec<String>> {
+    let python = Path::new(crate::cases::PYTHON);
+    let real = python.canonicalize().context("the Python client is not installed: run hack/test")?;
+    Ok([python, &real].iter().filter_map(|path| Some(path.ancestors().nth(2)?.display().to_string())).collect())
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         let dir = self.dir().display().to_string();
@@ -245,11 +275,18 @@ pub struct Background {
 }
 
 impl Background {
-    pub fn start(mut command: Command) -> anyhow::Result<Self> {
+    pub fn start(command: Command) -> anyhow::Result<Self> {
+        Self::start_by(command, |command| Ok(command.spawn()?))
+    }
+
+    fn start_by(
+        mut command: Command,
+        spawn: impl FnOnce(&mut Command) -> anyhow::Result<Child>,
+    ) -> anyhow::Result<Self> {
         let log = tempfile::NamedTempFile::new()?;
         let out = log.reopen()?;
         command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
-        Ok(Self { child: command.spawn().with_context(|| format!("cannot run {command:?}"))?, log })
+        Ok(Self { child: spawn(&mut command).with_context(|| format!("cannot run {command:?}"))?, log })
     }
 
     /// SIGTERM, and wait until it is gone.

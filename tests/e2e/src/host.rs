@@ -55,7 +55,8 @@ fn cgroups() -> Vec<String> {
 
 /// Processes that a cluster starts, by program; others on the host come and go as they like.
 fn processes() -> Vec<String> {
-    const OURS: [&str; 12] = [
+    const OURS: [&str; 13] = [
+        "coxswain",
         "kube-store",
         "kube-apiserver",
         "kube-scheduler",

@@ -3,7 +3,6 @@
 use api::{ApiError, meta};
 use k8s_openapi::api::core::v1::{LimitRange, Pod};
 use registry::limits;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Attributes, Operation};
@@ -17,9 +16,9 @@ pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiErro
     if ranges.is_empty() {
         return Ok(());
     }
-    let mut pod = Pod::deserialize(&*object).map_err(ApiError::internal)?;
+    let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
     if limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))? {
-        *object = serde_json::to_value(pod).map_err(ApiError::internal)?;
+        *object = codec::to_value(&pod).map_err(ApiError::internal)?;
     }
     Ok(())
 }
@@ -32,9 +31,9 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     }
     for range in ranges(a, object).await? {
         let checked = if claims {
-            limits::check_claim(&range, &Deserialize::deserialize(object).map_err(ApiError::internal)?)
+            limits::check_claim(&range, &codec::from_value(object).map_err(ApiError::internal)?)
         } else {
-            limits::check_pod(&range, &Deserialize::deserialize(object).map_err(ApiError::internal)?)
+            limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
         };
         checked.map_err(|why| a.refuse(meta::name(object), &why))?;
     }

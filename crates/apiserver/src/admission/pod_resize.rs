@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use registry::amounts::Amounts;
 use registry::pod_amounts::{self, Count};
-use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::Attributes;
@@ -16,7 +15,7 @@ pub async fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
         return Ok(());
     }
     let Some(node) = a.node_of(pod).await? else { return Ok(()) };
-    let typed = Pod::deserialize(pod).map_err(ApiError::internal)?;
+    let typed = codec::from_value::<Pod>(pod).map_err(ApiError::internal)?;
     let (reason, why) = match (other_system(&node), shortage(&typed, &node)) {
         (Some(why), _) => ("UnsupportedPlatform", why),
         (_, Some(why)) => ("NodeCapacity", why),

@@ -102,7 +102,7 @@ fn findings(standard: Standard, pod: &Value) -> Result<String, ApiError> {
         return Ok(String::new());
     }
     let metadata = Option::<ObjectMeta>::deserialize(&pod["metadata"]).map_err(ApiError::internal)?;
-    let spec = PodSpec::deserialize(&pod["spec"]).map_err(ApiError::internal)?;
+    let spec = codec::from_value::<PodSpec>(&pod["spec"]).map_err(ApiError::internal)?;
     Ok(pod_security::details(&pod_security::check(standard, &metadata.unwrap_or_default(), &spec)))
 }
 

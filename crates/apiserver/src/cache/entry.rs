@@ -188,7 +188,7 @@ impl Entry {
     }
 
     pub fn typed<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
-        serde_json::from_slice(&self.body)
+        codec::from_slice(&self.body)
     }
 }
 

@@ -9,6 +9,7 @@ use crate::http::body::MAX_BODY;
 /// What a text says, and what is to be said of a key that it has twice; of those the last one counts.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
+    daemon::indentation::check(text)?;
     let text = &with_texts_quoted(text);
     let words = |error: Error| daemon::config::yaml_fault(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {

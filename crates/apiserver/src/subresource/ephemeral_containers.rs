@@ -3,7 +3,6 @@
 use api::{ApiError, ErrorList, meta};
 use k8s_openapi::api::core::v1::Pod;
 use registry::kinds::pod::validate_ephemeral_containers;
-use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::status;
@@ -28,7 +27,7 @@ fn added(old: &Value, new: &Value) -> Value {
 }
 
 fn check(old: &Value, new: &Value) -> Result<(), ApiError> {
-    let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
+    let typed = |pod: &Value| codec::from_value::<Pod>(pod).map_err(ApiError::internal);
     let (after, before) = (typed(new)?, typed(old)?);
     // A pod that today's rules would refuse can still be debugged.
     let known = validate_ephemeral_containers(&before, &before);

@@ -4,7 +4,6 @@ use api::{ApiError, ErrorList, meta};
 use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
 use registry::validation::pod_resize::pod_resize;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::http::reply::Reply;
@@ -56,7 +55,7 @@ fn resized(old: &Value, new: &Value) -> Value {
 }
 
 fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
-    let typed = |pod: &Value| Pod::deserialize(pod).map_err(ApiError::internal);
+    let typed = |pod: &Value| codec::from_value::<Pod>(pod).map_err(ApiError::internal);
     let mut errors = ErrorList::new();
     pod_resize(&typed(new)?, &typed(old)?, &mut errors);
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }

@@ -1,20 +1,25 @@
 //! Lists and watches for an informer. Unlike kube's watcher it knows how far it has come while nothing changes, and can be asked to
 //! come up to a revision (docs/design/controllers.md).
+//!
+//! The loop is not generic, so it is compiled once. Only [`Cache`] knows the type of the objects.
 
-use std::fmt::Debug;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::{StreamExt, TryFutureExt};
+use daemon::CancellationToken;
+use futures::{AsyncBufReadExt as _, FutureExt as _, StreamExt as _};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use kube::Error::{BuildRequest, ReadEvents, SerdeError};
 use kube::api::{ListParams, WatchEvent, WatchParams};
-use kube::runtime::watcher::{Config, Event};
-use kube::{Api, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
+use kube::core::{Request, Status};
+use kube::runtime::watcher::Config;
+use serde::de::IgnoredAny;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{State, wait};
+use super::wait;
 
 /// A revision, and who waits for it.
 pub type Ask = (u64, oneshot::Sender<()>);
@@ -29,10 +34,26 @@ const LONG: Span = Span { seconds: 290, silence: Duration::from_secs(295) };
 /// Our API server sends such a watch a bookmark as soon as it has caught up.
 const BRIEF: Span = Span { seconds: 2, silence: Duration::from_secs(1) };
 
-pub(super) struct Reflector<K> {
-    pub api: Api<K>,
+/// The typed half of an informer, which decodes and stores objects and calls the handlers.
+pub(super) trait Cache: Send {
+    fn begin_list(&mut self);
+    /// Stores the objects of one LIST response.
+    fn add_page(&mut self, json: &str) -> serde_json::Result<ListMeta>;
+    /// Removes the objects that no page contained.
+    fn end_list(&mut self);
+    /// Stores or removes the object of a watch event, and returns its resourceVersion.
+    fn apply_event(&mut self, json: &str, is_deleted: bool) -> serde_json::Result<Option<String>>;
+    /// Breaks the reference cycle between an informer and handlers that hold it.
+    fn drop_handlers(&mut self);
+}
+
+pub(super) struct Reflector {
+    pub kind: &'static str,
+    pub client: kube::Client,
+    pub requests: Request,
+    pub is_metadata_only: bool,
     pub config: Config,
-    pub state: State<K>,
+    pub cache: Box<dyn Cache>,
     pub is_listing: Arc<AtomicBool>,
     /// Up to which the copy has all changes; `None` if it takes a list to go on.
     pub version: Option<String>,
@@ -40,8 +61,21 @@ pub(super) struct Reflector<K> {
     pub errors: u32,
 }
 
-impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Reflector<K> {
-    pub async fn run(mut self, synced: &watch::Sender<bool>, mut asks: mpsc::Receiver<Ask>) {
+impl Reflector {
+    /// Lists and watches in a new task until the token is cancelled.
+    pub fn spawn(mut self, synced: watch::Sender<bool>, asks: mpsc::Receiver<Ask>, token: CancellationToken) {
+        tokio::spawn(async move {
+            let following = AssertUnwindSafe(self.run(&synced, asks)).catch_unwind();
+            if let Some(Err(_)) = token.run_until_cancelled(following).await {
+                tracing::error!("informer panicked; exiting because its cache would no longer be updated");
+                std::process::exit(1);
+            }
+            drop(synced);
+            self.cache.drop_handlers();
+        });
+    }
+
+    async fn run(&mut self, synced: &watch::Sender<bool>, mut asks: mpsc::Receiver<Ask>) {
         let mut asker = None;
         loop {
             while self.version.is_none() {
@@ -75,7 +109,7 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
         }
         let error = self.watch(BRIEF, Some(revision)).await.err();
         if !self.has_reached(revision) {
-            tracing::info!(?error, kind = std::any::type_name::<K>(), "informer cache may be stale; relisting");
+            tracing::info!(?error, kind = self.kind, "informer cache may be stale; relisting");
             self.version = None;
         }
     }
@@ -88,15 +122,21 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
         let Config { label_selector, field_selector, page_size: limit, .. } = self.config.clone();
         let mut params = ListParams { label_selector, field_selector, limit, ..ListParams::default() };
         self.is_listing.store(true, Ordering::SeqCst);
-        self.state.step(Event::Init);
+        self.cache.begin_list();
         loop {
-            let page = self.api.list(&params).await?;
-            page.items.into_iter().for_each(|object| self.state.step(Event::InitApply(object)));
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            let build = if self.is_metadata_only { Request::list_metadata } else { Request::list };
+            let mut request = build(&self.requests, &params).map_err(BuildRequest)?;
+            request.extensions_mut().insert("list");
+            let json = self.client.request_text(request).await?;
+            let page = self.cache.add_page(&json).map_err(|error| {
+                tracing::warn!(%error, kind = self.kind, "failed to decode a list response; will retry");
+                SerdeError(error)
+            })?;
+            params.continue_token = page.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
-                self.state.step(Event::InitDone);
+                self.cache.end_list();
                 self.is_listing.store(false, Ordering::SeqCst);
-                (self.version, self.errors) = (Some(page.metadata.resource_version.unwrap_or_default()), 0);
+                (self.version, self.errors) = (Some(page.resource_version.unwrap_or_default()), 0);
                 return Ok(());
             }
         }
@@ -106,36 +146,45 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
     async fn watch(&mut self, span: Span, until: Option<u64>) -> kube::Result<()> {
         let Config { label_selector, field_selector, .. } = self.config.clone();
         let params = WatchParams { label_selector, field_selector, ..WatchParams::default() }.timeout(span.seconds);
-        let (api, from) = (self.api.clone(), self.version.clone().unwrap_or_default());
-        let mut events = api.watch(&params, &from).try_flatten_stream().boxed();
-        while !until.is_some_and(|revision| self.has_reached(revision))
-            && let Ok(Some(event)) = timeout(span.silence, events.next()).await
+        let is_done = |this: &Self| until.is_some_and(|revision| this.has_reached(revision));
+        if is_done(self) {
+            return Ok(());
+        }
+        let build = if self.is_metadata_only { Request::watch_metadata } else { Request::watch };
+        let from = self.version.as_deref().unwrap_or_default();
+        let mut request = build(&self.requests, &params, from).map_err(BuildRequest)?;
+        request.extensions_mut().insert("watch");
+        let Ok(body) = timeout(span.silence, self.client.request_stream(request)).await else { return Ok(()) };
+        let mut lines = body?.lines().boxed();
+        while !is_done(self)
+            && let Ok(Some(line)) = timeout(span.silence, lines.next()).await
         {
-            match event {
+            match self.take(&line.map_err(ReadEvents)?) {
+                // An empty line, or the last line of a response that was cut off.
+                Err(SerdeError(error)) if error.is_eof() => {}
                 // Asked for again, it would hold up all that comes after it.
-                Err(error) if is_unreadable(&error) => self.back_off(error).await,
-                event => self.take(event?)?,
+                Err(error @ SerdeError(_)) => self.back_off(error).await,
+                taken => taken?,
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, event: WatchEvent<K>) -> kube::Result<()> {
-        let (version, change) = match event {
-            WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                (object.resource_version(), Some(Event::Apply(object)))
+    fn take(&mut self, line: &str) -> kube::Result<()> {
+        let version = match classify(line)? {
+            WatchEvent::Added(_) | WatchEvent::Modified(_) => {
+                self.cache.apply_event(line, false).map_err(SerdeError)?
             }
-            WatchEvent::Deleted(object) => (object.resource_version(), Some(Event::Delete(object))),
-            WatchEvent::Bookmark(mark) => (Some(mark.metadata.resource_version), None),
+            WatchEvent::Deleted(_) => self.cache.apply_event(line, true).map_err(SerdeError)?,
+            WatchEvent::Bookmark(mark) => Some(mark.metadata.resource_version),
             WatchEvent::Error(status) => return Err(kube::Error::Api(status.boxed())),
         };
-        change.into_iter().for_each(|change| self.state.step(change));
         (self.version, self.errors) = (version, 0);
         Ok(())
     }
 
     async fn back_off(&mut self, error: kube::Error) {
-        let kind = std::any::type_name::<K>();
+        let kind = self.kind;
         match &error {
             kube::Error::Api(status) if status.code == 410 => self.version = None,
             kube::Error::Api(status) if status.code == 403 || (status.code == 404 && self.errors == 0) => {
@@ -148,9 +197,17 @@ impl<K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Ref
     }
 }
 
-/// kube reads an event that it cannot decode as a `Status`, of which every field may be missing.
-fn is_unreadable(error: &kube::Error) -> bool {
-    matches!(error, kube::Error::SerdeError(_)) || matches!(error, kube::Error::Api(status) if status.code == 0)
+/// Reads a watch event without its object. API servers write the type first, so most lines need no parsing here.
+fn classify(line: &str) -> kube::Result<WatchEvent<IgnoredAny>> {
+    match line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.split_once('"')) {
+        Some(("ADDED", _)) => Ok(WatchEvent::Added(IgnoredAny)),
+        Some(("MODIFIED", _)) => Ok(WatchEvent::Modified(IgnoredAny)),
+        Some(("DELETED", _)) => Ok(WatchEvent::Deleted(IgnoredAny)),
+        _ => serde_json::from_str(line).map_err(|error| match serde_json::from_str::<Status>(line) {
+            Ok(status) if status.code != 0 => kube::Error::Api(status.boxed()),
+            _ => SerdeError(error),
+        }),
+    }
 }
 
 #[cfg(test)]
@@ -158,8 +215,8 @@ mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::AtomicUsize;
 
-    use daemon::CancellationToken;
     use k8s_openapi::api::core::v1::ConfigMap;
+    use kube::Api;
     use kube::client::Body;
     use serde_json::{Value, json};
 

@@ -117,11 +117,7 @@ fn first_line(path: &str) -> String {
 }
 
 pub fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
+    daemon::architecture()
 }
 
 pub fn system_info(runtime_version: String) -> NodeSystemInfo {

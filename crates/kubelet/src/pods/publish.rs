@@ -144,7 +144,7 @@ fn has(status: &PodStatus, condition: &str) -> bool {
 /// Unset fields are spelled out as null, and lists of addresses replaced whole: a strategic
 /// merge leaves alone whatever it is not told about.
 fn patch(pod: &Pod, status: &PodStatus) -> Value {
-    let mut body = serde_json::to_value(status).unwrap_or_default();
+    let mut body = codec::to_value(status).unwrap_or_default();
     for field in ["reason", "message", "podIP", "initContainerStatuses", "ephemeralContainerStatuses"] {
         if body.get(field).is_none() {
             body[field] = Value::Null;

@@ -98,7 +98,7 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
 /// As upstream completes one: named after the node, an identity made of its contents, and
 /// tolerant of whatever befalls the node.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
-    let mut pod: Pod = daemon::config::yaml(text).context("failed to parse the manifest")?;
+    let mut pod = pod_manifest::decode(text).context("failed to parse the manifest")?;
     let meaning = serde_json::to_string(&pod)?;
     ensure!(super::housekeeping::references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("spec is required")?;

@@ -98,12 +98,13 @@ restrict_oom_score_adj = true
 [plugins."io.containerd.grpc.v1.cri".containerd]
 snapshotter = "native"
 [plugins."io.containerd.grpc.v1.cri".cni]
-bin_dir = "/usr/lib/cni"
+bin_dir = "{}"
 conf_dir = "{}"
 "#,
                 at("root"),
                 at("state"),
                 at("containerd.sock"),
+                std::env::var("COXSWAIN_CNI_DIR").as_deref().unwrap_or("/usr/lib/cni"),
                 at("net.d")
             ),
         );

@@ -17,7 +17,8 @@ fn add(builder: &mut Builder<Vec<u8>>, path: &str, data: &[u8], mode: u32) {
 }
 
 fn layer() -> Vec<u8> {
-    let busybox = std::fs::read("/bin/busybox").expect("busybox-static is installed");
+    let busybox = std::fs::read(std::env::var("COXSWAIN_BUSYBOX").as_deref().unwrap_or("/bin/busybox"))
+        .expect("busybox-static is installed");
     let mut builder = Builder::new(Vec::new());
     add(&mut builder, "bin/busybox", &busybox, 0o755);
     add(&mut builder, "etc/passwd", b"root:x:0:0:root:/:/bin/sh\n", 0o644);
@@ -39,7 +40,7 @@ pub fn write(path: &Path) {
     let layer = layer();
     let diff_id = format!("sha256:{}", hex(&Sha256::digest(&layer)));
     let config = |command: &[&str]| {
-        serde_json::json!({"architecture": "amd64", "os": "linux", "config": {"Entrypoint": command, "Env": ["PATH=/bin"]},
+        serde_json::json!({"architecture": daemon::architecture(), "os": "linux", "config": {"Entrypoint": command, "Env": ["PATH=/bin"]},
             "rootfs": {"type": "layers", "diff_ids": [diff_id]}, "history": [{}]})
         .to_string()
     };

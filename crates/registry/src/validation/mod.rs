@@ -58,7 +58,7 @@ pub(crate) fn text(value: &Option<String>) -> &str {
 
 /// A value as an error message shows it.
 pub(crate) fn json<T: Serialize>(value: &T) -> Value {
-    serde_json::to_value(value).unwrap_or(Value::Null)
+    codec::to_value(value).unwrap_or(Value::Null)
 }
 
 /// One `Invalid` per message.

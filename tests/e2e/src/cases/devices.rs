@@ -74,7 +74,7 @@ pub fn plugin(c: &Cluster, kind: &str) -> anyhow::Result<Background> {
     let mut command = Command::new(super::clients::PYTHON);
     command.arg("-B").arg(c.root().join("tests/e2e/src/cases/plugins.py"));
     command.arg(c.dir().join("nodes/node-2")).arg(c.root().join("proto/plugins")).arg(kind);
-    let plugin = Background::start(command)?;
+    let plugin = c.background_in("node-2", command)?;
     plugin.await_text("Registered")?;
     Ok(plugin)
 }
@@ -144,6 +144,7 @@ pub fn a_device_goes_from_one_pod_to_the_next(c: &Cluster) -> anyhow::Result<()>
 fn has_the_device(c: &Cluster, pod: &str) -> anyhow::Result<()> {
     // Before 1.7 containerd does not know CDI.
     if c.k("get node node-2 -o=jsonpath={.status.nodeInfo.containerRuntimeVersion}")?.contains("://1.6") {
+        println!("SKIPPED: the check of CDI devices, because node-2 runs containerd 1.6");
         return Ok(());
     }
     contains(&c.k(&format!("exec {pod} -- env"))?, &["GPU=gpu-0"])
@@ -291,9 +292,9 @@ pub fn volumes_and_devices_come_back_after_a_reboot(c: &Cluster) -> anyhow::Resu
     // Nor where a mount was: it waits for the driver.
     std::fs::rename(local.with_extension("moved"), &local)?;
     drivers.0.stop()?;
-    let own = c.dir().join("nodes/node-2/kubelet/pods").join(c.k("get pod keeper -o=jsonpath={.metadata.uid}")?);
+    let uid = c.k("get pod keeper -o=jsonpath={.metadata.uid}")?;
     for volume in ["csi/far/mount", "local-volume/near"] {
-        nix::mount::umount(&own.join(format!("volumes/kubernetes.io~{volume}")))?;
+        c.sh_in("node-2", &format!("umount /var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~{volume}"))?;
     }
     c.k("set image pod/keeper shell=docker.io/library/busybox:1.36")?;
     c.await_json("pod keeper", "{..restartCount} {..ready}", "2 false")?;

@@ -24,7 +24,7 @@ pub fn a_daemon_that_cannot_start_is_named(c: &Cluster) -> anyhow::Result<()> {
     let taken = std::net::TcpListener::bind((host.as_str(), 10259))?;
     let failure = format!("{:#}", c.xtask_up(&[]).err().context("up did not notice")?);
     let step = "FAIL start controllers and scheduler";
-    contains(&failure, &[step, "kube-scheduler ended", "log/kube-scheduler.log", "Address already in use"])?;
+    contains(&failure, &[step, "kube-scheduler exited", "log/kube-scheduler.log", "Address already in use"])?;
     drop(taken);
     c.xtask_up(&[])?;
     // Nobody waits for the node to become Ready without its kubelet.
@@ -43,7 +43,7 @@ pub fn a_daemon_that_cannot_start_is_named(c: &Cluster) -> anyhow::Result<()> {
     let failure = eventually(PATIENCE, listens).and_then(|()| c.xtask_up(&[]).err().context("up did not notice"));
     taken.kill()?;
     taken.wait()?;
-    let words = ["node-1.kubelet ended", "log/node-1.kubelet.log", "Address already in use"];
+    let words = ["node-1.kubelet exited", "log/node-1.kubelet.log", "Address already in use"];
     contains(&format!("{:#}", failure?), &words)?;
     c.xtask_up(&[]).map(drop)
 }
@@ -67,7 +67,7 @@ pub fn a_stopped_cluster_keeps_its_addresses(c: &Cluster) -> anyhow::Result<()> 
         ensure!(left.is_empty(), "left behind: {left:#?}");
         Ok(())
     })?;
-    ensure!(!other.path().exists(), "--wipe left the data");
+    ensure!(kubeadm::files::is_empty(other.path()), "--wipe left the data");
     c.xtask_up(&[]).map(drop)
 }
 

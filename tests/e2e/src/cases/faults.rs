@@ -107,11 +107,10 @@ pub fn a_corrupt_image_is_refused_until_it_is_whole(c: &Cluster) -> anyhow::Resu
 }
 
 pub fn a_pod_that_fills_the_disk_is_evicted(c: &Cluster) -> anyhow::Result<()> {
-    let root = c.dir().join("nodes/node-2/kubelet");
-    nix::mount::mount(Some("tmpfs"), &root, Some("tmpfs"), nix::mount::MsFlags::empty(), Some("size=32m"))?;
+    c.sh_in("node-2", "mount -t tmpfs -o size=32m tmpfs /var/lib/kubelet")?;
     // The bystander has more than all of that, but on the images' disk.
     let seen = fillers_are_evicted(c, &["/v/all"]);
-    nix::mount::umount2(&root, nix::mount::MntFlags::MNT_DETACH)?;
+    c.sh_in("node-2", "umount --lazy /var/lib/kubelet")?;
     c.xtask_up(&[])?;
     seen
 }
@@ -119,15 +118,8 @@ pub fn a_pod_that_fills_the_disk_is_evicted(c: &Cluster) -> anyhow::Result<()> {
 /// As on most hosts, one file system has the kubelet's files, the logs and the runtime's. It is a tmpfs, which gets
 /// fuller than ext4 does.
 pub fn a_node_gets_over_a_disk_that_its_runtime_shares_being_full(c: &Cluster) -> anyhow::Result<()> {
-    const PARTS: &str = "kubelet pod-logs containerd/root";
-    let sh = |script: &str| {
-        let done = std::process::Command::new("sh")
-            .args(["-ec", script])
-            .current_dir(c.dir().join("nodes/node-2"))
-            .output()?;
-        ensure!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
-        Ok(())
-    };
+    const PARTS: &str = "var/lib/kubelet var/log/pods var/lib/containerd";
+    let sh = |script: &str| c.sh_in("node-2", script);
     let stop = || ["node-2.kubelet", "node-2.containerd"].into_iter().try_for_each(|daemon| c.stop(daemon));
     stop()?;
     sh("mkdir disk; mount -t tmpfs -o size=300m disk disk")?;

@@ -52,7 +52,7 @@ pub fn a_pod_stays_within_what_it_was_given(c: &Cluster) -> anyhow::Result<()> {
 
 /// Where a path of the host is allowed, as for an exporter of metrics, it shows a stranger nothing of other pods.
 pub fn a_stranger_with_a_host_path_reads_no_token(c: &Cluster) -> anyhow::Result<()> {
-    let root = c.dir().join("nodes/node-2/kubelet");
+    let root = std::path::Path::new("/var/lib/kubelet");
     let more = format!(
         "spec:\n  nodeName: node-2\n  securityContext: {{runAsUser: 65534, runAsGroup: 65534}}\n  volumes: [{{name: v, hostPath: {{path: {}}}}}]\n",
         root.display()

@@ -28,6 +28,8 @@ mod traffic;
 mod upkeep;
 mod workloads;
 
+pub(crate) use clients::PYTHON;
+
 use crate::harness::Case;
 
 macro_rules! cases {

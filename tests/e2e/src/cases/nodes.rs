@@ -185,8 +185,8 @@ pub fn an_ordinary_pod_runs_and_shippers_find_its_log(c: &Cluster) -> anyhow::Re
     c.await_json("pod ordinary", "{.status.phase}", "Succeeded")?;
     let id =
         c.k("get pod ordinary -o=jsonpath={.status.containerStatuses[0].containerID}")?.replace("containerd://", "");
-    let link = c.dir().join(format!("nodes/node-1/container-logs/ordinary_default_shell-{id}.log"));
-    contains(&std::fs::read_to_string(link)?, &["ordinary7"])?;
+    let log = c.sh_in("node-1", &format!("cat /var/log/containers/ordinary_default_shell-{id}.log"))?;
+    contains(&log, &["ordinary7"])?;
     ensure!(!c.k("describe pod ordinary")?.contains("Unhealthy"));
     contains(&c.refused(&["logs", "ordinary", "--previous"])?, &["previous terminated container"])?;
     c.k("delete pod ordinary").map(drop)

@@ -20,7 +20,7 @@ from google.protobuf.json_format import MessageToDict
 
 node, protos, kind = sys.argv[1:]
 sys.path.append(protos)
-root = f"{node}/kubelet"
+root = "/var/lib/kubelet"
 registration, registration_grpc = grpc.protos_and_services("registration.proto")
 
 

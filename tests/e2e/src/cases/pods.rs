@@ -55,7 +55,7 @@ pub fn a_runtime_class_names_a_handler(c: &Cluster) -> anyhow::Result<()> {
 }
 
 pub fn a_host_path_is_read_through_a_port_forward(c: &Cluster) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = tempfile::tempdir_in(c.dir())?;
     std::fs::write(dir.path().join("index.html"), "from the host\n")?;
     c.apply(&format!(
         "apiVersion: v1

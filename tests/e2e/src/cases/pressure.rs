@@ -91,11 +91,9 @@ pub fn restarted_with(c: &Cluster, line: &str, other: &str, flags: &[String]) ->
     let (old, new) = (path.display().to_string(), changed.display().to_string());
     c.stop(KUBELET)?;
     let log = fs::File::create(path.with_file_name("pressed.log"))?;
-    let mut command = Command::new("nsenter");
-    // Another daemon of the node knows its network.
-    command.args(["-n", "-t", &c.pid("node-2.kube-proxy")?.to_string()]);
-    command.args(args.iter().map(|arg| arg.replace(&old, &new))).args(flags);
+    let mut command = Command::new(args[0]);
+    command.args(args[1..].iter().map(|arg| arg.replace(&old, &new))).args(flags);
     // Never the host's.
     command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}/bus", c.dir().display()));
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("nsenter")
+    c.spawn_in("node-2", command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
 }

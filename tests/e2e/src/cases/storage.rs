@@ -92,7 +92,7 @@ spec:
         c.k("wait pod/reader --for=condition=Ready --timeout=60s")?;
         let script = "exec 2>&1; touch /files/new; cmp /files/bin/busybox /programs/busybox && echo alike";
         contains(&c.kubectl(&["exec", "reader", "--", "sh", "-c", script])?, &["Read-only file system", "alike"])?;
-        let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
+        let mounts = c.sh_in(node, "cat /proc/self/mountinfo")?;
         ensure!(!mounts.lines().any(|line| line.contains("~image/files ") && line.contains("noexec")), "nothing runs");
         let dir = c
             .dir()

@@ -145,7 +145,15 @@ pub fn task_pid(c: &Cluster, node: &str, id: &str) -> anyhow::Result<i32> {
         std::process::Command::new("ctr").arg("-a").arg(&socket).args(["-n", "k8s.io", "tasks", "ls"]).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let line = text.lines().find(|l| l.starts_with(id)).with_context(|| format!("no task {id}:\n{text}"))?;
-    line.split_whitespace().nth(1).and_then(|pid| pid.parse().ok()).context("ctr prints the pid second")
+    let in_node = line.split_whitespace().nth(1).context("ctr prints the pid second")?;
+    // NSpid lists the PID on the host, then the PID in the node.
+    let on_host = |process: std::fs::DirEntry| {
+        let read = |file: &str| std::fs::read_to_string(process.path().join(file)).ok();
+        let status = read("cgroup").filter(|cgroups| cgroups.contains(id)).and_then(|_| read("status"))?;
+        let mut pids = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?.split_whitespace();
+        pids.next()?.parse().ok().filter(|_| pids.next() == Some(in_node))
+    };
+    std::fs::read_dir("/proc")?.flatten().find_map(on_host).with_context(|| format!("no process of task {id}"))
 }
 
 pub fn containers_outlive_their_kubelet(c: &Cluster) -> anyhow::Result<()> {

@@ -134,11 +134,14 @@ pub fn a_runtime_needs_nothing_but_cri(c: &Cluster) -> anyhow::Result<()> {
         runtime.arg("-B").arg(c.root().join("tests/e2e/src/cases/only_cri.py")).args([&only_cri, &real]).arg(offered);
         let runtime = Background::start(runtime)?;
         runtime.await_text("listening")?;
-        under(c, &real.to_string_lossy(), &only_cri.to_string_lossy(), || {
+        under(c, "/run/containerd/containerd.sock", &only_cri.to_string_lossy(), || {
             c.apply(&pod)?;
             c.await_json("pod patient", "{.status.phase}", "Running")?;
             let log = std::fs::read_to_string(c.dir().join("nodes/node-2/pressed.log"))?;
-            ensure!(log.contains("subscribed to container runtime events") == (offered == "events" && !is_old), "{log}");
+            ensure!(
+                log.contains("subscribed to container runtime events") == (offered == "events" && !is_old),
+                "{log}"
+            );
             c.k("delete pod patient").map(drop)
         })?;
     }
@@ -231,7 +234,7 @@ pub fn a_host_path_that_hangs_holds_up_nothing_else(c: &Cluster) -> anyhow::Resu
     c.k(&format!("wait pod {} --for=condition=Ready --timeout=60s", names.join(" ")))?;
     let mut mount = std::process::Command::new(super::clients::PYTHON);
     mount.args(["-c", SILENT]).arg(&share);
-    let server = crate::cluster::Background::start(mount)?;
+    let server = c.background_in("node-2", mount)?;
     let follow = |word: &str| {
         c.k(&format!("label pod {} {word}=yes", names.join(" ")))?;
         let shows = |name: &&str| contains(&c.k(&format!("exec {name} -- cat /own/labels"))?, &[word]);
@@ -248,7 +251,7 @@ pub fn a_host_path_that_hangs_holds_up_nothing_else(c: &Cluster) -> anyhow::Resu
         c.k(&format!("delete pod late {}", names.join(" "))).map(drop)
     })();
     drop(server);
-    nix::mount::umount2(&share, nix::mount::MntFlags::MNT_DETACH)?;
+    c.sh_in("node-2", &format!("umount --lazy --no-canonicalize {}", share.display()))?;
     seen
 }
 

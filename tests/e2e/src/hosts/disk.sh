@@ -7,13 +7,17 @@ package="$(realpath "$1")" dir="$2" root="$2/root"
 
 mirror="$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -m1 '/debian/$')"
 mmdebstrap --quiet --variant=apt --hook-dir=/usr/share/mmdebstrap/hooks/file-mirror-automount \
-    --include="linux-image-amd64,systemd-sysv,udev,dbus,kmod,apparmor,procps,nfs-kernel-server" --include="$package" \
+    --include="linux-image-amd64,systemd-sysv,udev,dbus,kmod,apparmor,procps,nfs-kernel-server,docker.io,systemd-resolved,busybox-static" --include="$package" \
     bookworm "$root" "deb $mirror bookworm main"
 cd "$root"
 cp "$(realpath "$(command -v kubectl)")" usr/local/bin/kubectl
 echo node-1 >etc/hostname
 printf '127.0.0.1 localhost node-1\n' >etc/hosts
-: >etc/resolv.conf
+rm -f etc/resolv.conf && : >etc/resolv.conf
+cp "$dir"/coxswain-*.tar.gz* root
+# Only the local-cluster case starts these.
+chroot . systemctl --quiet disable docker.service docker.socket
+chroot . systemctl --quiet mask systemd-resolved
 cat >etc/systemd/network/eth0.network <<'END'
 [Match]
 Name=eth0

@@ -64,6 +64,44 @@ spec:
      volumeMounts: [{name: claimed, mountPath: /a}, {name: named, mountPath: /b}, {name: claimed, mountPath: /c, subPath: part}]}
 ";
 
+/// Starts Docker and systemd-resolved, with a name that only the host's resolver knows, and installs the tarball.
+const WORKSTATION: &str = "test -e /sys/fs/cgroup/cgroup.controllers
+echo '192.0.2.7 only-here.test' >>/etc/hosts
+systemctl unmask systemd-resolved; systemctl start systemd-resolved docker
+ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
+grep 127.0.0.53 /etc/resolv.conf; iptables -S FORWARD | grep 'P FORWARD DROP'
+cd /root; tar -xzOf coxswain-*.tar.gz --wildcards '*/install.sh' >install.sh; sh install.sh coxswain-*.tar.gz
+mkdir -p image/bin; cp /bin/busybox image/bin; echo served >image/index.html
+tar -C image -c . | docker import - site:1";
+
+/// An emulated CPU is too slow for the Leases of optimized daemons.
+const LOCAL_UP: &str = "coxswain up --nodes 2 --port 8080:30080 --extra-arg kube-scheduler=--leader-elect=false \
+    --extra-arg kube-controller-manager=--leader-elect=false";
+
+/// The pod runs on the second node, so requests to the first one cross the host's FORWARD chain.
+const LOCAL_APP: &str = r#"export KUBECONFIG=/var/lib/coxswain/admin.conf
+coxswain image load site:1
+kubectl run site -l app=site --image=site:1 --overrides='{"spec": {"nodeName": "node-2", "dnsPolicy": "Default"}}' \
+    -- busybox httpd -f -h /
+kubectl create service nodeport site --tcp=80 --node-port=30080"#;
+
+const LOCAL_SERVES: &str = "timeout 5 busybox wget -qO- 127.0.0.1:8080 | grep served
+kubectl --kubeconfig /var/lib/coxswain/admin.conf exec site -- busybox nslookup -type=A only-here.test | grep 192.0.2.7";
+
+pub fn a_local_cluster_runs_beside_docker_and_resolved(h: &Hosts) -> anyhow::Result<()> {
+    h.boot_emulated()?;
+    [WORKSTATION, LOCAL_UP, LOCAL_APP].iter().try_for_each(|script| h.sh(NAME, script).map(drop))?;
+    h.awaits(NAME, LOCAL_SERVES)?;
+    h.sh(NAME, "sync")?;
+    h.power_off(NAME)?;
+    h.boot_emulated()?;
+    h.sh(NAME, "systemctl start systemd-resolved docker; coxswain up")?;
+    h.awaits(NAME, LOCAL_SERVES)?;
+    h.sh(NAME, "coxswain down --wipe; sh /root/install.sh --uninstall; docker run --rm site:1 busybox true")?;
+    h.sh(NAME, "systemctl mask systemd-resolved; rm /etc/resolv.conf; touch /etc/resolv.conf; sync")?;
+    h.power_off(NAME)
+}
+
 pub fn debian_becomes_a_cluster_by_one_command(h: &Hosts) -> anyhow::Result<()> {
     h.boot_emulated()?;
     h.sh(NAME, &format!("test -e /sys/fs/cgroup/cgroup.controllers\n{IMAGES}"))?;

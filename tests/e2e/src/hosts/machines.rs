@@ -69,7 +69,8 @@ impl Hosts {
             (Cluster::empty()?, tempfile::Builder::new().prefix("coxswain-hosts.").tempdir_in("/var/tmp")?);
         let (shared, xtask) = (dir.path().join("shared"), cluster.bin().join("xtask"));
         fs::create_dir_all(shared.join("certs.d/_default"))?;
-        fs::write(shared.join("containerd.toml"), CONTAINERD)?;
+        let plugins = kubeadm::cni::find().context("the CNI plugins are not installed")?;
+        fs::write(shared.join("containerd.toml"), CONTAINERD.replace("/usr/lib/cni", &plugins.to_string_lossy()))?;
         fs::write(shared.join("certs.d/_default/hosts.toml"), format!("[host.\"http://{GATEWAY}:5000\"]\n"))?;
         outside(&format!(
             "mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs netns /run/netns
@@ -95,7 +96,7 @@ impl Hosts {
     /// Of the programs that are built.
     pub fn package(&self, version: &str) -> anyhow::Result<()> {
         outside(&format!(
-            "BUILT=1 {:?}/hack/package --version {version} --out {:?}",
+            "BUILT=1 {:?}/hack/package --format deb --version {version} --out {:?}",
             self.cluster.root(),
             self.shared()
         ))

@@ -65,6 +65,7 @@ pub const ALL: &[Case] = cases![
 ];
 
 pub const MACHINE: &[Case] = cases![
+    machine::a_local_cluster_runs_beside_docker_and_resolved,
     machine::debian_becomes_a_cluster_by_one_command,
     machine::pods_live_on_its_kernel,
     machine::volumes_are_mounted_by_nfs,

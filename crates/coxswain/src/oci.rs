@@ -56,7 +56,7 @@ impl Store {
         }
         let diff_ids: Vec<&Value> = layers.iter().map(|l| &l["digest"]).collect();
         let config = json!({
-            "architecture": "amd64",
+            "architecture": daemon::architecture(),
             "os": "linux",
             "config": { "Env": image.env, "Entrypoint": image.entrypoint, "Cmd": image.cmd },
             "rootfs": { "type": "layers", "diff_ids": diff_ids },
@@ -136,7 +136,7 @@ fn append(tar: &mut tar::Builder<Vec<u8>>, path: &str, mode: u32, data: &[u8]) -
 }
 
 /// No times and no owners: the same contents make the same digest.
-fn header(mode: u32, size: usize) -> tar::Header {
+pub(crate) fn header(mode: u32, size: usize) -> tar::Header {
     let mut header = tar::Header::new_gnu();
     header.set_mode(mode);
     header.set_size(size as u64);

@@ -1,53 +1,82 @@
 //! The daemons' command lines: one function per daemon.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use crate::cluster::{APISERVER_PORT, Cluster, DOMAIN, Node, REGISTRY, SERVICE_CIDR, Store};
-use crate::unit::Unit;
+use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, SERVICE_CIDR, Store};
+use crate::forward;
+use crate::host::which;
+use crate::node_config::Layout;
+use crate::unit::{Place, Unit};
 
-/// Where the built binaries are.
-#[derive(Clone, Debug)]
-pub struct Binaries(pub PathBuf);
+fn host_unit(cluster: &Cluster, name: &str) -> Unit {
+    Unit::new(name, cluster.bin.join(name))
+}
 
-impl Binaries {
-    fn unit(&self, name: &str) -> Unit {
-        Unit::new(name, self.0.join(name))
+fn node_unit(cluster: &Cluster, node: &Node, name: &str) -> Unit {
+    Unit::new(node.unit(name), cluster.bin.join(name)).at(Place::Node(node.clone()))
+}
+
+/// A unit that runs an internal subcommand of `coxswain`.
+fn own_unit(cluster: &Cluster, name: &str, subcommand: &str) -> Unit {
+    Unit::new(name, cluster.bin.join("coxswain")).arg(subcommand).flag("dir", &cluster.dir)
+}
+
+/// Every unit except the supervisor, in start order.
+pub fn all(cluster: &Cluster) -> Vec<Unit> {
+    let mut all = stores(cluster);
+    all.extend([apiserver(cluster), controller_manager(cluster), scheduler(cluster)]);
+    all.extend(addons(cluster));
+    for node in cluster.nodes() {
+        all.extend(node_base(cluster, &node).into_iter().chain(node_daemons(cluster, &node)));
     }
+    all
+}
 
-    fn node_unit(&self, node: &Node, name: &str) -> Unit {
-        Unit::new(format!("{}.{name}", node.name), self.0.join(name)).in_netns(&node.netns)
+/// The process that restarts the other units.
+pub fn supervisor(cluster: &Cluster) -> Unit {
+    own_unit(cluster, crate::supervisor::UNIT, "internal-supervise")
+}
+
+/// The units that run on the host beside the control plane.
+pub fn addons(cluster: &Cluster) -> Vec<Unit> {
+    if cluster.has_nodes() {
+        return vec![dns(cluster), metrics(cluster)];
     }
+    let hollow = host_unit(cluster, "hollow").flag("kubeconfig", cluster.dir.join("super-admin.conf"));
+    Vec::from_iter((cluster.hollow_nodes > 0).then(|| hollow.flag("nodes", cluster.hollow_nodes.to_string())))
 }
 
-/// The store's members, on one address, ten ports apart.
-pub fn stores(bin: &Binaries, cluster: &Cluster) -> Vec<Unit> {
-    let members = members(cluster);
-    (0..members).map(|n| store(bin, cluster, n, members)).collect()
+/// The units of a node that must run before its kubelet, in start order.
+pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
+    let own = |name: &str, subcommand: &str| own_unit(cluster, &node.unit(name), subcommand).arg(&node.name);
+    let mut all = vec![own("init", "internal-init").at(Place::NodeInit(node.clone())), containerd(cluster, node)];
+    all.extend(forward::is_needed(cluster, node).then(|| own("port-forward", "internal-forward")));
+    all.extend(cluster.test_registry.then(|| registry(cluster, node)));
+    all
 }
 
-fn members(cluster: &Cluster) -> u16 {
-    match cluster.store {
-        Store::Members(count) => u16::from(count),
-        Store::Etcd => 1,
-    }
+/// The Kubernetes daemons of a node.
+pub fn node_daemons(cluster: &Cluster, node: &Node) -> [Unit; 3] {
+    let layout = Layout::standard();
+    [kubelet(cluster, node, &layout), proxy(cluster, node), podnet(cluster, node, &layout)]
 }
 
-/// What a member's clients connect to.
-pub fn store_port(member: u16) -> u16 {
-    2379 + 10 * member
+/// The members of the store.
+pub fn stores(cluster: &Cluster) -> Vec<Unit> {
+    let ports = cluster.ports().store;
+    (0..ports.len()).map(|member| store(cluster, member, &ports)).collect()
 }
 
-fn store(bin: &Binaries, cluster: &Cluster, member: u16, members: u16) -> Unit {
+fn store(cluster: &Cluster, member: usize, ports: &[[u16; 3]]) -> Unit {
     let (address, etcd) = (cluster.address(), cluster.pki().join("etcd"));
-    let name = |n: u16| if n == 0 { "control-plane".to_owned() } else { format!("control-plane-{}", n + 1) };
+    let name = |n: usize| if n == 0 { "control-plane".to_owned() } else { format!("control-plane-{}", n + 1) };
     let unit = |program: &str| if member == 0 { program.to_owned() } else { format!("{program}-{}", member + 1) };
-    let client = format!("https://{address}:{}", store_port(member));
-    let peer = |n: u16| format!("https://{address}:{}", store_port(n) + 1);
-    let initial: Vec<String> = (0..members).map(|n| format!("{}={}", name(n), peer(n))).collect();
+    let client = format!("https://{address}:{}", ports[member][0]);
+    let peer = |n: usize| format!("https://{address}:{}", ports[n][1]);
+    let initial: Vec<String> = (0..ports.len()).map(|n| format!("{}={}", name(n), peer(n))).collect();
     let (unit, data) = match cluster.store {
-        // A system without etcd says so in the unit's log.
-        Store::Etcd => (Unit::new("etcd", "/usr/bin/etcd".into()), "etcd".to_owned()),
-        Store::Members(_) => (Unit::new(unit("kube-store"), bin.0.join("kube-store")), unit("store")),
+        Store::Etcd => (Unit::new("etcd", which("etcd").unwrap_or_else(|| "/usr/bin/etcd".into())), "etcd".to_owned()),
+        Store::Members(_) => (Unit::new(unit("kube-store"), cluster.bin.join("kube-store")), unit("store")),
     };
     unit.flag("name", name(member))
         .flag("data-dir", cluster.dir.join(data))
@@ -56,7 +85,7 @@ fn store(bin: &Binaries, cluster: &Cluster, member: u16, members: u16) -> Unit {
         .flag("listen-peer-urls", peer(member))
         .flag("initial-advertise-peer-urls", peer(member))
         .flag("initial-cluster", initial.join(","))
-        .flag("listen-metrics-urls", format!("http://{address}:{}", store_port(member) + 2))
+        .flag("listen-metrics-urls", format!("http://{address}:{}", ports[member][2]))
         .flag("peer-cert-file", etcd.join("peer.crt"))
         .flag("peer-key-file", etcd.join("peer.key"))
         .flag("peer-trusted-ca-file", etcd.join("ca.crt"))
@@ -68,16 +97,16 @@ fn store(bin: &Binaries, cluster: &Cluster, member: u16, members: u16) -> Unit {
 }
 
 fn store_urls(cluster: &Cluster) -> Vec<String> {
-    (0..members(cluster)).map(|n| format!("https://{}:{}", cluster.address(), store_port(n))).collect()
+    cluster.ports().store.iter().map(|[client, ..]| format!("https://{}:{client}", cluster.address())).collect()
 }
 
-pub fn apiserver(bin: &Binaries, cluster: &Cluster) -> Unit {
+pub fn apiserver(cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
     let address = cluster.address();
-    bin.unit("kube-apiserver")
+    host_unit(cluster, "kube-apiserver")
         .flag("bind-address", address.to_string())
         .flag("advertise-address", address.to_string())
-        .flag("secure-port", APISERVER_PORT.to_string())
+        .flag("secure-port", cluster.ports().apiserver.to_string())
         .flag("etcd-servers", store_urls(cluster).join(","))
         .flag("etcd-cafile", pki.join("etcd/ca.crt"))
         .flag("etcd-certfile", pki.join("apiserver-etcd-client.crt"))
@@ -104,7 +133,11 @@ pub fn apiserver(bin: &Binaries, cluster: &Cluster) -> Unit {
 }
 
 /// As kubeadm has it. Daemons that are not optimized get longer, or they would be taken for dead on a busy machine.
-fn elected(unit: Unit) -> Unit {
+fn elected(cluster: &Cluster, unit: Unit) -> Unit {
+    if !cluster.has_nodes() {
+        // Tests often overload their machine, which would cost a leader its Lease.
+        return unit.flag("leader-elect", "false");
+    }
     let (lease, deadline) = if cfg!(debug_assertions) { ("6s", "5s") } else { ("2s", "1500ms") };
     unit.flag("leader-elect", "true")
         .flag("leader-elect-lease-duration", lease)
@@ -112,11 +145,12 @@ fn elected(unit: Unit) -> Unit {
         .flag("leader-elect-retry-period", "500ms")
 }
 
-pub fn controller_manager(bin: &Binaries, cluster: &Cluster) -> Unit {
+pub fn controller_manager(cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
-    elected(bin.unit("kube-controller-manager"))
+    elected(cluster, host_unit(cluster, "kube-controller-manager"))
         .flag("kubeconfig", cluster.dir.join("controller-manager.conf"))
         .flag("authentication-kubeconfig", cluster.dir.join("controller-manager.conf"))
+        .flag("secure-port", cluster.ports().controller_manager.to_string())
         .flag("use-service-account-credentials", "true")
         .flag("load-balancer-addresses", cluster.balancer_addresses())
         .flag("controllers", "*,bootstrap-signer-controller,token-cleaner-controller")
@@ -128,15 +162,16 @@ pub fn controller_manager(bin: &Binaries, cluster: &Cluster) -> Unit {
         .flag("cluster-signing-cert-file", pki.join("ca.crt"))
         .flag("cluster-signing-key-file", pki.join("ca.key"))
         .flag("client-ca-file", pki.join("ca.crt"))
-        .flag("allocate-node-cidrs", "true")
+        .flag("allocate-node-cidrs", cluster.has_nodes().to_string())
         .flag("cluster-cidr", cluster.pod_cidr().to_string())
 }
 
-pub fn scheduler(bin: &Binaries, cluster: &Cluster) -> Unit {
+pub fn scheduler(cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
-    elected(bin.unit("kube-scheduler"))
+    elected(cluster, host_unit(cluster, "kube-scheduler"))
         .flag("kubeconfig", cluster.dir.join("scheduler.conf"))
         .flag("authentication-kubeconfig", cluster.dir.join("scheduler.conf"))
+        .flag("secure-port", cluster.ports().scheduler.to_string())
         .flag("record-decisions-dir", cluster.dir.join("decisions"))
         .flag("bind-address", cluster.address().to_string())
         .flag("tls-cert-file", pki.join("scheduler.crt"))
@@ -144,18 +179,18 @@ pub fn scheduler(bin: &Binaries, cluster: &Cluster) -> Unit {
         .flag("client-ca-file", pki.join("ca.crt"))
 }
 
-pub fn dns(bin: &Binaries, cluster: &Cluster) -> Unit {
+pub fn dns(cluster: &Cluster) -> Unit {
     let address = cluster.address();
-    bin.unit("kube-dns")
+    host_unit(cluster, "kube-dns")
         .flag("kubeconfig", cluster.dir.join("kube-dns.conf"))
         .flag("bind-address", format!("{address}:53"))
         .flag("metrics-bind-address", format!("{address}:9153"))
         .flag("cluster-domain", DOMAIN)
 }
 
-pub fn metrics(bin: &Binaries, cluster: &Cluster) -> Unit {
+pub fn metrics(cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
-    bin.unit("kube-metrics")
+    host_unit(cluster, "kube-metrics")
         .flag("kubeconfig", cluster.dir.join("kube-metrics.conf"))
         .flag("bind-address", cluster.address().to_string())
         .flag("tls-cert-file", pki.join("metrics.crt"))
@@ -171,27 +206,36 @@ pub fn runtime_dir(node: &Node) -> Option<PathBuf> {
     dirs.split(',').nth(number.checked_sub(1)?).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
-pub fn containerd(node: &Node) -> Unit {
+pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
     let own = runtime_dir(node).map(|dir| dir.join("containerd"));
     let program = own.or_else(|| which("containerd")).unwrap_or_else(|| "/usr/bin/containerd".into());
-    Unit::new(format!("{}.containerd", node.name), program)
-        .arg("--config")
-        .arg(node.dir.join("containerd/config.toml"))
-        .in_netns(&node.netns)
+    let unit = Unit::new(node.unit("containerd"), program).arg("--config").arg(node.dir.join("containerd/config.toml"));
+    Unit { env: proxy_variables(cluster), ..unit.at(Place::Node(node.clone())) }
 }
 
-pub fn kubelet(bin: &Binaries, cluster: &Cluster, node: &Node) -> Unit {
-    bin.node_unit(node, "kubelet")
+/// The proxy variables for image pulls. The cluster's own networks bypass the proxy.
+fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
+    let proxy = cluster.proxy();
+    let own = format!("localhost,{},{},{SERVICE_CIDR},.svc,.{DOMAIN}", cluster.subnet(), cluster.pod_cidr());
+    let bypass = Vec::from_iter(proxy.no_proxy.into_iter().chain([own])).join(",");
+    let values = [("HTTP_PROXY", proxy.http), ("HTTPS_PROXY", proxy.https), ("NO_PROXY", Some(bypass))];
+    let both_cases = |(name, value): (&str, Option<String>)| {
+        [name.to_owned(), name.to_lowercase()].map(|name| (name, value.clone().unwrap_or_default()))
+    };
+    values.into_iter().flat_map(both_cases).collect()
+}
+
+pub fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
+    node_unit(cluster, node, "kubelet")
         .flag("kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
         .flag("config", node.dir.join("kubelet.yaml"))
         .flag("hostname-override", &node.name)
         .flag("node-ip", node.address.to_string())
-        .flag("root-dir", node.dir.join("kubelet"))
+        .flag("root-dir", &layout.kubelet)
 }
 
-pub fn proxy(bin: &Binaries, cluster: &Cluster, node: &Node) -> Unit {
-    let unit = bin
-        .node_unit(node, "kube-proxy")
+pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
+    let unit = node_unit(cluster, node, "kube-proxy")
         .flag("kubeconfig", cluster.dir.join("kube-proxy.conf"))
         .flag("hostname-override", &node.name)
         .flag("cluster-cidr", cluster.pod_cidr().to_string())
@@ -203,28 +247,23 @@ pub fn proxy(bin: &Binaries, cluster: &Cluster, node: &Node) -> Unit {
     }
 }
 
-pub fn podnet(bin: &Binaries, cluster: &Cluster, node: &Node) -> Unit {
-    bin.node_unit(node, "kube-podnet")
+pub fn podnet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
+    node_unit(cluster, node, "kube-podnet")
         .flag("kubeconfig", cluster.dir.join("kube-podnet.conf"))
         .flag("node-kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
         .flag("node-name", &node.name)
         .flag("cluster-cidr", cluster.pod_cidr().to_string())
         .flag("load-balancer-addresses", cluster.balancer_addresses())
-        .flag("cni-conf-dir", node.dir.join("cni/net.d"))
-        .flag("cni-state-dir", node.dir.join("cni/state"))
+        .flag("cni-conf-dir", &layout.cni_conf)
+        .flag("cni-state-dir", &layout.cni_state)
         .flag("metrics-bind-address", format!("{}:10244", node.address))
 }
 
 /// Serves the images built by `hack/images` on the node's loopback.
-pub fn registry(bin: &Binaries, cluster: &Cluster, node: &Node) -> Unit {
-    Unit::new(format!("{}.registry", node.name), bin.0.join("xtask"))
+pub fn registry(cluster: &Cluster, node: &Node) -> Unit {
+    Unit::new(format!("{}.registry", node.name), cluster.bin.join("xtask"))
         .arg("registry")
         .flag("dir", cluster.dir.join("images/oci"))
         .flag("listen", REGISTRY)
-        .in_netns(&node.netns)
-}
-
-pub fn which(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|p| Path::new(p).is_file())
+        .at(Place::Network(node.netns.clone()))
 }

@@ -40,7 +40,8 @@ pub fn containers(nodes: &[Node]) -> anyhow::Result<()> {
 
 /// Ends daemons of the cluster that somebody has started by hand: no record tells of them, their flags do.
 pub fn daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
-    let own = format!("{}/", cluster.dir.display());
+    // Not the whole directory: it may also contain the directories of other clusters.
+    let own = crate::data_dir::entries(&cluster.dir);
     end(grace, || all_processes().filter(|pid| is_daemon_of(&arguments(*pid), &own)).collect())
 }
 
@@ -51,7 +52,7 @@ fn end(grace: Duration, find: impl Fn() -> BTreeSet<i32>) -> anyhow::Result<()> 
     let started = Instant::now();
     while !find().is_empty() {
         if started.elapsed() > grace + DEADLINE {
-            bail!("processes {:?} do not end", find());
+            bail!("processes {:?} did not exit after SIGKILL; check for a hung mount", find());
         }
         if started.elapsed() > grace {
             find().into_iter().for_each(|pid| unit::signal(pid, Signal::SIGKILL));
@@ -66,10 +67,13 @@ fn arguments(pid: i32) -> Vec<String> {
     cmdline.split(|b| *b == 0).map(|arg| String::from_utf8_lossy(arg).into_owned()).collect()
 }
 
-fn is_daemon_of(arguments: &[String], own: &str) -> bool {
+fn is_daemon_of(arguments: &[String], own: &[PathBuf]) -> bool {
     let Some((program, flags)) = arguments.split_first() else { return false };
     let name = Path::new(program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let value = |flag: &String| flag.split_once('=').map_or(flag.as_str(), |(_, value)| value).starts_with(own);
+    let value = |flag: &String| {
+        let path = Path::new(flag.split_once('=').map_or(flag.as_str(), |(_, value)| value));
+        own.iter().any(|entry| path.starts_with(entry))
+    };
     DAEMONS.contains(&name) && flags.iter().any(value)
 }
 
@@ -180,6 +184,29 @@ fn remove_cgroup(cgroup: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// The cgroups for a cluster's daemons, in the hierarchies that systemd tracks processes with.
+fn session_cgroups(cluster: &Cluster) -> Vec<PathBuf> {
+    let is_tracked = cluster.has_nodes() && Path::new("/run/systemd/system").exists();
+    let roots = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd"].map(Path::new).into_iter();
+    let roots = roots.filter(|root| is_tracked && root.join("cgroup.procs").exists());
+    roots.map(|root| root.join(format!("{}-daemons", cluster.bridge()))).collect()
+}
+
+/// Moves a daemon out of the caller's systemd session or service, so that it is not killed when that ends.
+pub(crate) fn leave_session(cluster: &Cluster, pid: i32) {
+    for cgroup in session_cgroups(cluster) {
+        // If this fails, the daemon works but stays tied to the session.
+        let _ = fs::create_dir_all(&cgroup).and_then(|()| fs::write(cgroup.join("cgroup.procs"), pid.to_string()));
+    }
+}
+
+/// Removes the cgroups of [`leave_session`] if they are empty.
+pub(crate) fn remove_session_cgroup(cluster: &Cluster) {
+    for cgroup in session_cgroups(cluster) {
+        let _ = fs::remove_dir(cgroup);
+    }
+}
+
 /// Unmounts everything below the directory, the innermost first.
 pub fn mounts(directory: &Path) -> anyhow::Result<()> {
     kubeadm::system::unmount_below(directory)
@@ -193,13 +220,14 @@ mod tests {
     fn a_daemon_is_known_by_its_flags() {
         let check = |line: &str, expected: bool| {
             let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            assert_eq!(is_daemon_of(&arguments, "/d/c/"), expected, "{line}");
+            assert_eq!(is_daemon_of(&arguments, &crate::data_dir::entries("/d/c".as_ref())), expected, "{line}");
         };
         check("/x/kube-store --name=a --data-dir=/d/c/store", true);
         check("kubelet --root-dir /d/c/nodes/node-1", true);
         check("/x/kube-store --data-dir=/d/c2/store", false);
         check("/x/kube-store --name=a/d/c/", false);
         check("tail -f /d/c/log/kubelet.log", false);
+        check("/x/kube-store --data-dir=/d/c/other/store", false);
         check("", false);
     }
 }

@@ -1,5 +1,6 @@
 //! Steps on the terminal: what is being done, for how long, and what went wrong where.
 
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -18,7 +19,7 @@ pub struct Steps {
 
 /// A step that failed, with the logs that tell why.
 #[derive(Debug, thiserror::Error)]
-#[error("{step}")]
+#[error("failed to {step}")]
 pub struct Failed {
     step: String,
     source: anyhow::Error,
@@ -54,7 +55,7 @@ impl Steps {
             bar.enable_steady_tick(Duration::from_millis(80));
         }
         let started = Instant::now();
-        let result = work();
+        let result = if self.plain { with_reminders(&format!("{prefix} ...  {name:<44}"), work) } else { work() };
         bar.finish_and_clear();
         let seconds = started.elapsed().as_secs_f64();
         match result {
@@ -71,13 +72,25 @@ impl Steps {
     }
 }
 
-/// Of the daemons that a step is about, those that have ended; else of all, those that have; else whatever it is about.
+/// Prints the elapsed time at intervals while `work` runs, for output that is not a terminal.
+fn with_reminders<T>(line: &str, work: impl FnOnce() -> T) -> T {
+    const INTERVAL: Duration = Duration::from_secs(10);
+    std::thread::scope(|scope| {
+        let (started, (_working, done)) = (Instant::now(), mpsc::channel::<()>());
+        scope.spawn(move || {
+            while done.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                eprintln!("{line} {:>6} s", started.elapsed().as_secs());
+            }
+        });
+        work()
+    })
+}
+
+/// Chooses the logs to show: the step's crashed daemons, or else any crashed daemon, or else all of the step's.
 fn to_blame(cluster: &Cluster, units: &[String]) -> Vec<String> {
-    let ended = |all: Vec<String>| -> Vec<String> {
-        all.into_iter().filter(|unit| unit::running(cluster, unit).is_none()).collect()
-    };
-    let candidates = [ended(units.to_vec()), ended(unit::recorded(cluster))];
-    candidates.into_iter().find(|found| !found.is_empty()).unwrap_or_else(|| units.to_vec())
+    let crashed = unit::crashed(cluster);
+    let own = Vec::from_iter(units.iter().filter(|unit| crashed.contains(unit)).cloned());
+    [own, crashed].into_iter().find(|found| !found.is_empty()).unwrap_or_else(|| units.to_vec())
 }
 
 fn show_logs(cluster: &Cluster, units: &[String]) {

@@ -1,0 +1,182 @@
+//! Cluster names. Each user has a directory with one entry per cluster: its data directory, or a link to it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use sha2::{Digest as _, Sha256};
+
+use crate::cluster::Cluster;
+use crate::host;
+use crate::reservation::Reservations;
+
+/// The name of the cluster that commands use without `--name` or `--dir`.
+pub const DEFAULT_NAME: &str = "default";
+/// The directory of root's default cluster.
+pub const DEFAULT_DIR: &str = "/var/lib/coxswain";
+const ROOT_CATALOG: &str = "/var/lib/coxswain.d";
+const MAX_NAME: usize = 32;
+
+// The flags that select a cluster.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Selector {
+    /// Name of the cluster [default: default]
+    #[arg(long, global = true, value_parser = parse_name)]
+    pub name: Option<String>,
+    /// Data directory of the cluster [default: below /var/lib for root, below ~/.local/state for other users]
+    #[arg(long, global = true)]
+    pub dir: Option<PathBuf>,
+}
+
+impl Selector {
+    /// The directory of the selected cluster, which need not exist. Fails if the name and the directory disagree.
+    pub fn directory(&self) -> anyhow::Result<PathBuf> {
+        let Some(dir) = &self.dir else {
+            return Ok(resolve(&Catalog::open()?.directory(self.name.as_deref().unwrap_or(DEFAULT_NAME))));
+        };
+        let dir = resolve(&std::path::absolute(dir).context("invalid --dir")?);
+        if let (Some(name), Some(cluster)) = (&self.name, Cluster::load(&dir)?) {
+            let (shown, actual) = (dir.display(), cluster.name);
+            ensure!(actual == *name, "the cluster in {shown} is named {actual}, not {name}; pass only --dir or --name");
+        }
+        Ok(dir)
+    }
+
+    /// Reads the selected cluster's record. Fails if there is no such cluster.
+    pub fn load(&self) -> anyhow::Result<Cluster> {
+        let dir = self.directory()?;
+        Cluster::load(&dir)?.with_context(|| not_found(&dir))
+    }
+
+    /// Like [`Self::load`], and locks the cluster until the returned file is dropped.
+    pub fn lock(&self) -> anyhow::Result<(Cluster, fs::File)> {
+        let lock = Cluster::lock(&self.load()?.dir)?;
+        Ok((self.load()?, lock))
+    }
+}
+
+/// The message for a directory that holds no cluster.
+pub(crate) fn not_found(dir: &Path) -> String {
+    let sudo = if host::is_root() { "" } else { " (use sudo for clusters that were created with sudo)" };
+    format!("there is no cluster in {}; see `coxswain list`{sudo}", dir.display())
+}
+
+/// Resolves links in as much of an absolute path as exists.
+fn resolve(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| match (path.parent(), path.file_name()) {
+        (Some(parent), Some(name)) => resolve(parent).join(name),
+        _ => path.to_owned(),
+    })
+}
+
+fn parse_name(name: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    if (1..=MAX_NAME).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with('-') {
+        return Ok(name.to_owned());
+    }
+    Err(format!("use 1 to {MAX_NAME} lowercase letters, digits or hyphens, starting with a letter or digit"))
+}
+
+/// The name of a cluster that was created with `--dir` alone.
+pub(crate) fn name_for(dir: &Path) -> String {
+    if dir == resolve(DEFAULT_DIR.as_ref()) {
+        return DEFAULT_NAME.to_owned();
+    }
+    let base = dir.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    let base: String =
+        base.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(MAX_NAME - 7).collect();
+    let hash = hex::encode(&Sha256::digest(dir.as_os_str().as_encoded_bytes())[..3]);
+    format!("{base}-{hash}").trim_start_matches('-').to_owned()
+}
+
+/// The current user's directory of clusters.
+#[derive(Debug)]
+pub(crate) struct Catalog(PathBuf);
+
+impl Catalog {
+    pub fn open() -> anyhow::Result<Self> {
+        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let dir = variable("COXSWAIN_HOME")
+            .or_else(|| host::is_root().then(|| ROOT_CATALOG.into()))
+            .or_else(|| Some(variable("XDG_STATE_HOME")?.join("coxswain")))
+            .or_else(|| Some(variable("HOME")?.join(".local/state/coxswain")));
+        Ok(Self(std::path::absolute(dir.context("HOME is not set; pass --dir, or set COXSWAIN_HOME")?)?))
+    }
+
+    fn is_roots(&self) -> bool {
+        self.0 == Path::new(ROOT_CATALOG)
+    }
+
+    fn directory(&self, name: &str) -> PathBuf {
+        let entry = self.0.join(name);
+        if let Ok(target) = fs::read_link(&entry) {
+            return self.0.join(target);
+        }
+        // Clusters of format version 1 have no entry.
+        let unlisted = self.reserved().into_iter().find(|dir| name_for(dir) == name);
+        unlisted.unwrap_or_else(|| if name == DEFAULT_NAME && self.is_roots() { DEFAULT_DIR.into() } else { entry })
+    }
+
+    fn reserved(&self) -> Vec<PathBuf> {
+        if self.is_roots() { Reservations::default().directories() } else { Vec::new() }
+    }
+
+    /// Fails if a cluster in another directory has the name.
+    pub fn check_unused(&self, name: &str, dir: &Path) -> anyhow::Result<()> {
+        let other = resolve(&self.directory(name));
+        let is_taken = other != dir && other.join(crate::cluster::RECORD).exists();
+        ensure!(!is_taken, "a cluster named {name} already exists in {}; choose another --name", other.display());
+        Ok(())
+    }
+
+    pub fn register(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        let entry = self.0.join(&cluster.name);
+        if resolve(&entry) == cluster.dir {
+            return Ok(());
+        }
+        self.check_unused(&cluster.name, &cluster.dir)?;
+        if entry.is_symlink() {
+            fs::remove_file(&entry)?;
+        }
+        let linked = fs::create_dir_all(&self.0).and_then(|()| std::os::unix::fs::symlink(&cluster.dir, &entry));
+        linked.with_context(|| format!("failed to create {}", entry.display()))
+    }
+
+    pub fn unregister(&self, cluster: &Cluster) {
+        let entry = self.0.join(&cluster.name);
+        if fs::read_link(&entry).is_ok_and(|target| target == cluster.dir) {
+            let _ = fs::remove_file(entry);
+        }
+    }
+
+    /// All clusters, sorted by name. Prints a warning for each record that cannot be read.
+    pub fn clusters(&self) -> Vec<Cluster> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten().map(|entry| resolve(&entry.path()));
+        let dirs: BTreeSet<PathBuf> = entries.chain(self.reserved()).filter(|dir| dir.is_dir()).collect();
+        let load = |dir: &PathBuf| Cluster::load(dir).inspect_err(|error| eprintln!("warning: {error:#}")).ok()?;
+        let mut all: Vec<Cluster> = dirs.iter().filter_map(load).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_leave_the_catalog() {
+        for name in ["", "..", "a/b", "-a", "A", &"a".repeat(33)] {
+            assert!(parse_name(name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn derived_names_are_valid_and_distinct() {
+        let dirs = ["/a/dev", "/b/dev", "/tmp/.Été x", "/", &format!("/{}", "x".repeat(99))];
+        let names: BTreeSet<String> = dirs.iter().map(|dir| name_for(dir.as_ref())).collect();
+        assert_eq!(names.len(), dirs.len());
+        assert!(names.iter().all(|name| parse_name(name).is_ok()), "{names:?}");
+    }
+}

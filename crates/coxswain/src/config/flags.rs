@@ -1,0 +1,115 @@
+//! The flags of `coxswain up`, and how they combine with a configuration file or with saved settings.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use ipnet::Ipv4Net;
+
+use super::{Config, Mount, Port, Proxy};
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Flags {
+    /// Configuration file. It replaces the cluster's saved settings; other flags override it [default:
+    /// $COXSWAIN_CONFIG for a new cluster]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Number of nodes, 1 to 100 [default: 1 for a new cluster]
+    #[arg(long, value_name = "N", conflicts_with = "control_plane_only")]
+    pub nodes: Option<u8>,
+    /// Run only the store, API server, controller manager and scheduler, on free loopback ports. Needs no root
+    #[arg(long)]
+    pub control_plane_only: bool,
+    /// Number of simulated nodes in a control-plane-only cluster. Their pods report Running but have no containers
+    #[arg(long, value_name = "N")]
+    pub hollow_nodes: Option<u16>,
+    /// Number of kube-store members, or etcd to use the host's etcd program [default: 1 for a new cluster]
+    #[arg(long, value_parser = ["1", "3", "5", "etcd"])]
+    pub store: Option<String>,
+    /// Forward a host port to a NodePort or hostPort: [ADDRESS:]HOST_PORT:NODE_PORT[/udp][@NODE]. The defaults are
+    /// 127.0.0.1, TCP and node-1. Repeatable
+    #[arg(short, long)]
+    pub port: Vec<Port>,
+    /// Mount a host directory or file in every node: HOST_PATH[:NODE_PATH][:ro]. Repeatable
+    #[arg(long)]
+    pub mount: Vec<Mount>,
+    /// Pull a registry's images from a mirror first. Repeatable
+    #[arg(long, value_name = "REGISTRY=URL", value_parser = pair)]
+    pub registry_mirror: Vec<(String, String)>,
+    /// Read registry credentials from a Docker config.json or Podman auth.json
+    #[arg(long, value_name = "FILE")]
+    pub registry_auth: Option<PathBuf>,
+    /// Allow plain HTTP or an unverified certificate for a registry. Repeatable
+    #[arg(long, value_name = "REGISTRY")]
+    pub insecure_registry: Vec<String>,
+    /// Proxy for image pulls over HTTP [default: $HTTP_PROXY]
+    #[arg(long, value_name = "URL")]
+    pub http_proxy: Option<String>,
+    /// Proxy for image pulls over HTTPS [default: $HTTPS_PROXY]
+    #[arg(long, value_name = "URL")]
+    pub https_proxy: Option<String>,
+    /// Comma-separated hosts that bypass the proxy. The cluster's own networks are added [default: $NO_PROXY]
+    #[arg(long, value_name = "HOSTS")]
+    pub no_proxy: Option<String>,
+    /// Pass a flag to a component, for example kubelet=--max-pods=200. Repeatable
+    #[arg(long, value_name = "COMPONENT=FLAG", value_parser = pair)]
+    pub extra_arg: Vec<(String, String)>,
+    /// The /24 for node and load balancer addresses [default: 172.30.0.0/24, or another that is free]
+    #[arg(long, value_name = "CIDR")]
+    pub node_subnet: Option<Ipv4Net>,
+    /// The /16 for pod addresses [default: 10.244.0.0/16, or another that is free]
+    #[arg(long, value_name = "CIDR")]
+    pub pod_subnet: Option<Ipv4Net>,
+    /// Do not restart components that exit, until the next `up`
+    #[arg(long)]
+    pub no_restart: bool,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected two parts joined by =")
+}
+
+impl Flags {
+    /// Applies the flags to the configuration file or, without one, to `saved`. A repeatable flag replaces its list.
+    pub fn resolve(&self, saved: Option<Config>) -> anyhow::Result<Config> {
+        let default = std::env::var_os("COXSWAIN_CONFIG").filter(|file| saved.is_none() && !file.is_empty());
+        let flags = self.clone();
+        let file = flags.config.or(default.map(PathBuf::from));
+        let mut config = file.as_deref().map_or(Ok(saved.unwrap_or_default()), Config::read)?;
+        config.nodes = flags.nodes.or(config.nodes);
+        config.store = flags.store.or(config.store);
+        config.control_plane_only = flags.control_plane_only.then_some(true).or(config.control_plane_only);
+        config.hollow_nodes = flags.hollow_nodes.or(config.hollow_nodes);
+        config.node_subnet = flags.node_subnet.or(config.node_subnet);
+        config.pod_subnet = flags.pod_subnet.or(config.pod_subnet);
+        config.proxy =
+            Proxy { http: flags.http_proxy, https: flags.https_proxy, no_proxy: flags.no_proxy }.or(config.proxy);
+        if !flags.port.is_empty() {
+            config.ports = flags.port;
+        }
+        if !flags.mount.is_empty() {
+            config.mounts = flags.mount;
+        }
+        for mount in &mut config.mounts {
+            mount.source = std::path::absolute(&mount.source)?;
+        }
+        for (component, _) in &flags.extra_arg {
+            config.extra_args.insert(component.clone(), values(&flags.extra_arg, component));
+        }
+        for (host, _) in &flags.registry_mirror {
+            config.registries.entry(host.clone()).or_default().mirrors = values(&flags.registry_mirror, host);
+        }
+        for host in flags.insecure_registry {
+            config.registries.entry(host).or_default().insecure = true;
+        }
+        if let Some(file) = &flags.registry_auth {
+            crate::registries::add_credentials(&mut config.registries, &super::read_text(file)?)
+                .with_context(|| format!("invalid --registry-auth file {}", file.display()))?;
+        }
+        config.validate()?;
+        Ok(config)
+    }
+}
+
+fn values(pairs: &[(String, String)], key: &str) -> Vec<String> {
+    pairs.iter().filter(|(other, _)| other == key).map(|(_, value)| value.clone()).collect()
+}

@@ -1,0 +1,128 @@
+//! Creates and deletes a cluster's directory without touching files that are not the cluster's.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+
+use crate::cluster::{Cluster, MAX_NODES, RECORD};
+
+/// containerd's limit on the length of a socket path.
+const MAX_SOCKET_PATH: usize = 104;
+/// Characters that overlay mount options, KUBECONFIG or containerd's configuration cannot represent in a path.
+const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
+/// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
+/// deletion can be repeated.
+const ENTRIES: [&str; 17] = [
+    "nodes",
+    "volumes",
+    "images",
+    "store",
+    "store-2",
+    "store-3",
+    "store-4",
+    "store-5",
+    "etcd",
+    "decisions",
+    "pki",
+    "log",
+    "run",
+    "kubectl-cache",
+    "addons.yaml",
+    "lock",
+    RECORD,
+];
+
+/// Checks that every daemon can use paths below the directory.
+pub fn check_path(dir: &Path, has_nodes: bool) -> anyhow::Result<()> {
+    let shown = dir.to_str().context("the cluster directory must be valid UTF-8; choose another --dir")?;
+    if let Some(character) = shown.chars().find(|c| SPECIAL.contains(c)).filter(|_| has_nodes) {
+        bail!("the cluster directory {shown:?} must not contain {character:?}; choose another --dir");
+    }
+    let longest = dir.join(format!("nodes/node-{MAX_NODES}/containerd/containerd.sock.ttrpc"));
+    let over = longest.as_os_str().len().saturating_sub(MAX_SOCKET_PATH);
+    ensure!(!has_nodes || over == 0, "{shown} is {over} characters too long for Unix sockets; choose a shorter --dir");
+    Ok(())
+}
+
+/// Every path in `dir` that a cluster may create.
+pub fn entries(dir: &Path) -> Vec<PathBuf> {
+    let largest = Cluster { nodes: MAX_NODES, ..Cluster::default() };
+    let kubeconfigs = pki::layout::kubeconfigs(&largest.trust()).into_iter().map(|config| dir.join(config.file));
+    kubeconfigs.chain(ENTRIES.map(|entry| dir.join(entry))).collect()
+}
+
+/// Fails if a new cluster would take over, and later delete, a file that is already in the directory.
+pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
+    // An interrupted `up` may have left its empty lock file.
+    let is_used = |path: &PathBuf| path.symlink_metadata().is_ok_and(|file| !path.ends_with("lock") || file.len() > 0);
+    match entries(dir).into_iter().find(is_used) {
+        Some(path) => bail!("{} exists and is not part of a cluster; choose an empty or new --dir", path.display()),
+        None => Ok(()),
+    }
+}
+
+/// Creates the directory. Returns the directories that did not exist, innermost first.
+pub fn create(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let missing = dir.ancestors().take_while(|dir| !dir.exists()).map(Path::to_owned).collect();
+    fs::create_dir_all(dir).with_context(|| format!("failed to create {}; choose another --dir", dir.display()))?;
+    Ok(missing)
+}
+
+/// Fails if anything is mounted at or below one of the paths.
+pub fn check_unmounted(paths: &[PathBuf]) -> anyhow::Result<()> {
+    let mounts = kubeadm::system::mounts_below("/".as_ref())?;
+    match mounts.iter().find(|point| paths.iter().any(|path| point.starts_with(path))) {
+        Some(point) => bail!("{} is a mount point, so nothing was deleted; unmount it and try again", point.display()),
+        None => Ok(()),
+    }
+}
+
+/// Deletes a file or tree. Does not follow links, and refuses a tree that contains a mount point.
+pub fn remove(path: &Path) -> anyhow::Result<()> {
+    check_unmounted(&[path.to_owned()])?;
+    kubeadm::files::remove(path)
+}
+
+/// Deletes the cluster's files, and the directory itself if `up` created it and nothing else is in it.
+pub fn wipe(cluster: &Cluster) -> anyhow::Result<()> {
+    let entries = entries(&cluster.dir);
+    check_unmounted(&entries)?;
+    entries.iter().try_for_each(kubeadm::files::remove)?;
+    if cluster.created_dir {
+        let _ = fs::remove_dir(&cluster.dir);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_leaves_room_for_sockets() {
+        let check = |dir: &str| check_path(dir.as_ref(), true);
+        assert!(check("/var/lib/coxswain").is_ok() && check("/tmp/a b'#é").is_ok());
+        let long = format!("/tmp/{}", "x".repeat(80));
+        assert!(check(&long).is_err() && check_path(long.as_ref(), false).is_ok());
+        for odd in ["/tmp/a:b", "/tmp/a,b", "/tmp/a%b", "/tmp/a\\b", "/tmp/a\"b"] {
+            assert!(check(odd).is_err_and(|e| e.to_string().contains("must not contain")), "{odd}");
+        }
+    }
+
+    #[test]
+    fn only_the_clusters_files_are_deleted() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let cluster = Cluster { dir: dir.path().into(), created_dir: true, ..Cluster::default() };
+        fs::create_dir(dir.path().join("mine"))?;
+        fs::write(dir.path().join("mine/notes"), "kept")?;
+        check_unused(dir.path())?;
+        std::os::unix::fs::symlink("mine", dir.path().join("volumes"))?;
+        assert!(check_unused(dir.path()).is_err());
+        cluster.save()?;
+        wipe(&cluster)?;
+        assert_eq!(fs::read_dir(dir.path())?.count(), 1);
+        assert_eq!(fs::read_to_string(dir.path().join("mine/notes"))?, "kept");
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! `coxswain kubeconfig`: the administrator's kubeconfig under a name that is unique to the cluster.
+
+use std::ffi::CString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, ensure};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::host;
+
+/// The kubeconfig of a cluster. Its cluster, user and context are named `coxswain-NAME`.
+pub fn of(cluster: &Cluster) -> anyhow::Result<Value> {
+    let admin = parse(&kubeadm::files::text(cluster.kubeconfig())?)?;
+    let name = format!("coxswain-{}", cluster.name);
+    Ok(json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": name, "cluster": admin["clusters"][0]["cluster"]}],
+        "users": [{"name": name, "user": admin["users"][0]["user"]}],
+        "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
+        "current-context": name,
+    }))
+}
+
+fn parse(text: &str) -> anyhow::Result<Value> {
+    let documents = kubeadm::yaml_documents(text.trim_start_matches('\u{feff}'));
+    ensure!(documents.len() <= 1, "it has several YAML documents");
+    let Some(document) = documents.first() else { return Ok(Value::Null) };
+    daemon::config::yaml(document).map_err(|error| anyhow!(daemon::config::yaml_fault(&error)))
+}
+
+/// Merges a kubeconfig into the user's file, and returns the path of that file.
+///
+/// Under sudo, this permanently drops to the calling user, so that it writes only what that user may write.
+pub fn merge(config: &Value) -> anyhow::Result<PathBuf> {
+    let mut home = std::env::home_dir();
+    if let Some(user) = host::sudo_user() {
+        nix::unistd::initgroups(&CString::new(user.name)?, user.gid)?;
+        nix::unistd::setgid(user.gid).and_then(|()| nix::unistd::setuid(user.uid))?;
+        home = Some(user.dir);
+    }
+    let listed = std::env::var_os("KUBECONFIG").unwrap_or_default();
+    let listed = Vec::from_iter(std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty()));
+    // kubectl writes to the same file.
+    let path = listed.iter().find(|path| path.exists()).or(listed.last()).cloned();
+    let path = path.or(home.map(|home| home.join(".kube/config"))).context("HOME is not set; set KUBECONFIG")?;
+    merge_file(&path, config).with_context(|| format!("failed to update {}, which is unchanged", path.display()))?;
+    Ok(path)
+}
+
+fn merge_file(path: &Path, config: &Value) -> anyhow::Result<()> {
+    let file = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+    let is_clusters = file.ends_with("admin.conf") && file.with_file_name(crate::cluster::RECORD).exists();
+    ensure!(!is_clusters, "it is a cluster's own file; unset KUBECONFIG");
+    fs::create_dir_all(file.parent().unwrap_or(&file))?;
+    // kubectl takes the same lock.
+    let lock = kubeadm::files::suffixed(path, "lock");
+    fs::File::create_new(&lock).with_context(|| format!("failed to create the lock file {}", lock.display()))?;
+    let updated = kubeadm::files::read(&file).and_then(|text| {
+        let merged = merged(parse(&text.unwrap_or_default())?, config)?;
+        kubeadm::files::write(&file, &serde_saphyr::to_string(&merged)?, kubeadm::files::PRIVATE)
+    });
+    updated.and(kubeadm::files::remove(lock))
+}
+
+fn merged(mut existing: Value, added: &Value) -> anyhow::Result<Value> {
+    let is_config =
+        existing.is_null() || existing.is_object() && existing.get("kind").is_none_or(|kind| kind == "Config");
+    ensure!(is_config, "it is not a kubeconfig");
+    for section in ["clusters", "users", "contexts"] {
+        let entries: Option<Vec<Value>> =
+            serde_json::from_value(existing[section].take()).map_err(|_| anyhow!("{section} must be a list"))?;
+        let (mut entries, mut entry) = (entries.unwrap_or_default(), added[section][0].clone());
+        let replaced = entries.iter().position(|old| old["name"] == entry["name"]).map(|at| entries.remove(at));
+        if let Some(namespace) = replaced.as_ref().and_then(|old| old["context"].get("namespace")) {
+            entry["context"]["namespace"] = namespace.clone();
+        }
+        entries.push(entry);
+        existing[section] = entries.into();
+    }
+    for field in ["apiVersion", "kind", "current-context"] {
+        existing[field] = added[field].clone();
+    }
+    Ok(existing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn added() -> Value {
+        let entry = json!([{"name": "new"}]);
+        json!({"apiVersion": "v1", "kind": "Config", "clusters": entry, "users": entry, "contexts": entry, "current-context": "new"})
+    }
+
+    #[test]
+    fn other_entries_and_a_link_survive_a_merge() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let (file, link) = (dir.path().join("real"), dir.path().join("config"));
+        let user = json!({"name": "prod", "user": {"exec": {"args": ["no", "0123", "1e3", "null", "a: b\n", "1_000", "0x1f"]}}});
+        fs::write(&file, format!("\u{feff}users: [{user}]\r\nclusters: null\r\n---\r\n"))?;
+        std::os::unix::fs::symlink(&file, &link)?;
+        merge_file(&link, &added())?;
+        merge_file(&link, &added())?;
+        assert_eq!(parse(&fs::read_to_string(&file)?)?["users"], json!([user, {"name": "new"}]));
+        assert!(link.is_symlink());
+        Ok(())
+    }
+
+    #[test]
+    fn a_file_that_is_not_a_kubeconfig_is_left_unchanged() -> anyhow::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        for text in ["users: [", "notes", "kind: Pod", "users: 3", "a: 1\n---\nb: 2"] {
+            fs::write(&file, text)?;
+            assert!(merge_file(file.path(), &added()).is_err(), "{text}");
+            assert_eq!(fs::read_to_string(&file)?, text);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,41 @@
+//! The `coxswain` command, which runs local Kubernetes clusters.
+//!
+//! A cluster is a directory with a record ([`cluster`]) from which every daemon's command line is derived ([`units`]).
+//! The control plane runs on the host. Each node is a set of Linux namespaces with its own root filesystem
+//! ([`node_root`]). Commands hold the directory's lock while they change the cluster, and a [`supervisor`] restarts
+//! daemons between commands.
+
+mod addons;
+pub mod catalog;
+pub mod cli;
+pub mod cluster;
+pub mod cni_results;
+pub mod config;
+mod data_dir;
+pub mod down;
+mod forward;
+pub mod host;
+mod image_archive;
+pub mod images;
+mod kubeconfig;
+mod migrate;
+pub mod namespaces;
+pub mod network;
+pub mod node_config;
+pub mod node_root;
+mod nodes;
+pub mod oci;
+pub mod ports;
+mod preflight;
+mod readiness;
+mod registries;
+pub mod reservation;
+mod start;
+mod status;
+pub mod steps;
+mod subnets;
+pub mod supervisor;
+pub mod sweep;
+pub mod unit;
+pub mod units;
+pub mod up;

@@ -1,0 +1,253 @@
+//! The configuration files of a node's containerd, kubelet and resolver.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use kubeadm::files::{self, PRIVATE, PUBLIC};
+
+use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, DOMAIN, Node, REGISTRY};
+use crate::registries;
+
+/// Named by containerd's and every kubelet's own default; ours is imported under this name.
+pub const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
+
+/// The disk is the host's, which many share and nobody gave to the node: how full it is says nothing of the node, and is
+/// no reason to remove images.
+const EVICTION: &str = "imageGCHighThresholdPercent: 100
+evictionHard:
+  memory.available: 100Mi
+  nodefs.available: 0%
+  nodefs.inodesFree: 0%
+  imagefs.available: 0%
+  imagefs.inodesFree: 0%
+";
+
+/// The paths that a node's daemons use.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    pub kubelet: PathBuf,
+    pub manifests: PathBuf,
+    pub pod_logs: PathBuf,
+    pub container_logs: PathBuf,
+    pub containerd_root: PathBuf,
+    pub containerd_state: PathBuf,
+    pub registries: PathBuf,
+    pub cdi: PathBuf,
+    pub cni_conf: PathBuf,
+    pub cni_state: PathBuf,
+    pub cni_bin: PathBuf,
+    pub socket: PathBuf,
+}
+
+impl Layout {
+    /// The standard paths, as seen inside a node.
+    pub fn standard() -> Self {
+        Self {
+            kubelet: "/var/lib/kubelet".into(),
+            manifests: "/etc/kubernetes/manifests".into(),
+            pod_logs: "/var/log/pods".into(),
+            container_logs: "/var/log/containers".into(),
+            containerd_root: "/var/lib/containerd".into(),
+            containerd_state: "/run/containerd".into(),
+            registries: "/etc/containerd/certs.d".into(),
+            cdi: "/etc/cdi".into(),
+            cni_conf: "/etc/cni/net.d".into(),
+            cni_state: "/var/lib/cni/networks".into(),
+            cni_bin: "/opt/cni/bin".into(),
+            socket: "/run/containerd/containerd.sock".into(),
+        }
+    }
+
+    /// The same files, as seen from the host.
+    pub fn on_host(node: &Node) -> Self {
+        Self {
+            kubelet: node.dir.join("kubelet"),
+            manifests: node.dir.join("manifests"),
+            pod_logs: node.dir.join("pod-logs"),
+            container_logs: node.dir.join("container-logs"),
+            containerd_root: node.dir.join("containerd/root"),
+            containerd_state: node.dir.join("containerd/state"),
+            registries: node.dir.join("certs.d"),
+            cdi: node.dir.join("cdi"),
+            cni_conf: node.dir.join("cni/net.d"),
+            cni_state: node.dir.join("cni/state"),
+            cni_bin: kubeadm::cni::find().unwrap_or_default(),
+            socket: node.socket(),
+        }
+    }
+
+    /// The directories that hold the node's state.
+    pub fn dirs(&self) -> [&PathBuf; 10] {
+        [
+            &self.kubelet,
+            &self.manifests,
+            &self.pod_logs,
+            &self.container_logs,
+            &self.containerd_root,
+            &self.containerd_state,
+            &self.registries,
+            &self.cdi,
+            &self.cni_conf,
+            &self.cni_state,
+        ]
+    }
+}
+
+/// Creates a node's directories, and writes configuration files that refer to the paths of `layout`.
+pub fn write(cluster: &Cluster, node: &Node, layout: &Layout) -> anyhow::Result<()> {
+    let on_host = Layout::on_host(node);
+    for dir in on_host.dirs() {
+        fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
+    }
+    write_registries(cluster, &on_host.registries)?;
+    let config = containerd(node, layout) + &registries::auth_toml(&cluster.settings.registries);
+    files::ensure(&node.dir.join("containerd/config.toml"), &config, PRIVATE)?;
+    files::ensure(&node.dir.join("kubelet.yaml"), &kubelet(cluster, node, layout), PUBLIC).map(drop)
+}
+
+/// Writes containerd's `certs.d`. Entries that the user added by hand stay.
+fn write_registries(cluster: &Cluster, dir: &Path) -> anyhow::Result<()> {
+    let all = &cluster.settings.registries;
+    let test_mirror = format!("[host.\"http://{REGISTRY}\"]\n  capabilities = [\"pull\", \"resolve\"]\n");
+    for entry in fs::read_dir(dir)?.flatten() {
+        let text = fs::read_to_string(entry.path().join("hosts.toml")).unwrap_or_default();
+        let is_unused =
+            text.starts_with(registries::HEADER) && !all.contains_key(&*entry.file_name().to_string_lossy());
+        if is_unused || (text == test_mirror && !cluster.test_registry) {
+            files::remove(entry.path())?;
+        }
+    }
+    if cluster.test_registry {
+        files::ensure(&dir.join("_default/hosts.toml"), &test_mirror, PUBLIC)?;
+    }
+    for (host, registry) in all {
+        files::ensure(&dir.join(host).join("hosts.toml"), &registries::hosts_toml(host, all), PUBLIC)?;
+        if let Some(ca) = &registry.ca_file {
+            files::ensure(&dir.join(host).join("ca.crt"), &files::text(ca)?, PUBLIC)?;
+        }
+    }
+    Ok(())
+}
+
+/// Derives a node's `resolv.conf` from the host's.
+///
+/// A node cannot reach a resolver on the host's loopback interface, such as systemd-resolved, nor one on IPv6. It then
+/// uses kube-dns, which runs on the host and forwards to the host's resolvers.
+pub(crate) fn resolv_conf(host: &str, kube_dns: Ipv4Addr) -> String {
+    let (servers, others): (Vec<&str>, Vec<&str>) = host.lines().partition(|line| line.starts_with("nameserver"));
+    let is_reachable = |line: &&str| {
+        let address = line.split_whitespace().nth(1).and_then(|address| address.parse::<Ipv4Addr>().ok());
+        address.is_some_and(|address| !address.is_loopback() && !address.is_unspecified())
+    };
+    if !servers.is_empty() && servers.iter().all(is_reachable) {
+        return host.to_owned();
+    }
+    let settings = others.into_iter().filter(|line| line.starts_with(char::is_alphabetic));
+    format!("nameserver {kube_dns}\n{}", String::from_iter(settings.flat_map(|line| [line, "\n"])))
+}
+
+fn containerd(node: &Node, layout: &Layout) -> String {
+    let Layout { containerd_root: root, containerd_state: state, socket, cdi, cni_bin, cni_conf, registries, .. } =
+        layout;
+    let [root, state, socket, cdi, cni_bin, cni_conf, registries] =
+        [root, state, socket, cdi, cni_bin, cni_conf, registries].map(|path| path.display());
+    let shim = crate::units::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
+    let (shim, shares_run) = (shim.display(), !layout.containerd_state.starts_with("/run/containerd"));
+    format!(
+        r#"version = 2
+root = "{root}"
+state = "{state}"
+disabled_plugins = [
+  "io.containerd.internal.v1.opt",
+  "io.containerd.internal.v1.tracing",
+  "io.containerd.snapshotter.v1.aufs",
+  "io.containerd.snapshotter.v1.btrfs",
+  "io.containerd.snapshotter.v1.devmapper",
+  "io.containerd.snapshotter.v1.zfs",
+  "io.containerd.tracing.processor.v1.otlp",
+]
+
+[grpc]
+  address = "{socket}"
+
+[plugins."io.containerd.grpc.v1.cri"]
+  sandbox_image = "{PAUSE_IMAGE}"
+  stream_server_address = "127.0.0.1"
+  stream_server_port = "0"
+  netns_mounts_under_state_dir = {shares_run}
+  # Where the host may not lower OOM scores (in a container itself), sandboxes would fail to start.
+  restrict_oom_score_adj = true
+  # From 1.7 on.
+  enable_cdi = true
+  cdi_spec_dirs = ["{cdi}", "/var/run/cdi"]
+
+  [plugins."io.containerd.grpc.v1.cri".cni]
+    bin_dir = "{cni_bin}"
+    conf_dir = "{cni_conf}"
+
+  [plugins."io.containerd.grpc.v1.cri".registry]
+    config_path = "{registries}"
+
+  [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+    runtime_type = "io.containerd.runc.v2"
+    runtime_path = "{shim}"
+
+    [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+      Root = "{state}/runc"
+"#
+    )
+}
+
+fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> String {
+    let pki = cluster.pki();
+    let [pki, socket, pod_logs, container_logs, manifests] =
+        [&pki, &layout.socket, &layout.pod_logs, &layout.container_logs, &layout.manifests].map(|path| path.display());
+    format!(
+        "apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+address: {address}
+port: 10250
+healthzBindAddress: {address}
+healthzPort: 10248
+authentication:
+  x509:
+    clientCAFile: \"{pki}/ca.crt\"
+  webhook:
+    enabled: true
+  anonymous:
+    enabled: false
+authorization:
+  mode: Webhook
+tlsCertFile: \"{pki}/kubelet-{name}.crt\"
+tlsPrivateKeyFile: \"{pki}/kubelet-{name}.key\"
+clusterDNS:
+- {DNS_SERVICE_ADDRESS}
+clusterDomain: {DOMAIN}
+containerRuntimeEndpoint: unix://{socket}
+cgroupDriver: cgroupfs
+cgroupRoot: /{cgroup}
+podLogsDir: {pod_logs}
+containerLogLinksDir: {container_logs}
+staticPodPath: {manifests}
+failSwapOn: false
+{EVICTION}",
+        address = node.address,
+        name = node.name,
+        cgroup = node.cgroup,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn nodes_get_no_resolver_that_they_cannot_reach() {
+        let of = |host: &str| super::resolv_conf(host, [172, 30, 0, 1].into());
+        assert_eq!(of("# stub\nnameserver 127.0.0.53\nsearch corp\n"), "nameserver 172.30.0.1\nsearch corp\n");
+        for host in ["", "nameserver ::1", "nameserver fe80::1%eth0", "nameserver 127.0.0.11\nnameserver 192.0.2.1"] {
+            assert_eq!(of(host), "nameserver 172.30.0.1\n", "{host}");
+        }
+        assert_eq!(of("nameserver 192.0.2.1\n"), "nameserver 192.0.2.1\n");
+    }
+}

@@ -1,0 +1,278 @@
+//! The root filesystem of a node, and the init process that assembles it.
+//!
+//! The root is the directory `nodes/NAME/root`. The host's programs and libraries are mounted into it read-only, and
+//! the node's state directories are mounted at their standard paths. All mounts exist only in the node's mount
+//! namespace, so they disappear with its last process.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use sha2::{Digest as _, Sha256};
+
+use crate::cluster::{Cluster, Node};
+use crate::node_config::{self, Layout};
+use crate::{data_dir, host, unit, units};
+
+/// The mount point of the host's root while the node's root is assembled.
+const HOST: &str = "/.host";
+const READY: &str = "/run/coxswain-node-ready";
+/// The host's directories of programs and libraries. All but `/usr` may be links.
+const SYSTEM: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
+/// The host's configuration that those programs need. The rest of `/etc` is not visible in nodes.
+const SYSTEM_CONFIG: [&str; 17] = [
+    "/etc/alternatives",
+    "/etc/apparmor",
+    "/etc/apparmor.d",
+    "/etc/ca-certificates",
+    "/etc/group",
+    "/etc/iproute2",
+    "/etc/ld.so.cache",
+    "/etc/localtime",
+    "/etc/netconfig",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/pki/ca-trust",
+    "/etc/pki/tls/certs",
+    "/etc/protocols",
+    "/etc/services",
+    "/etc/ssl/certs",
+    "/var/lib/ca-certificates",
+];
+/// The host's programs that run inside nodes.
+const PROGRAMS: [&str; 6] = ["containerd", "containerd-shim-runc-v2", "ctr", "runc", "iptables", "nft"];
+
+/// One entry of the node's filesystem.
+#[derive(Debug)]
+enum Entry {
+    Dir(u32),
+    File(String),
+    Link(PathBuf),
+    /// A new filesystem: its type and options.
+    Filesystem(&'static str, String),
+    /// A path of the host. The flags may contain `MS_REC` and `MS_RDONLY`.
+    Bind(PathBuf, MsFlags),
+}
+
+/// Whether a host mount at this path would hide the node's own files, or be subject to their garbage collection.
+pub fn is_reserved(path: &Path) -> bool {
+    let layout = Layout::standard();
+    let whole = ["/proc", "/sys", "/dev", "/var/run/containerd", "/var/lib/kubelet/pods", HOST].map(Path::new);
+    let collected = [&layout.containerd_root, &layout.containerd_state, &layout.pod_logs, &layout.container_logs];
+    let mut trees = whole.into_iter().chain(SYSTEM.map(Path::new)).chain(collected.map(PathBuf::as_path));
+    trees.any(|tree| path.starts_with(tree) || tree.starts_with(path))
+        || layout.dirs().iter().any(|dir| dir.starts_with(path))
+}
+
+/// The host PID of a node's init process. Fails if the node is stopped.
+pub fn init_pid(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
+    let pid = unit::running(cluster, &node.unit("init")).filter(|pid| is_ready(*pid));
+    pid.with_context(|| format!("{} is not running; start it with `{}`", node.name, cluster.command("up")))
+}
+
+/// Whether an init process has finished assembling its root.
+pub(crate) fn is_ready(pid: i32) -> bool {
+    Path::new(&format!("/proc/{pid}/root{READY}")).exists()
+}
+
+/// Replaces the environment variables that refer to the host's filesystem.
+pub(crate) fn set_environment(node: &Node, command: &mut Command) {
+    let dirs = program_dirs(node).into_iter().chain(std::env::split_paths(host::SYSTEM_PATH));
+    command.env("PATH", std::env::join_paths(dirs).unwrap_or_else(|_| host::SYSTEM_PATH.into())).env("HOME", "/root");
+    command.env_remove("TMPDIR").env_remove("XDG_RUNTIME_DIR").env_remove("DBUS_SESSION_BUS_ADDRESS");
+}
+
+/// The directories outside the system's that hold programs which the node runs.
+fn program_dirs(node: &Node) -> Vec<PathBuf> {
+    let found = PROGRAMS.into_iter().filter_map(host::which).flat_map(|file| [file.canonicalize().ok(), Some(file)]);
+    let found = found.flatten().filter_map(|file| Some(file.parent()?.to_owned()));
+    let mut dirs = Vec::from_iter(units::runtime_dir(node).into_iter().chain(found));
+    dirs.retain(|dir| !std::env::split_paths(host::SYSTEM_PATH).any(|standard| standard == *dir));
+    dirs.dedup();
+    dirs
+}
+
+/// Assembles the node's root, then replaces this process with `pause`, which reaps orphans.
+pub(crate) fn run_init(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+    ensure!(std::process::id() == 1, "this command is internal; use `coxswain node start`");
+    let node = cluster.find_node(name)?;
+    prepare_directories(cluster, &node)?;
+    let entries = [system_entries()?, node_entries(cluster, &node)?].into_iter().flatten();
+
+    let namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC;
+    unshare(namespaces).context("failed to create the node's namespaces")?;
+    nix::unistd::sethostname(name)?;
+    // Changing the root first keeps absolute links in the node's files from resolving to files of the host.
+    change_root(&node.dir.join("root")).context("failed to change the root directory; nodes cannot run in a chroot")?;
+    for (path, entry) in entries {
+        create(&path, &entry).with_context(|| format!("failed to set up {} in the node", path.display()))?;
+    }
+    umount2(HOST, MntFlags::MNT_DETACH)?;
+    fs::remove_dir(HOST)?;
+    // Pods with mountPropagation need shared mounts. They have no peers on the host.
+    remount("/".as_ref(), MsFlags::MS_SHARED | MsFlags::MS_REC)?;
+    fs::write(READY, "")?;
+    Err(Command::new(cluster.bin.join("pause")).arg0("init").env_clear().exec()).context("failed to run pause")
+}
+
+fn prepare_directories(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    let layout = Layout::on_host(node);
+    // containerd's state directory is in /run on a real node, so it must start empty.
+    data_dir::remove(&layout.containerd_state)?;
+    let own = ["root/.host", "cni/bin", "cni/work"].map(|dir| node.dir.join(dir));
+    own.iter().chain([&layout.containerd_state, &cluster.dir.join("volumes")]).try_for_each(fs::create_dir_all)?;
+    kubeadm::files::remove(node.socket())?;
+    Ok(symlink("state/containerd.sock", node.socket())?)
+}
+
+fn bind(source: impl AsRef<Path>, flags: MsFlags) -> anyhow::Result<Entry> {
+    let source = source.as_ref();
+    Ok(Entry::Bind(source.canonicalize().with_context(|| format!("failed to resolve {}", source.display()))?, flags))
+}
+
+fn tmpfs(mode: &str) -> Entry {
+    Entry::Filesystem("tmpfs", format!("mode={mode}"))
+}
+
+/// The entries that all nodes of a host have in common.
+fn system_entries() -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+    let mut all = vec![
+        ("/proc", Entry::Filesystem("proc", String::new())),
+        ("/sys", Entry::Filesystem("sysfs", String::new())),
+        ("/sys/fs/cgroup", bind("/sys/fs/cgroup", MsFlags::MS_REC)?),
+        ("/dev", bind("/dev", MsFlags::MS_REC)?),
+        ("/dev/shm", tmpfs("1777")),
+        ("/run", tmpfs("755")),
+        ("/var/run", Entry::Link("../run".into())),
+        ("/etc/mtab", Entry::Link("../proc/self/mounts".into())),
+        ("/tmp", Entry::Dir(0o1777)),
+        ("/var/tmp", Entry::Dir(0o1777)),
+        ("/root", Entry::Dir(0o700)),
+        ("/mnt", Entry::Dir(0o755)),
+    ];
+    all.extend(bind("/sys/kernel/security", MsFlags::MS_REC).map(|entry| ("/sys/kernel/security", entry)));
+    for path in SYSTEM.into_iter().chain(SYSTEM_CONFIG).filter(|path| Path::new(path).exists()) {
+        match fs::read_link(path) {
+            Ok(target) if SYSTEM.contains(&path) => all.push((path, Entry::Link(target))),
+            _ => all.push((path, bind(path, MsFlags::MS_REC | MsFlags::MS_RDONLY)?)),
+        }
+    }
+    Ok(all.into_iter().map(|(path, entry)| (path.into(), entry)).collect())
+}
+
+fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    let machine_id = hex::encode(&Sha256::digest(read(&cluster.pki().join("sa.pub")) + &node.name)[..16]);
+    let hosts = format!("127.0.0.1 localhost\n{} {}\n{}", node.address, node.name, read("/etc/hosts".as_ref()));
+    let resolv_conf = node_config::resolv_conf(&read("/etc/resolv.conf".as_ref()), cluster.address());
+    // An overlay, so that add-ons can install plugins without changing the host's.
+    let plugins = kubeadm::cni::find().context("the CNI plugins are not installed")?.canonicalize()?;
+    let (plugins, dir) = (plugins.display(), node.dir.display());
+    let overlay = format!("lowerdir={HOST}{plugins},upperdir={HOST}{dir}/cni/bin,workdir={HOST}{dir}/cni/work");
+    let mut all: Vec<(PathBuf, Entry)> = vec![
+        ("/etc/hostname".into(), Entry::File(format!("{}\n", node.name))),
+        ("/etc/machine-id".into(), Entry::File(machine_id + "\n")),
+        ("/etc/hosts".into(), Entry::File(hosts)),
+        ("/etc/nsswitch.conf".into(), Entry::File("hosts: files dns\n".to_owned())),
+        ("/etc/resolv.conf".into(), Entry::File(resolv_conf)),
+    ];
+    let mut mounts = vec![
+        (Layout::standard().cni_bin, Entry::Filesystem("overlay", overlay)),
+        // The node's daemons read their configuration and credentials from the cluster's directory.
+        (cluster.dir.clone(), bind(&cluster.dir, MsFlags::empty())?),
+        (cluster.dir.join("nodes"), tmpfs("755")),
+        (node.dir.clone(), bind(&node.dir, MsFlags::empty())?),
+        (cluster.volumes(), bind(cluster.dir.join("volumes"), MsFlags::MS_REC)?),
+    ];
+    for (target, source) in Layout::standard().dirs().into_iter().zip(Layout::on_host(node).dirs()) {
+        mounts.push((target.clone(), bind(source, MsFlags::MS_REC)?));
+    }
+    let is_visible = |dir: &PathBuf| SYSTEM.iter().any(|system| dir.starts_with(system)) || *dir == cluster.dir;
+    for dir in program_dirs(node).into_iter().chain([cluster.bin.clone()]).filter(|dir| !is_visible(dir)) {
+        mounts.push((dir.clone(), bind(dir, MsFlags::MS_RDONLY)?));
+    }
+    for path in cluster.legacy_host_paths.iter().filter(|path| path.exists()) {
+        mounts.push((path.clone(), bind(path, MsFlags::MS_REC)?));
+    }
+    for mount in &cluster.settings.mounts {
+        let access = if mount.is_read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
+        mounts.push((mount.target.clone(), bind(&mount.source, MsFlags::MS_REC | access)?));
+    }
+    // Parents first, so that no mount hides another.
+    mounts.sort_by(|(a, _), (b, _)| a.cmp(b));
+    all.extend(mounts);
+    Ok(all)
+}
+
+fn change_root(root: &Path) -> nix::Result<()> {
+    remount("/".as_ref(), MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
+    mount(Some(root), root, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    nix::unistd::pivot_root(root, &root.join(HOST.trim_start_matches('/')))?;
+    nix::unistd::chdir("/")
+}
+
+fn remount(path: &Path, flags: MsFlags) -> nix::Result<()> {
+    mount(None::<&str>, path, None::<&str>, flags, None::<&str>)
+}
+
+fn create(path: &Path, entry: &Entry) -> anyhow::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    if matches!(entry, Entry::File(_) | Entry::Link(_)) {
+        let _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
+    }
+    match entry {
+        Entry::File(text) => fs::write(path, text)?,
+        Entry::Link(target) => symlink(target, path)?,
+        Entry::Dir(mode) => {
+            fs::create_dir_all(path)?;
+            fs::set_permissions(path, fs::Permissions::from_mode(*mode))?;
+        }
+        Entry::Filesystem(kind, options) => {
+            fs::create_dir_all(path)?;
+            mount(Some(*kind), path, Some(*kind), MsFlags::empty(), Some(options.as_str()))
+                .with_context(|| format!("failed to mount a filesystem of type {kind}"))?;
+        }
+        Entry::Bind(source, flags) => create_bind(&Path::new(HOST).join(source.strip_prefix("/")?), path, *flags)?,
+    }
+    Ok(())
+}
+
+fn create_bind(source: &Path, target: &Path, flags: MsFlags) -> anyhow::Result<()> {
+    if source.is_dir() {
+        fs::create_dir_all(target)?;
+    } else if !target.exists() {
+        fs::write(target, "")?;
+    }
+    mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | flags, None::<&str>)?;
+    if !flags.contains(MsFlags::MS_RDONLY) {
+        return Ok(());
+    }
+    let below = kubeadm::system::mounts_below(&target.canonicalize()?)?;
+    for point in below.iter().map(PathBuf::as_path).filter(|point| point.exists()).chain([target]) {
+        // A remount clears the restrictions that it does not repeat. Their statvfs bits equal their mount flags.
+        let current = MsFlags::from_bits_truncate(nix::sys::statvfs::statvfs(point)?.flags().bits());
+        let kept = current & (MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC);
+        remount(point, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | kept)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_reserved;
+
+    #[test]
+    fn host_mounts_cannot_hide_the_nodes_files_or_be_garbage_collected() {
+        for path in ["/", "/etc", "/var/run", "/usr/share", "/var/log/pods/x", "/var/lib/kubelet/pods/x"] {
+            assert!(is_reserved(path.as_ref()), "{path}");
+        }
+        for path in ["/mnt/src", "/tmp", "/etc/app", "/var/run/docker.sock", "/var/lib/kubelet/seccomp", "/library"] {
+            assert!(!is_reserved(path.as_ref()), "{path}");
+        }
+    }
+}

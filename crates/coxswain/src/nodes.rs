@@ -1,0 +1,99 @@
+//! The `coxswain node` commands.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Command, ExitCode};
+
+use anyhow::{Context as _, ensure};
+
+use crate::catalog::Selector;
+use crate::cluster::{Cluster, Node};
+use crate::steps::Steps;
+use crate::{data_dir, down, namespaces, node_root, preflight, start, unit, up};
+
+/// Locks the selected cluster, which must be running with real nodes.
+fn lock_running(selector: &Selector) -> anyhow::Result<(Cluster, File)> {
+    let (cluster, lock) = selector.lock()?;
+    let (name, up) = (&cluster.name, cluster.command("up"));
+    ensure!(
+        cluster.has_nodes(),
+        "cluster {name} is control-plane-only; add simulated nodes with `{up} --hollow-nodes N`"
+    );
+    ensure!(unit::running(&cluster, "kube-apiserver").is_some(), "cluster {name} is not running; start it with `{up}`");
+    ensure!(!cluster.is_legacy(), "cluster {name} is running an earlier release; stop it and start it again");
+    Ok((cluster, lock))
+}
+
+pub fn add(selector: &Selector) -> anyhow::Result<Node> {
+    let (mut cluster, _lock) = lock_running(selector)?;
+    let node = cluster.add_node()?;
+    preflight::check(&cluster)?;
+    cluster.save()?;
+    boot(&cluster, &node).inspect_err(|_| up::undo(delete(&mut cluster, &node)))?;
+    Ok(node)
+}
+
+pub fn start(selector: &Selector, name: &str) -> anyhow::Result<Node> {
+    let (cluster, _lock) = lock_running(selector)?;
+    let node = cluster.find_node(name)?;
+    preflight::check(&cluster)?;
+    boot(&cluster, &node)?;
+    Ok(node)
+}
+
+fn boot(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    start::certificates(cluster)?;
+    start::nodes(&mut Steps::new(2), cluster, std::slice::from_ref(node))
+}
+
+pub fn stop(selector: &Selector, name: &str) -> anyhow::Result<Node> {
+    let (cluster, _lock) = lock_running(selector)?;
+    let node = cluster.find_node(name)?;
+    Steps::new(1).step("stop the node", &cluster, &[], || down::stop_node(&cluster, &node))?;
+    Ok(node)
+}
+
+pub fn remove(selector: &Selector, name: &str) -> anyhow::Result<Node> {
+    let (mut cluster, _lock) = lock_running(selector)?;
+    let node = cluster.find_node(name)?;
+    let wipe = cluster.command("down --wipe");
+    ensure!(
+        cluster.nodes().len() > 1,
+        "{name} is the only node; add another first, or delete the cluster with `{wipe}`"
+    );
+    data_dir::check_unmounted(std::slice::from_ref(&node.dir))?;
+    for port in cluster.settings.ports.extract_if(.., |port| port.node == name) {
+        eprintln!("warning: host port {} led to {name}, and is no longer published", port.host);
+    }
+    Steps::new(1).step("delete the node", &cluster.clone(), &[], || delete(&mut cluster, &node))?;
+    Ok(node)
+}
+
+fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
+    let (api, name) = (cluster.api()?, &node.name);
+    down::stop_node(cluster, node)?;
+    api.delete(&format!("/api/v1/nodes/{name}"))?;
+    // The pod garbage collector would do this too, but only after a quarantine.
+    for pod in api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}"))? {
+        let [namespace, pod] = ["namespace", "name"].map(|field| pod["metadata"][field].as_str().unwrap_or_default());
+        api.delete(&format!("/api/v1/namespaces/{namespace}/pods/{pod}?gracePeriodSeconds=0"))?;
+    }
+    data_dir::remove(&node.dir)?;
+    for file in [format!("kubelet-{name}.conf"), format!("pki/kubelet-{name}.crt"), format!("pki/kubelet-{name}.key")] {
+        kubeadm::files::remove(cluster.dir.join(file))?;
+    }
+    cluster.removed_nodes.insert(node.number());
+    cluster.save()
+}
+
+/// Runs a command inside a node, and returns its exit code.
+pub fn exec(cluster: &Cluster, name: &str, words: &[OsString]) -> anyhow::Result<ExitCode> {
+    let (node, (program, args)) = (cluster.find_node(name)?, words.split_first().context("no command was given")?);
+    let mut command = Command::new(program);
+    node_root::set_environment(&node, command.args(args));
+    let child = namespaces::spawn_inside(node_root::init_pid(cluster, &node)?, &mut command);
+    let status = child.with_context(|| format!("failed to run {} in {name}", program.display()))?.wait()?;
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+}

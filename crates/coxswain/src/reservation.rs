@@ -1,0 +1,130 @@
+//! Assigns each cluster with nodes a host-wide index and subnets, which it keeps while it is stopped.
+//!
+//! A reservation is a link from the index to the cluster's directory.
+
+use std::fs;
+use std::os::unix::fs::{OpenOptionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+
+use crate::cluster::{Cluster, MAX_CLUSTERS};
+use crate::network;
+use crate::subnets::{self, Used};
+
+const DIR: &str = "/var/lib/coxswain-clusters";
+const HOST_LOCK: &str = "/run/coxswain.lock";
+
+/// The directory of reservations.
+#[derive(Debug)]
+pub struct Reservations(PathBuf);
+
+impl Default for Reservations {
+    fn default() -> Self {
+        Self(DIR.into())
+    }
+}
+
+/// Serializes changes to state that all clusters of the host share, until the returned file is dropped.
+pub(crate) fn lock_host() -> anyhow::Result<fs::File> {
+    let file = fs::File::options().create(true).append(true).mode(0o600).open(HOST_LOCK);
+    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("failed to lock {HOST_LOCK}"))
+}
+
+impl Reservations {
+    fn link(&self, index: u8) -> PathBuf {
+        self.0.join(index.to_string())
+    }
+
+    /// The directory of the cluster that has this index. A link to a deleted cluster is ignored.
+    pub fn owner(&self, index: u8) -> Option<PathBuf> {
+        let dir = fs::read_link(self.link(index)).ok()?;
+        // A cluster with an unreadable record may still be running.
+        let is_free = Cluster::load(&dir).is_ok_and(|found| !found.is_some_and(|c| c.has_nodes() && c.index == index));
+        (!is_free).then_some(dir)
+    }
+
+    /// The directories of all clusters that have a reservation.
+    pub fn directories(&self) -> Vec<PathBuf> {
+        (0..MAX_CLUSTERS).filter_map(|index| self.owner(index)).collect()
+    }
+
+    /// Gives a new cluster its index and subnets, and saves its record.
+    pub fn allocate(&self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let _lock = lock_host()?;
+        let is_free = |index: &u8| self.owner(*index).is_none() && !network::link_exists(&format!("cox{index}"));
+        cluster.index = (0..MAX_CLUSTERS).find(is_free).with_context(|| {
+            format!("this host already has {MAX_CLUSTERS} clusters; delete one with `coxswain down --wipe`")
+        })?;
+        let mut used = Vec::new();
+        for other in self.directories().iter().filter_map(|dir| Cluster::load(dir).ok()?) {
+            used.extend(
+                [other.subnet(), other.pod_cidr()].map(|net| Used { net, by: format!("cluster {}", other.name) }),
+            );
+        }
+        used.extend(network::foreign_routes(cluster)?);
+        subnets::assign(cluster, used)?;
+        cluster.ip_forward = network::original_forwarding()?;
+        self.retake(cluster)?;
+        cluster.save()
+    }
+
+    /// Reserves the index for the cluster in `dir`. Returns false if another cluster has it.
+    pub fn take(&self, index: u8, dir: &Path) -> anyhow::Result<bool> {
+        if let Some(owner) = self.owner(index) {
+            return Ok(owner == dir);
+        }
+        let link = self.link(index);
+        let _ = fs::remove_file(&link);
+        let linked = fs::create_dir_all(&self.0).and_then(|()| symlink(dir, &link));
+        linked.map(|()| true).with_context(|| format!("failed to create {}", link.display()))
+    }
+
+    /// Reserves an existing cluster's index. Fails if another cluster has it, for example the original of a copy.
+    pub fn retake(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        if self.take(cluster.index, &cluster.dir)? {
+            return Ok(());
+        }
+        let (own, other) = (cluster.dir.display(), self.owner(cluster.index).unwrap_or_default());
+        let other = other.display();
+        bail!("the cluster in {own} uses the same network as the one in {other}; stop that one, then move or delete it")
+    }
+
+    /// Frees the cluster's index.
+    pub fn release(&self, cluster: &Cluster) {
+        let link = self.link(cluster.index);
+        if fs::read_link(&link).is_ok_and(|target| target == cluster.dir) {
+            let _ = fs::remove_file(&link);
+        }
+        // This succeeds only when no reservation is left.
+        let _ = fs::remove_dir(&self.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopped_cluster_keeps_its_index() {
+        let tmp = tempfile::tempdir().expect("a directory");
+        let reservations = Reservations(tmp.path().join("clusters"));
+        let cluster = |name: &str, index: u8| {
+            let dir = tmp.path().join(name);
+            fs::create_dir_all(&dir).expect("a directory");
+            let cluster = Cluster { index, nodes: 1, dir: dir.canonicalize().expect("a path"), ..Cluster::default() };
+            cluster.save().expect("written");
+            cluster
+        };
+        let (a, b) = (cluster("a", 0), cluster("b", 0));
+        assert!(reservations.take(0, &a.dir).expect("taken"));
+        assert!(reservations.take(0, &a.dir).expect("its own already"));
+        assert!(!reservations.take(0, &b.dir).expect("looked at"));
+        let refusal = reservations.retake(&b).expect_err("a has it").to_string();
+        assert!(refusal.contains(&a.dir.display().to_string()), "{refusal}");
+        fs::remove_dir_all(&a.dir).expect("wiped by hand");
+        reservations.retake(&b).expect("nobody has it");
+        reservations.release(&b);
+        assert!(!tmp.path().join("clusters").exists());
+    }
+}

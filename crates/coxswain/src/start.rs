@@ -1,0 +1,138 @@
+//! The steps that start a cluster or some of its nodes. Each step starts only what is not running.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
+
+use jiff::Timestamp;
+use kubeadm::certs::{self, Renew};
+
+use crate::cluster::{Cluster, Node};
+use crate::node_config::{self, Layout};
+use crate::steps::Steps;
+use crate::unit::{self, START_DEADLINE, Unit};
+use crate::up::Development;
+use crate::{addons, images, migrate, network, preflight, readiness, units};
+
+/// This file exists from the first step until the last, so it remains if `up` is interrupted.
+const UNFINISHED: &str = "run/starting";
+
+/// Whether the last `up` ran all of its steps.
+pub fn has_finished(cluster: &Cluster) -> bool {
+    !cluster.dir.join(UNFINISHED).exists()
+}
+
+/// Starts the whole cluster and waits until it is ready.
+pub fn cluster(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+    let mut steps = Steps::new(if cluster.has_nodes() { 10 } else { 5 });
+    kubeadm::files::write(&cluster.dir.join(UNFINISHED), "", kubeadm::files::PUBLIC)?;
+    steps.step("create certificates", cluster, &[], || certificates(cluster))?;
+    if cluster.has_nodes() {
+        with_nodes(&mut steps, cluster, development)?;
+    } else {
+        control_plane(&mut steps, cluster)?;
+        let daemons = units::addons(cluster);
+        steps.step("wait for the controllers", cluster, &["kube-controller-manager".to_owned()], || {
+            ensure_all(cluster, &daemons)?;
+            readiness::controllers(cluster)
+        })?;
+    }
+    kubeadm::files::remove(cluster.dir.join(UNFINISHED))?;
+    let (name, seconds) = (&cluster.name, steps.elapsed().as_secs_f64());
+    eprintln!("\nCluster {name} is ready after {seconds:.1} s. Its data and logs are in {}.", cluster.dir.display());
+    if cluster.has_nodes() && cluster.environment_proxy.https.as_ref().is_some_and(|url| !url.is_empty()) {
+        eprintln!("HTTPS_PROXY is set, so kubectl needs {} in NO_PROXY.", cluster.address());
+    }
+    Ok(())
+}
+
+fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+    let name = if development.is_some() { "build the test images" } else { "build the sandbox image" };
+    steps.step(name, cluster, &[], || match development {
+        Some(development) => (development.build_images)(&cluster.dir.join("images")),
+        None => images::build_pause(cluster),
+    })?;
+    steps.step("create the network", cluster, &[], || {
+        network::ensure_bridge(cluster)?;
+        if unit::any_running(cluster) { Ok(()) } else { preflight::check_control_plane_ports(cluster) }
+    })?;
+    control_plane(steps, cluster)?;
+    migrate::run(cluster)?;
+    steps.step("apply the add-ons", cluster, &[], || {
+        addons::apply(cluster, development.map(|development| development.addons))?;
+        ensure_all(cluster, &units::addons(cluster))
+    })?;
+    nodes(steps, cluster, &cluster.nodes())?;
+    steps.step("wait for DNS", cluster, &["kube-dns".to_owned()], || {
+        readiness::dns(cluster)?;
+        readiness::controllers(cluster)
+    })
+}
+
+/// Creates the certificates and kubeconfigs that are missing, and renews those that are due.
+pub fn certificates(cluster: &Cluster) -> anyhow::Result<()> {
+    let dirs = certs::Dirs { certs: cluster.pki(), kubeconfigs: cluster.dir.clone() };
+    let (trust, now) = (cluster.trust(), Timestamp::now());
+    certs::ensure_certificates(&dirs, &trust, Renew::Due, now)?;
+    certs::ensure_kubeconfigs(&dirs, &trust, Renew::Due, now).map(drop)
+}
+
+fn names(units: &[Unit]) -> Vec<String> {
+    units.iter().map(|unit| unit.name.clone()).collect()
+}
+
+fn ensure_all(cluster: &Cluster, units: &[Unit]) -> anyhow::Result<()> {
+    units.iter().try_for_each(|unit| unit.ensure(cluster).map(drop))
+}
+
+fn control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
+    let listening =
+        |(unit, port): (&Unit, u16)| unit.wait(cluster, START_DEADLINE, || unit::listens(cluster, &unit.name, port));
+    let (ports, stores, apiserver) = (cluster.ports(), units::stores(cluster), units::apiserver(cluster));
+    steps.step("start the store", cluster, &names(&stores), || {
+        ensure_all(cluster, &stores)?;
+        stores.iter().zip(ports.store.iter().map(|[client, ..]| *client)).try_for_each(listening)
+    })?;
+    steps.step("start kube-apiserver", cluster, std::slice::from_ref(&apiserver.name), || {
+        apiserver.ensure(cluster)?;
+        listening((&apiserver, ports.apiserver))?;
+        let api = cluster.api()?;
+        apiserver.wait(cluster, START_DEADLINE, || api.get("/readyz").is_ok())
+    })?;
+    let rest = [units::controller_manager(cluster), units::scheduler(cluster)];
+    steps.step("start controllers and scheduler", cluster, &names(&rest), || {
+        ensure_all(cluster, &rest)?;
+        rest.iter().zip([ports.controller_manager, ports.scheduler]).try_for_each(listening)
+    })
+}
+
+/// Starts nodes and waits until they are Ready, in two steps. The control plane must be running.
+pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Result<()> {
+    let of_all = |component: &str| Vec::from_iter(nodes.iter().map(|node| node.unit(component)));
+    let booted = Vec::from_iter(nodes.iter().filter(|node| unit::running(cluster, &node.unit("init")).is_none()));
+    let started = Timestamp::now();
+    steps.step("start the nodes", cluster, &of_all("containerd"), || {
+        for node in nodes {
+            network::ensure_node(cluster, node)?;
+            node_config::write(cluster, node, &Layout::standard())?;
+            // Pods can create setuid files in a node's filesystem.
+            std::fs::set_permissions(cluster.dir.join("nodes"), std::fs::Permissions::from_mode(0o700))?;
+            ensure_all(cluster, &units::node_base(cluster, node))?;
+        }
+        nodes.iter().try_for_each(|node| {
+            let runtime = units::containerd(cluster, node);
+            runtime.wait(cluster, START_DEADLINE, || UnixStream::connect(node.socket()).is_ok())?;
+            images::sync(cluster, node)?;
+            ensure_all(cluster, &units::node_daemons(cluster, node))
+        })
+    })?;
+    let logs = [of_all("kubelet"), of_all("kube-podnet")].concat();
+    let pressures = steps.step("wait for the nodes to be Ready", cluster, &logs, || {
+        let ready = |node: &Node| readiness::node(cluster, node, booted.contains(&node).then_some(started));
+        nodes.iter().map(ready).collect::<anyhow::Result<Vec<_>>>()
+    })?;
+    for (node, pressures) in nodes.iter().zip(pressures).filter(|(_, pressures)| !pressures.is_empty()) {
+        let (name, pressures) = (&node.name, pressures.join(", "));
+        eprintln!("warning: {name} reports {pressures}, so pods may stay Pending; see `kubectl describe node {name}`");
+    }
+    Ok(())
+}

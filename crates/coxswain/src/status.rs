@@ -1,0 +1,152 @@
+//! The state of a cluster, as `status` and `list` report it.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use anyhow::bail;
+use serde::Serialize;
+
+use crate::cluster::Cluster;
+use crate::config::Port;
+use crate::{supervisor, unit, units};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum State {
+    Running,
+    /// A component has crashed, the API server does not answer, or a running node is not Ready.
+    Degraded,
+    Stopped,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    name: String,
+    pub state: State,
+    dir: PathBuf,
+    server: String,
+    kubeconfig: PathBuf,
+    control_plane_only: bool,
+    hollow_nodes: u16,
+    ports: Vec<Port>,
+    nodes: Vec<NodeStatus>,
+    components: Vec<Component>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeStatus {
+    name: String,
+    address: Ipv4Addr,
+    state: &'static str,
+}
+
+#[derive(Debug, Serialize)]
+struct Component {
+    name: String,
+    state: &'static str,
+    pid: Option<i32>,
+}
+
+fn component_names(cluster: &Cluster) -> Vec<String> {
+    units::all(cluster).into_iter().map(|unit| unit.name).chain([supervisor::UNIT.to_owned()]).collect()
+}
+
+impl Status {
+    pub fn of(cluster: &Cluster) -> Self {
+        let is_running = unit::any_running(cluster);
+        let crashed = if is_running { unit::crashed(cluster) } else { Vec::new() };
+        let path = if cluster.has_nodes() { "/api/v1/nodes" } else { "/api/v1/nodes?limit=1" };
+        let objects = unit::running(cluster, "kube-apiserver").and_then(|_| cluster.api().ok()?.list(path).ok());
+        let nodes = Vec::from_iter(cluster.nodes().into_iter().map(|node| {
+            let object = objects.iter().flatten().find(|object| object["metadata"]["name"] == node.name);
+            let state = match object {
+                _ if !is_running || !cluster.pid_file(&node.unit("kubelet")).exists() => "Stopped",
+                Some(object) if kubeadm::rest::has_condition(object, "Ready") => "Ready",
+                Some(_) => "NotReady",
+                None => "Unknown",
+            };
+            NodeStatus { name: node.name, address: node.address, state }
+        }));
+        let components = component_names(cluster).into_iter().map(|name| {
+            let pid = unit::running(cluster, &name);
+            let absent = if crashed.contains(&name) { "Crashed" } else { "Stopped" };
+            Component { name, state: if pid.is_some() { "Running" } else { absent }, pid }
+        });
+        let nodes_work = nodes.iter().all(|node| matches!(node.state, "Ready" | "Stopped"));
+        let is_healthy = crashed.is_empty() && objects.is_some() && nodes_work && crate::start::has_finished(cluster);
+        Self {
+            name: cluster.name.clone(),
+            state: match (is_running, is_healthy) {
+                (false, _) => State::Stopped,
+                (true, true) => State::Running,
+                (true, false) => State::Degraded,
+            },
+            dir: cluster.dir.clone(),
+            server: cluster.server(),
+            kubeconfig: cluster.kubeconfig(),
+            control_plane_only: !cluster.has_nodes(),
+            hollow_nodes: cluster.hollow_nodes,
+            ports: cluster.settings.ports.clone(),
+            components: components.collect(),
+            nodes,
+        }
+    }
+
+    /// The text of `coxswain status`.
+    pub fn details(&self) -> String {
+        let nodes = self.nodes.iter().map(|node| [node.name.clone(), node.state.into(), node.address.to_string()]);
+        let ports =
+            self.ports.iter().map(|p| [format!("{}/{}", p.host, p.protocol), format!("{}:{}", p.node, p.node_port)]);
+        let pid = |pid: Option<i32>| pid.map(|pid| pid.to_string()).unwrap_or_default();
+        let components = self.components.iter().map(|unit| [unit.name.clone(), unit.state.into(), pid(unit.pid)]);
+        let tables = [
+            summary(std::slice::from_ref(self)),
+            table(["NODE", "STATE", "ADDRESS"], nodes),
+            table(["HOST PORT", "TARGET"], ports),
+            table(["COMPONENT", "STATE", "PID"], components),
+        ];
+        Vec::from_iter(tables.into_iter().filter(|table| table.lines().count() > 1)).join("\n")
+    }
+}
+
+/// The text of `coxswain list`.
+pub fn summary(all: &[Status]) -> String {
+    let row = |status: &Status| {
+        let nodes = if status.hollow_nodes > 0 {
+            format!("{} hollow", status.hollow_nodes)
+        } else {
+            status.nodes.len().to_string()
+        };
+        [
+            status.name.clone(),
+            format!("{:?}", status.state),
+            nodes,
+            status.server.clone(),
+            status.dir.display().to_string(),
+        ]
+    };
+    table(["NAME", "STATE", "NODES", "SERVER", "DIRECTORY"], all.iter().map(row))
+}
+
+fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows = Vec::from_iter([headings.map(String::from)].into_iter().chain(rows));
+    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let line =
+        |row: &[String; N]| String::from_iter(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}   ")));
+    rows.iter().map(|row| line(row).trim_end().to_owned() + "\n").collect()
+}
+
+/// Finds a component's log file. The node and the `kube-` prefix may be omitted if only one component matches.
+pub fn find_log(cluster: &Cluster, component: &str) -> anyhow::Result<PathBuf> {
+    let names = component_names(cluster);
+    let matches = |name: &&str| {
+        let local = name.rsplit('.').next().unwrap_or(name);
+        [*name, local, local.trim_start_matches("kube-")].contains(&component)
+    };
+    match Vec::from_iter(names.iter().map(String::as_str).filter(matches)).as_slice() {
+        [name] if cluster.log(name).exists() => Ok(cluster.log(name)),
+        [name] => bail!("{name} has no log, because it has never been started"),
+        [] => bail!("unknown component {component:?}; use one of {}", names.join(", ")),
+        several => bail!("several nodes run {component}; use one of {}", several.join(", ")),
+    }
+}

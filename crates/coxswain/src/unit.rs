@@ -1,0 +1,273 @@
+//! Units: daemons that outlive the command that starts them. Each has a log file and a PID file.
+//!
+//! A unit with a PID file but no process has crashed. [`stop`] removes the file.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, setsid};
+
+use crate::cluster::{Cluster, Node};
+use crate::{namespaces, node_root};
+
+/// The interval at which commands check a condition that they wait for.
+pub const POLL: Duration = Duration::from_millis(10);
+/// How long a daemon may take to start.
+pub const START_DEADLINE: Duration = Duration::from_secs(120);
+/// The number of log lines that are shown when a daemon fails.
+pub const LOG_TAIL: usize = 15;
+
+/// The namespaces that a unit runs in.
+#[derive(Clone, Debug)]
+pub enum Place {
+    Host,
+    /// A named network namespace, with the host's filesystem.
+    Network(String),
+    /// New namespaces, in which the unit is the node's PID 1.
+    NodeInit(Node),
+    /// All namespaces of a running node.
+    Node(Node),
+}
+
+/// The command line and environment of a daemon.
+#[derive(Clone, Debug)]
+pub struct Unit {
+    /// Names the log and the PID file, for example `kube-apiserver` or `node-1.kubelet`.
+    pub name: String,
+    pub program: PathBuf,
+    pub args: Vec<OsString>,
+    pub env: Vec<(String, String)>,
+    pub place: Place,
+}
+
+impl Unit {
+    /// A unit on the host, without arguments.
+    pub fn new(name: impl Into<String>, program: PathBuf) -> Self {
+        Self { name: name.into(), program, args: Vec::new(), env: Vec::new(), place: Place::Host }
+    }
+
+    /// Appends an argument.
+    #[must_use]
+    pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
+        self.args.push(arg.into());
+        self
+    }
+
+    /// Appends `--flag=value`.
+    #[must_use]
+    pub fn flag(self, flag: &str, value: impl AsRef<OsStr>) -> Self {
+        let mut arg = OsString::from(format!("--{flag}="));
+        arg.push(value);
+        self.arg(arg)
+    }
+
+    /// Sets the namespaces to run in.
+    #[must_use]
+    pub fn at(self, place: Place) -> Self {
+        Self { place, ..self }
+    }
+
+    /// Starts the daemon unless it is running. Returns true if it was started.
+    pub fn ensure(&self, cluster: &Cluster) -> anyhow::Result<bool> {
+        if running(cluster, &self.name).is_some() {
+            return Ok(false);
+        }
+        let pid = self.spawn(cluster).with_context(|| format!("failed to start {}", self.program.display()))?;
+        let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), stamp(cluster));
+        // No fsync: the file means nothing after a reboot.
+        let (file, draft) = (cluster.pid_file(&self.name), cluster.pid_file(&self.name).with_extension("new"));
+        let written = fs::write(&draft, record).and_then(|()| fs::rename(&draft, &file));
+        written
+            .inspect_err(|_| signal(pid, Signal::SIGKILL))
+            .with_context(|| format!("failed to write {}", file.display()))?;
+        crate::sweep::leave_session(cluster, pid);
+        if matches!(self.place, Place::NodeInit(_)) {
+            self.wait(cluster, START_DEADLINE, || node_root::is_ready(pid))?;
+        }
+        Ok(true)
+    }
+
+    fn spawn(&self, cluster: &Cluster) -> anyhow::Result<i32> {
+        ["log", "run"].iter().try_for_each(|dir| fs::create_dir_all(cluster.dir.join(dir)))?;
+        let log = fs::File::options().create(true).append(true).mode(0o644).open(cluster.log(&self.name))?;
+        let mut command = Command::new(&self.program);
+        command.args(&self.args).args(self.extra_args(cluster).into_iter().flatten());
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).current_dir("/");
+        // A backtrace would push an error message out of the last lines of the log. Panics still print theirs.
+        command.env("RUST_LIB_BACKTRACE", "0").env_remove("NOTIFY_SOCKET").envs(self.env.iter().cloned());
+        // SAFETY: the closure makes one async-signal-safe system call.
+        #[allow(unsafe_code)]
+        unsafe {
+            command.pre_exec(|| Ok(setsid().map(drop)?));
+        }
+        let child = match &self.place {
+            Place::Host => command.spawn()?,
+            Place::Network(netns) => namespaces::in_network(netns, || Ok(command.spawn()?))?,
+            Place::NodeInit(node) => namespaces::spawn_init(&node.netns, &mut command)?,
+            Place::Node(node) => {
+                node_root::set_environment(node, &mut command);
+                return namespaces::daemonize_inside(node_root::init_pid(cluster, node)?, command);
+            }
+        };
+        Ok(child.id().try_into()?)
+    }
+
+    fn extra_args<'a>(&self, cluster: &'a Cluster) -> Option<&'a Vec<String>> {
+        cluster.settings.extra_args.get(Path::file_name(&self.program)?.to_str()?)
+    }
+
+    /// Waits until `ready` returns true. Fails as soon as the daemon exits, or after the deadline.
+    pub fn wait(&self, cluster: &Cluster, deadline: Duration, ready: impl Fn() -> bool) -> anyhow::Result<()> {
+        let started = Instant::now();
+        loop {
+            // Another process may answer in place of a daemon that exited, so check before and after.
+            let answers = running(cluster, &self.name).is_some() && ready();
+            ensure!(running(cluster, &self.name).is_some(), "{} exited", self.name);
+            if answers {
+                return Ok(());
+            }
+            ensure!(started.elapsed() <= deadline, "{} was not ready within {} s", self.name, deadline.as_secs());
+            std::thread::sleep(POLL);
+        }
+    }
+}
+
+/// Identifies the boot and the directory, so that PID files are ignored after a reboot and in a copy of the cluster.
+fn stamp(cluster: &Cluster) -> String {
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    format!("{}:{}", boot.trim(), cluster.dir.join("run").metadata().map_or(0, |dir| dir.ino()))
+}
+
+/// The PID of a unit, if the process that was recorded for it is still running.
+pub fn running(cluster: &Cluster, unit: &str) -> Option<i32> {
+    let record = fs::read_to_string(cluster.pid_file(unit)).ok()?;
+    let mut fields = record.split_whitespace();
+    let (pid, start): (i32, &str) = (fields.next()?.parse().ok()?, fields.next()?);
+    reap(pid);
+    // Format version 1 has no stamp.
+    let is_current = fields.next().is_none_or(|recorded| recorded == stamp(cluster));
+    (is_current && start_time(pid).as_deref() == Some(start)).then_some(pid)
+}
+
+/// Whether any unit of the cluster is running.
+pub fn any_running(cluster: &Cluster) -> bool {
+    recorded(cluster).iter().any(|unit| running(cluster, unit).is_some())
+}
+
+/// The units that exited without being stopped.
+pub fn crashed(cluster: &Cluster) -> Vec<String> {
+    recorded(cluster).into_iter().filter(|unit| running(cluster, unit).is_none()).collect()
+}
+
+/// Whether a unit, and not somebody else on the host, listens on a TCP port.
+pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
+    const LISTEN: &str = "0A";
+    let Some(pid) = running(cluster, unit) else { return false };
+    let own: BTreeSet<String> = fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|fd| fs::read_link(fd.path()).ok())
+        .filter_map(|target| Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
+        .collect();
+    let suffix = format!(":{port:04X}");
+    ["tcp", "tcp6"].iter().any(|table| {
+        let text = fs::read_to_string(format!("/proc/{pid}/net/{table}")).unwrap_or_default();
+        text.lines().skip(1).any(|line| {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            matches!(words.as_slice(), [_, local, _, LISTEN, _, _, _, _, _, inode, ..]
+                if local.ends_with(&suffix) && own.contains(*inode))
+        })
+    })
+}
+
+/// Daemons started by this very process become zombies when they end: collect them.
+fn reap(pid: i32) {
+    let _ = nix::sys::wait::waitpid(Pid::from_raw(pid), Some(nix::sys::wait::WaitPidFlag::WNOHANG));
+}
+
+pub(crate) fn start_time(pid: i32) -> Option<String> {
+    start_of(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+}
+
+/// Field 22 of /proc/PID/stat: with the pid it names a process for good. A zombie is no process, unless only its first
+/// thread has ended: until the last has, its sockets are open.
+fn start_of(stat: &str) -> Option<String> {
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let (state, threads, start) = (fields.first()?, fields.get(17)?, fields.get(19)?);
+    let ended = matches!(*state, "Z" | "X") && threads.parse().is_ok_and(|threads: u32| threads <= 1);
+    (!ended).then(|| (*start).to_owned())
+}
+
+/// SIGTERM to all, SIGKILL to those that are still there after the deadline.
+pub fn stop(cluster: &Cluster, units: &[String], deadline: Duration) {
+    let alive = || -> Vec<(&String, i32)> { units.iter().filter_map(|u| Some((u, running(cluster, u)?))).collect() };
+    for (_, pid) in alive() {
+        signal(pid, Signal::SIGTERM);
+    }
+    let started = Instant::now();
+    while !alive().is_empty() && started.elapsed() < deadline {
+        std::thread::sleep(POLL);
+    }
+    for (_, pid) in alive() {
+        signal(pid, Signal::SIGKILL);
+    }
+    while !alive().is_empty() {
+        std::thread::sleep(POLL);
+    }
+    for unit in units {
+        let _ = fs::remove_file(cluster.pid_file(unit));
+    }
+}
+
+/// A process that is gone has nothing left to be told.
+pub fn signal(pid: i32, signal: Signal) {
+    match kill(Pid::from_raw(pid), signal) {
+        Ok(()) | Err(Errno::ESRCH) => {}
+        Err(error) => eprintln!("warning: failed to signal process {pid}: {error}"),
+    }
+}
+
+/// The units that have a pid file, alive or not.
+pub fn recorded(cluster: &Cluster) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(cluster.dir.join("run")) else { return Vec::new() };
+    let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().strip_suffix(".pid").map(ToOwned::to_owned);
+    let mut units: Vec<String> = entries.flatten().filter_map(name).collect();
+    units.sort();
+    units
+}
+
+/// The last lines of a unit's log.
+pub fn tail(cluster: &Cluster, unit: &str) -> String {
+    let text = fs::read_to_string(cluster.log(unit)).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(LOG_TAIL)..].join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::start_of;
+
+    fn stat(state: &str, threads: u32) -> String {
+        format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0 0")
+    }
+
+    #[test]
+    fn a_process_has_ended_with_its_last_thread() {
+        let began = |state, threads| start_of(&stat(state, threads));
+        assert_eq!(began("S", 3).as_deref(), Some("4711"));
+        assert_eq!(began("Z", 2).as_deref(), Some("4711"), "another thread holds the sockets");
+        assert_eq!(began("Z", 1), None);
+        assert_eq!(began("X", 0), None);
+        assert_eq!(start_of("7 (cut"), None);
+    }
+}

@@ -1,0 +1,223 @@
+//! `coxswain up`: decides what the cluster should be, records that, starts it, and undoes the change if it fails.
+
+use std::path::Path;
+
+use anyhow::{bail, ensure};
+
+use crate::catalog::{self, Catalog, Selector};
+use crate::cluster::{Cluster, FORMAT_VERSION, Store};
+use crate::config::{Config, Flags, Proxy};
+use crate::ports::Ports;
+use crate::reservation::Reservations;
+use crate::{data_dir, down, host, network, preflight, start, supervisor, unit, units};
+
+/// The additions that `hack/up` makes to a cluster.
+pub struct Development<'a> {
+    /// Builds the test images in the given directory.
+    pub build_images: &'a dyn Fn(&Path) -> anyhow::Result<()>,
+    /// Whether nodes pull those images in place of the real ones.
+    pub serve_images: bool,
+    /// A directory with further add-on manifests.
+    pub addons: &'a Path,
+}
+
+/// Creates or resumes the selected cluster, and returns when it is ready.
+///
+/// If this fails, a new cluster is deleted, and a cluster that was stopped is stopped again with its old settings.
+pub fn run(selector: &Selector, flags: &Flags, development: Option<&Development<'_>>) -> anyhow::Result<Cluster> {
+    let dir = selector.directory()?;
+    let lock = Cluster::load(&dir)?.map(|_| Cluster::lock(&dir)).transpose()?;
+    let previous = Cluster::load(&dir)?;
+    let config = flags.resolve(previous.as_ref().map(|cluster| cluster.settings.clone()))?;
+    let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config)?;
+    cluster.test_registry = development.is_some_and(|development| development.serve_images);
+    if cluster.is_legacy() || !unit::any_running(&cluster) {
+        (cluster.bin, cluster.environment_proxy) = (host::bin_dir()?, Proxy::from_environment());
+    }
+    data_dir::check_path(&dir, cluster.has_nodes())?;
+    preflight::check(&cluster)?;
+    let _lock = match &previous {
+        Some(previous) => resume(&mut cluster, previous, development).map(|()| lock)?,
+        None => Some(create(&mut cluster, development)?),
+    };
+    if let Err(error) = Catalog::open().and_then(|catalog| catalog.register(&cluster)) {
+        eprintln!("warning: `coxswain list` will not show this cluster, so select it with --dir: {error:#}");
+    }
+    if flags.no_restart || cluster.is_legacy() {
+        down::stop_units(&cluster, |name| name == supervisor::UNIT);
+    } else {
+        units::supervisor(&cluster).ensure(&cluster)?;
+    }
+    Ok(cluster)
+}
+
+fn name(selector: &Selector, dir: &Path) -> String {
+    match selector {
+        Selector { name: Some(name), .. } => name.clone(),
+        Selector { dir: Some(_), .. } => catalog::name_for(dir),
+        _ => catalog::DEFAULT_NAME.to_owned(),
+    }
+}
+
+/// Computes the record that `config` asks for. Fails if that would change something that is fixed at creation.
+fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) -> anyhow::Result<Cluster> {
+    let store = config.store.take().and_then(|store| store.parse::<Store>().ok());
+    let (node_subnet, pod_subnet) = (config.node_subnet.take(), config.pod_subnet.take());
+    let (control_plane_only, nodes) = (config.control_plane_only.take(), config.nodes.take());
+    let mut cluster = previous.cloned().unwrap_or_else(|| Cluster {
+        version: Some(FORMAT_VERSION),
+        name: name.to_owned(),
+        nodes: (control_plane_only != Some(true)).into(),
+        store: store.unwrap_or_default(),
+        node_subnet,
+        pod_subnet,
+        dir: dir.to_owned(),
+        ..Cluster::default()
+    });
+    cluster.volumes = Some(cluster.volumes());
+    let name = cluster.name.clone();
+    let hollow_nodes = config.hollow_nodes.take().unwrap_or(cluster.hollow_nodes);
+    let impossible = [
+        ("change --store", store.is_some_and(|store| store != cluster.store)),
+        ("change --control-plane-only", control_plane_only == Some(cluster.has_nodes())),
+        ("change --node-subnet", node_subnet.is_some_and(|net| net != cluster.subnet())),
+        ("change --pod-subnet", pod_subnet.is_some_and(|net| net != cluster.pod_cidr())),
+        ("lower --hollow-nodes", hollow_nodes < cluster.hollow_nodes),
+    ];
+    if let Some((change, _)) = impossible.into_iter().find(|(_, is_requested)| *is_requested) {
+        let wipe = cluster.command("down --wipe");
+        bail!("cannot {change} of the existing cluster {name}; use another --name, or delete it with `{wipe}`");
+    }
+    if cluster.has_nodes() {
+        ensure!(hollow_nodes == 0, "--hollow-nodes needs a cluster that was created with --control-plane-only");
+    } else {
+        let needs_nodes = nodes.is_some() || !config.ports.is_empty() || !config.mounts.is_empty();
+        ensure!(!needs_nodes, "a control-plane-only cluster cannot have nodes, ports or mounts; remove those settings");
+    }
+    let current = cluster.nodes().len();
+    let wanted = nodes.map_or(current, usize::from);
+    ensure!(
+        wanted >= current,
+        "cluster {name} has {current} nodes; remove one with `{}`",
+        cluster.command("node remove NODE")
+    );
+    (current..wanted).try_for_each(|_| cluster.add_node().map(drop))?;
+    config.ports.iter().try_for_each(|port| cluster.find_node(&port.node).map(drop))?;
+    Ok(Cluster { settings: config, hollow_nodes, ..cluster })
+}
+
+/// Creates and starts a new cluster, and returns its lock.
+fn create(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<std::fs::File> {
+    if let Ok(catalog) = Catalog::open() {
+        catalog.check_unused(&cluster.name, &cluster.dir)?;
+    }
+    data_dir::check_unused(&cluster.dir)?;
+    let created = data_dir::create(&cluster.dir)?;
+    cluster.created_dir = !created.is_empty();
+    let lock = Cluster::lock(&cluster.dir)?;
+    ensure!(Cluster::load(&cluster.dir)?.is_none(), "another command has just created this cluster; run `up` again");
+    let allocated = if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) };
+    let was_allocated = allocated.is_ok();
+    let Err(error) = allocated.and_then(|()| cold_start(cluster, development)) else { return Ok(lock) };
+    undo(if was_allocated { down::stop(cluster) } else { Ok(()) }.and_then(|()| down::delete(cluster)));
+    for dir in created {
+        let _ = std::fs::remove_dir(dir);
+    }
+    Err(error)
+}
+
+fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+    if cluster.has_nodes() {
+        Reservations::default().retake(cluster)?;
+    }
+    let (is_running, name, stop) = (unit::any_running(previous), &previous.name, previous.command("down"));
+    let is_unchanged = cluster.settings == previous.settings;
+    ensure!(
+        !is_running || is_unchanged,
+        "cluster {name} is running with other settings; run `{stop}` first, which keeps its data"
+    );
+    if is_running && !previous.is_legacy() {
+        return complete(cluster, previous, development);
+    }
+    if is_running && unit::crashed(previous).is_empty() && cluster.nodes == previous.nodes {
+        eprintln!("Cluster {name} is running an earlier release. To upgrade it, stop it and start it again.");
+        return Ok(());
+    }
+    // A crash or a reboot leaves PID files, and possibly more.
+    if previous.is_legacy() || !unit::recorded(previous).is_empty() {
+        down::stop(previous)?;
+    }
+    if cluster.has_nodes() {
+        preflight::check_routes(cluster)?;
+        cluster.ip_forward = network::original_forwarding()?;
+    }
+    cold_start(cluster, development).inspect_err(|_| {
+        cluster.settings = previous.settings.clone();
+        undo(cluster.save().and(down::stop(cluster)));
+    })
+}
+
+/// Starts whatever is missing from a running cluster.
+fn complete(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+    let is_up = |name: &str| unit::running(previous, name).is_some();
+    if cluster == previous && units::all(cluster).iter().all(|unit| is_up(&unit.name)) && start::has_finished(cluster) {
+        eprintln!("Cluster {} is running in {}.", cluster.name, cluster.dir.display());
+        return Ok(());
+    }
+    down::stop_units(cluster, |name| {
+        (name == "hollow" && cluster.hollow_nodes != previous.hollow_nodes)
+            || (name.ends_with(".registry") && !cluster.test_registry)
+    });
+    cluster.save()?;
+    start::cluster(cluster, development)
+}
+
+fn cold_start(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+    let mut held = Vec::new();
+    if !cluster.has_nodes() {
+        let (ports, sockets) = Ports::reserve(cluster.store.members(), cluster.free_ports.clone())?;
+        cluster.free_ports = Some(ports);
+        held.extend(sockets);
+    }
+    cluster.save()?;
+    start::cluster(cluster, development)
+}
+
+/// Reports a failed rollback without hiding the error that caused it.
+pub(crate) fn undo(result: anyhow::Result<()>) {
+    if let Err(error) = result {
+        eprintln!("warning: failed to clean up: {error:#}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned(previous: Option<&Cluster>, json: &str) -> Result<Cluster, String> {
+        plan(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid")).map_err(|e| e.to_string())
+    }
+
+    #[test]
+    fn repeating_or_omitting_the_creation_flags_changes_nothing() {
+        for json in [r#"{"nodes": 3, "store": "3"}"#, r#"{"controlPlaneOnly": true, "hollowNodes": 2}"#] {
+            let first = planned(None, json).expect("valid");
+            assert_eq!(planned(Some(&first), json).as_ref(), Ok(&first));
+            assert_eq!(planned(Some(&first), "{}").as_ref(), Ok(&first));
+        }
+    }
+
+    #[test]
+    fn changes_that_would_lose_data_are_refused() {
+        let first = planned(None, r#"{"nodes": 2}"#).expect("valid");
+        for (json, message) in [
+            (r#"{"nodes": 1}"#, "coxswain node remove NODE --name dev"),
+            (r#"{"store": "etcd"}"#, "cannot change --store"),
+            (r#"{"controlPlaneOnly": true}"#, "cannot change --control-plane-only"),
+            (r#"{"podSubnet": "10.1.0.0/16"}"#, "cannot change --pod-subnet"),
+            (r#"{"ports": ["80@node-3"]}"#, "no node \"node-3\""),
+        ] {
+            assert!(planned(Some(&first), json).is_err_and(|error| error.contains(message)), "{json}");
+        }
+    }
+}

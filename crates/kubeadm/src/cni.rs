@@ -1,0 +1,60 @@
+//! Locates the CNI plugins on a host.
+
+use std::path::{Path, PathBuf};
+
+/// The plugin directories of Debian, of upstream's archives, and of Fedora and SUSE.
+pub const STANDARD_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
+/// The plugins that every pod needs.
+pub const REQUIRED: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
+
+/// Finds a directory with the required plugins: a standard one, or else one that containerd's configuration names.
+pub fn find() -> Option<PathBuf> {
+    let is_complete = |dir: &PathBuf| REQUIRED.iter().all(|plugin| dir.join(plugin).is_file());
+    STANDARD_DIRS.into_iter().map(PathBuf::from).find(is_complete).or_else(|| {
+        let dump = crate::system::run("containerd", &["config", "dump"]).ok()?;
+        configured_dirs(&dump).into_iter().find(is_complete)
+    })
+}
+
+/// Reads `bin_dir` and `bin_dirs` from the output of `containerd config dump`.
+fn configured_dirs(dump: &str) -> Vec<PathBuf> {
+    let settings = dump.lines().filter_map(|line| line.trim().split_once(" = "));
+    let values = settings.filter(|(name, _)| matches!(*name, "bin_dir" | "bin_dirs"));
+    values
+        .flat_map(|(_, value)| value.split(['"', '\'']))
+        .filter(|dir| dir.starts_with('/'))
+        .map(PathBuf::from)
+        .collect()
+}
+
+/// Describes the problem if the runtime, which searches `searched`, will not find the plugins.
+///
+/// `searched` is empty if the runtime does not report its directories. Then any known directory is accepted.
+pub(crate) fn problem(searched: &[String]) -> Option<String> {
+    let has_bridge = |dir: &str| Path::new(dir).join("bridge").is_file();
+    if searched.iter().any(|dir| has_bridge(dir)) {
+        return None;
+    }
+    let found = STANDARD_DIRS.into_iter().find(|dir| has_bridge(dir)).map(PathBuf::from).or_else(find);
+    let Some(found) = found else { return Some("the CNI bridge plugin is missing".to_owned()) };
+    let (searched, found) = (searched.first()?, found.display());
+    Some(format!(
+        "containerd looks for CNI plugins in {searched}, but they are in {found}: run `mkdir -p {searched} && ln -s {found}/* {searched}/`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_of_containerds_setting_are_read() {
+        assert_eq!(configured_dirs("  bin_dir = \"/srv/cni\"\n  conf_dir = \"/etc\""), [Path::new("/srv/cni")]);
+        assert_eq!(configured_dirs("bin_dir = ''\nbin_dirs = ['/a', '/b']"), ["/a", "/b"].map(Path::new));
+    }
+
+    #[test]
+    fn plugins_that_the_runtime_does_not_search_do_not_count() {
+        assert!(problem(&["/nonexistent".to_owned()]).is_some());
+    }
+}

@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# install.sh verifies a download, overwrites nothing of others, and removes only its own files.
+# shellcheck source=tests/local/lib.sh
+. "$(dirname "$0")/../lib.sh"
+
+install=(sh "$checkout/deploy/install.sh" --prefix "$work/a prefix")
+tarball=("$shared"/target/*.tar.gz)
+url="http://127.0.0.1:8000/${tarball[0]##*/}"
+python3 -m http.server --bind 127.0.0.1 --directory "$shared/target" 8000 2>/dev/null &
+eventually get "$url.sha256"
+
+head -c 100000 "${tarball[0]}" >cut.tar.gz
+refuses 'complete Coxswain tarball' "${install[@]}" cut.tar.gz
+refuses 'does not match its checksum' "${install[@]}" --sha256 0 "$url"
+[ -z "$(find 'a prefix' -type f)" ]
+touch 'a prefix/bin/coxswain'
+refuses 'not installed by this script' "${install[@]}" "$url"
+rm 'a prefix/bin/coxswain'
+
+"${install[@]}" "$url"
+prints 'complete -F' 'a prefix/bin/coxswain' completion bash
+'a prefix/bin/coxswain' up --control-plane-only
+refuses 'a cluster is running' "${install[@]}" --uninstall
+coxswain down
+touch 'a prefix/lib/coxswain/notes'
+sh 'a prefix/lib/coxswain/install.sh' --uninstall
+[[ $(find 'a prefix' ! -type d) == 'a prefix/lib/coxswain/notes' && -e c/default/cluster.json ]]
