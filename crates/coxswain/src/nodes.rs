@@ -64,7 +64,7 @@ pub fn remove(selector: &Selector, name: &str) -> anyhow::Result<Node> {
     );
     data_dir::check_unmounted(std::slice::from_ref(&node.dir))?;
     for port in cluster.settings.ports.extract_if(.., |port| port.node == name) {
-        eprintln!("warning: host port {} led to {name}, and is no longer published", port.host);
+        eprintln!("warning: host port {} is no longer published, because {name} is being removed", port.host);
     }
     Steps::new(1).step("delete the node", &cluster.clone(), &[], || delete(&mut cluster, &node))?;
     Ok(node)

@@ -88,7 +88,10 @@ fn query(server: Ipv4Addr) -> anyhow::Result<()> {
     // kube-dns is one hop away. Until kube-proxy has its rules, this keeps the host from forwarding the query.
     socket.set_ttl(1)?;
     socket.connect((server, 53))?;
-    let length = socket.send(QUERY).and_then(|_| socket.recv(&mut answer)).context("DNS did not answer")?;
+    let length = socket
+        .send(QUERY)
+        .and_then(|_| socket.recv(&mut answer))
+        .with_context(|| format!("no response from kube-dns at {server}"))?;
     ensure!(
         answer[..length].windows(4).any(|bytes| bytes == SERVICE_ADDRESS.octets()),
         "DNS has no record of the API server"

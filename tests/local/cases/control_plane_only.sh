@@ -16,6 +16,9 @@ eventually prints 'Pending Pending Pending' kubectl get pods -o 'jsonpath={..pha
 kubectl delete deployment web
 eventually prints 'No resources found' kubectl get pods
 
+printf 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pasted}\ndata:\n\xc2\xa0\xc2\xa0a: b\n' >pasted.yaml
+refuses 'non-breaking space, U+00A0' kubectl apply -f pasted.yaml
+
 nobody up --dir own/a --hollow-nodes 2
 kubectl create namespace test
 kubectl create deployment web --image=nginx --replicas=3 -n test

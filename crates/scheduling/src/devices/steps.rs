@@ -71,7 +71,7 @@ impl<'a> Needs<'a> {
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
         let extended = Extended::new(devices, pod);
         if extended.is_some() && pod.extended.len() > MAX_EXTENDED {
-            return Err(format!("containers ask for extended resources more than {MAX_EXTENDED} times"));
+            return Err(format!("pod has more than {MAX_EXTENDED} extended resource requests"));
         }
         Ok(Self { extended, ..Self::named(devices, pod)? })
     }

@@ -20,7 +20,13 @@ pub(super) fn report(found: &mut Vec<String>, what: &str, path: &str, name: &str
         return;
     }
     let dot = if path.is_empty() { "" } else { "." };
-    let text = format!("{what} field \"{path:.PATH_MAX$}{dot}{name}\"");
+    // kubectl converts YAML to JSON, in which such indentation has become part of the key.
+    let hint = if name.starts_with('\u{a0}') {
+        " (indented with a non-breaking space, U+00A0; use ordinary spaces)"
+    } else {
+        ""
+    };
+    let text = format!("{what} field \"{path:.PATH_MAX$}{dot}{name}\"{hint}");
     if !found.contains(&text) {
         found.push(text);
     }

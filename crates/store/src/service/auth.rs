@@ -25,7 +25,7 @@ impl Auth {
         let change = kvraft::AuthChange { change: Some(change(r)) };
         match self.0.propose(asker, Command::Auth(change)).await? {
             Outcome::Auth(_) => Ok(self.0.shared.header_now()),
-            _ => unreachable!("a change of the users or roles answers one"),
+            _ => unreachable!("unexpected result type for a change of the users or roles"),
         }
     }
 

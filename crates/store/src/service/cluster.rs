@@ -143,7 +143,7 @@ fn is_healthy(context: &Context, wanted: &MemberChange) -> bool {
 fn listed(outcome: Outcome) -> Members {
     match outcome {
         Outcome::Members(members) => members,
-        _ => unreachable!("a change of members answers with the members"),
+        _ => unreachable!("unexpected result type for a change of members"),
     }
 }
 

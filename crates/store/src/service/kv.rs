@@ -93,7 +93,7 @@ impl Kv {
         self.check_size(&r)?;
         let _room = self.0.check_space(r.key.len() + r.value.len()).await?;
         let Outcome::Put(mut response) = self.0.propose(asker, Command::Put(r)).await? else {
-            unreachable!("a put answers a put")
+            unreachable!("unexpected result type for a put")
         };
         self.0.shared.complete(&mut response.header);
         Ok(response)
@@ -108,7 +108,7 @@ impl Kv {
         validate::delete(&r)?;
         self.check_size(&r)?;
         let Outcome::DeleteRange(mut response) = self.0.propose(asker, Command::DeleteRange(r)).await? else {
-            unreachable!("a deletion answers a deletion")
+            unreachable!("unexpected result type for a deletion")
         };
         self.0.shared.complete(&mut response.header);
         Ok(response)
@@ -131,7 +131,7 @@ impl Kv {
             };
             match self.0.propose(asker, Command::Txn(r)).await? {
                 Outcome::Txn(response) => response,
-                _ => unreachable!("a transaction answers a transaction"),
+                _ => unreachable!("unexpected result type for a transaction"),
             }
         };
         self.0.shared.complete(&mut response.header);
@@ -158,7 +158,7 @@ impl Kv {
     async fn compact(&self, r: Request<pb::CompactionRequest>) -> Result<pb::CompactionResponse, Status> {
         let (asker, r) = self.0.admit(r).await?;
         let Outcome::Compaction(mut response) = self.0.propose(asker, Command::Compaction(r)).await? else {
-            unreachable!("a compaction answers a compaction")
+            unreachable!("unexpected result type for a compaction")
         };
         if r.physical {
             self.0.node.checkpoint().await?;

@@ -41,7 +41,7 @@ impl Lease {
     async fn revoke(&self, r: Request<pb::LeaseRevokeRequest>) -> Result<pb::LeaseRevokeResponse, Status> {
         let (asker, r) = self.0.admit(r).await?;
         let Outcome::LeaseRevoke(mut response) = self.0.propose(asker, Command::LeaseRevoke(r)).await? else {
-            unreachable!("a revocation answers a revocation")
+            unreachable!("unexpected result type for a revocation")
         };
         self.0.shared.complete(&mut response.header);
         Ok(response)
@@ -114,7 +114,7 @@ impl Context {
             }
         }
         let Outcome::LeaseGrant(mut response) = self.propose(asker, Command::LeaseGrant(r)).await? else {
-            unreachable!("a grant answers a grant")
+            unreachable!("unexpected result type for a grant")
         };
         self.shared.complete(&mut response.header);
         Ok(response)

@@ -71,7 +71,7 @@ impl Maintenance {
             return Ok(pb::AlarmResponse { header: self.0.shared.header_now(), alarms: alarms.collect() });
         }
         let Outcome::Alarm(mut response) = self.0.propose(asker, Command::Alarm(r)).await? else {
-            unreachable!("an alarm answers an alarm")
+            unreachable!("unexpected result type for an alarm")
         };
         self.0.shared.complete(&mut response.header);
         Ok(response)
