@@ -63,9 +63,13 @@ pub(crate) fn not_found(dir: &Path) -> String {
 }
 
 /// Resolves links in as much of an absolute path as exists.
-fn resolve(path: &Path) -> PathBuf {
+pub(crate) fn resolve(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| match (path.parent(), path.file_name()) {
-        (Some(parent), Some(name)) => resolve(parent).join(name),
+        (Some(parent), Some(name)) => {
+            let joined = resolve(parent).join(name);
+            joined.canonicalize().unwrap_or(joined)
+        }
+        (Some(parent), None) => resolve(parent).parent().unwrap_or(parent).to_owned(),
         _ => path.to_owned(),
     })
 }
@@ -170,6 +174,11 @@ mod tests {
         for name in ["", "..", "a/b", "-a", "A", &"a".repeat(33)] {
             assert!(parse_name(name).is_err(), "{name}");
         }
+    }
+
+    #[test]
+    fn a_missing_directory_resolves_without_dots() {
+        assert_eq!(resolve("/no-such/a/../b".as_ref()), Path::new("/no-such/b"));
     }
 
     #[test]

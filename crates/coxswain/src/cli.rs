@@ -42,7 +42,7 @@ enum Command {
     Up(Box<config::Flags>),
     /// Stop a cluster and keep its data
     Down {
-        /// Also delete the cluster's data. Mounted host directories are never deleted
+        /// Also delete the cluster's data and its merged kubeconfig context. Mounted host directories are never deleted
         #[arg(long)]
         wipe: bool,
     },
@@ -141,7 +141,11 @@ impl Cli {
             }
             Command::Down { wipe } => {
                 let dir = selector.directory()?;
+                let config = Cluster::load(&dir)?.and_then(|cluster| kubeconfig::of(&cluster).ok());
                 let found = down::run(&dir, wipe)?;
+                if let Some(config) = config.filter(|_| wipe) {
+                    up::undo(kubeconfig::remove(&config));
+                }
                 output.print(&json!({"dir": dir, "stopped": found, "wiped": found && wipe}), "")?;
             }
             Command::List => {
@@ -154,6 +158,7 @@ impl Cli {
                 return Ok(if status.state == State::Running { ExitCode::SUCCESS } else { NOT_RUNNING.into() });
             }
             Command::Logs { component, follow, tail } => {
+                anyhow::ensure!(matches!(output, Format::Text), "logs are printed as they were written; omit -o json");
                 let log = status::find_log(&selector.load()?, &component)?;
                 let lines = tail.map_or_else(|| "+1".to_owned(), |lines| lines.to_string());
                 let mut tail = std::process::Command::new("tail");

@@ -118,7 +118,11 @@ impl Config {
         for document in kubeadm::yaml_documents(text) {
             // The parser's snippet is left out, because it could show a password.
             let parsed = daemon::config::yaml::<Option<Self>>(&document);
-            documents.extend(parsed.map_err(|error| anyhow!("{}", error.without_snippet()))?);
+            let pasted = document.lines().position(|line| line.contains(":\u{a0}") || line.contains("-\u{a0}"));
+            let hint =
+                pasted.map(|at| format!("; line {} has a non-breaking space (U+00A0), use an ordinary one", at + 1));
+            documents
+                .extend(parsed.map_err(|error| anyhow!("{}{}", error.without_snippet(), hint.unwrap_or_default()))?);
         }
         ensure!(documents.len() <= 1, "it has {} YAML documents; describe one cluster per file", documents.len());
         let mut config = documents.pop().unwrap_or_default();
@@ -203,6 +207,7 @@ mod tests {
     fn errors_name_the_cause_and_no_password() {
         for (text, cause) in [
             ("nodez: 2", "unknown field `nodez`"),
+            ("nodes:\u{a0}2", "line 1 has a non-breaking space"),
             ("nodes: 0", "must be 1 to 100"),
             ("nodes: 1\n---\nnodes: 2", "2 YAML documents"),
             ("nodeSubnet: 10.0.0.0/8", "must be a /24"),

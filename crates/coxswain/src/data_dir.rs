@@ -36,7 +36,7 @@ const ENTRIES: [&str; 17] = [
 /// Checks that every daemon can use paths below the directory.
 pub fn check_path(dir: &Path, has_nodes: bool) -> anyhow::Result<()> {
     let shown = dir.to_str().context("the cluster directory must be valid UTF-8; choose another --dir")?;
-    if let Some(character) = shown.chars().find(|c| SPECIAL.contains(c)).filter(|_| has_nodes) {
+    if let Some(character) = shown.chars().find(|c| *c == ':' || has_nodes && SPECIAL.contains(c)) {
         bail!("the cluster directory {shown:?} must not contain {character:?}; choose another --dir");
     }
     let longest = dir.join(format!("nodes/node-{MAX_NODES}/containerd/containerd.sock.ttrpc"));

@@ -2,6 +2,8 @@
 
 use std::ffi::CString;
 use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -9,6 +11,8 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::host;
+
+const SECTIONS: [&str; 3] = ["clusters", "users", "contexts"];
 
 /// The kubeconfig of a cluster. Its cluster, user and context are named `coxswain-NAME`.
 pub fn of(cluster: &Cluster) -> anyhow::Result<Value> {
@@ -32,9 +36,40 @@ fn parse(text: &str) -> anyhow::Result<Value> {
 }
 
 /// Merges a kubeconfig into the user's file, and returns the path of that file.
-///
-/// Under sudo, this permanently drops to the calling user, so that it writes only what that user may write.
 pub fn merge(config: &Value) -> anyhow::Result<PathBuf> {
+    let path = users_file()?.context("HOME is not set; set KUBECONFIG")?;
+    merge_file(&path, config).with_context(|| format!("failed to update {}, which is unchanged", path.display()))?;
+    Ok(path)
+}
+
+/// Removes what [`merge`] added to the user's file. Entries of another cluster with the same name stay.
+pub fn remove(config: &Value) -> anyhow::Result<()> {
+    let Some(path) = users_file()? else { return Ok(()) };
+    let identity = |entry: &Value| (entry["name"].clone(), entry["cluster"]["certificate-authority-data"].clone());
+    let existing = kubeadm::files::text(&path).and_then(|text| parse(&text)).unwrap_or_default();
+    if !kubeadm::rest::each(&existing["clusters"]).any(|entry| identity(entry) == identity(&config["clusters"][0])) {
+        return Ok(());
+    }
+    let name = &config["current-context"];
+    update(&path, |mut existing| {
+        for section in SECTIONS {
+            if let Some(entries) = existing[section].as_array_mut() {
+                entries.retain(|entry| entry["name"] != *name);
+            }
+        }
+        if existing["current-context"] == *name {
+            existing["current-context"] = "".into();
+        }
+        Ok(existing)
+    })?;
+    eprintln!("Removed context {name} from {}.", path.display());
+    Ok(())
+}
+
+/// Finds the user's kubeconfig file.
+///
+/// Under sudo, this permanently drops to the calling user, so that the process writes only what that user may write.
+fn users_file() -> anyhow::Result<Option<PathBuf>> {
     let mut home = std::env::home_dir();
     if let Some(user) = host::sudo_user() {
         nix::unistd::initgroups(&CString::new(user.name)?, user.gid)?;
@@ -45,12 +80,15 @@ pub fn merge(config: &Value) -> anyhow::Result<PathBuf> {
     let listed = Vec::from_iter(std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty()));
     // kubectl writes to the same file.
     let path = listed.iter().find(|path| path.exists()).or(listed.last()).cloned();
-    let path = path.or(home.map(|home| home.join(".kube/config"))).context("HOME is not set; set KUBECONFIG")?;
-    merge_file(&path, config).with_context(|| format!("failed to update {}, which is unchanged", path.display()))?;
-    Ok(path)
+    Ok(path.or(home.map(|home| home.join(".kube/config"))))
 }
 
 fn merge_file(path: &Path, config: &Value) -> anyhow::Result<()> {
+    update(path, |existing| merged(existing, config))
+}
+
+/// Replaces a kubeconfig file atomically, and keeps its owner.
+fn update(path: &Path, edit: impl FnOnce(Value) -> anyhow::Result<Value>) -> anyhow::Result<()> {
     let file = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let is_clusters = file.ends_with("admin.conf") && file.with_file_name(crate::cluster::RECORD).exists();
     ensure!(!is_clusters, "it is a cluster's own file; unset KUBECONFIG");
@@ -59,8 +97,13 @@ fn merge_file(path: &Path, config: &Value) -> anyhow::Result<()> {
     let lock = kubeadm::files::suffixed(path, "lock");
     fs::File::create_new(&lock).with_context(|| format!("failed to create the lock file {}", lock.display()))?;
     let updated = kubeadm::files::read(&file).and_then(|text| {
-        let merged = merged(parse(&text.unwrap_or_default())?, config)?;
-        kubeadm::files::write(&file, &serde_saphyr::to_string(&merged)?, kubeadm::files::PRIVATE)
+        let text = serde_saphyr::to_string(&edit(parse(&text.unwrap_or_default())?)?)?;
+        kubeadm::files::write_with(&file, kubeadm::files::PRIVATE, |new| {
+            if let Some(old) = file.metadata().ok().filter(|_| host::is_root()) {
+                std::os::unix::fs::fchown(&new, Some(old.uid()), Some(old.gid()))?;
+            }
+            Ok(new.write_all(text.as_bytes())?)
+        })
     });
     updated.and(kubeadm::files::remove(lock))
 }
@@ -69,7 +112,7 @@ fn merged(mut existing: Value, added: &Value) -> anyhow::Result<Value> {
     let is_config =
         existing.is_null() || existing.is_object() && existing.get("kind").is_none_or(|kind| kind == "Config");
     ensure!(is_config, "it is not a kubeconfig");
-    for section in ["clusters", "users", "contexts"] {
+    for section in SECTIONS {
         let entries: Option<Vec<Value>> =
             serde_json::from_value(existing[section].take()).map_err(|_| anyhow!("{section} must be a list"))?;
         let (mut entries, mut entry) = (entries.unwrap_or_default(), added[section][0].clone());

@@ -17,6 +17,7 @@ mod forward;
 pub mod host;
 mod image_archive;
 pub mod images;
+mod interrupt;
 mod kubeconfig;
 mod migrate;
 pub mod namespaces;

@@ -35,10 +35,9 @@ pub fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     }
     for path in paths.into_iter().filter(|path| path.is_absolute() && path.exists() && !path.starts_with(&cluster.dir))
     {
-        let is_per_node = ["/var/lib/kubelet", "/opt/cni", "/etc/cni"].iter().any(|dir| path.starts_with(dir));
-        // Nodes see the host's /usr anyway, but read-only.
-        let is_data_in_usr = path.starts_with("/usr") && path.components().count() > 3;
-        if is_per_node || (node_root::is_reserved(&path) && !is_data_in_usr) {
+        let is_per_node =
+            ["/var/lib/kubelet", "/opt/cni", "/etc/cni", "/etc/kubernetes"].iter().any(|dir| path.starts_with(dir));
+        if is_per_node || node_root::is_reserved(&path) {
             eprintln!("Volumes at {} now see the node's own files.", path.display());
         } else if !cluster.legacy_host_paths.iter().any(|parent| path.starts_with(parent)) {
             eprintln!("The host's {} stays mounted in every node, because a volume uses it.", path.display());

@@ -58,7 +58,8 @@ fn bridges() -> anyhow::Result<Vec<(String, String)>> {
 /// The directory of another cluster that is using this cluster's bridge name, if there is one.
 pub(crate) fn other_owner(cluster: &Cluster) -> anyhow::Result<Option<String>> {
     let is_others = |alias: &str| {
-        Path::new(alias) != cluster.dir && (alias.is_empty() || Path::new(alias).join(crate::cluster::RECORD).exists())
+        crate::catalog::resolve(alias.as_ref()) != cluster.dir
+            && (alias.is_empty() || Path::new(alias).join(crate::cluster::RECORD).exists())
     };
     Ok(bridges()?
         .into_iter()

@@ -1,6 +1,6 @@
 //! The root filesystem of a node, and the init process that assembles it.
 //!
-//! The root is the directory `nodes/NAME/root`. The host's programs and libraries are mounted into it read-only, and
+//! The root is the directory `nodes/NAME/root`. The host's programs and libraries are mounted into it as overlays, and
 //! the node's state directories are mounted at their standard paths. All mounts exist only in the node's mount
 //! namespace, so they disappear with its last process.
 
@@ -64,9 +64,11 @@ pub fn is_reserved(path: &Path) -> bool {
     let layout = Layout::standard();
     let whole = ["/proc", "/sys", "/dev", "/var/run/containerd", "/var/lib/kubelet/pods", HOST].map(Path::new);
     let collected = [&layout.containerd_root, &layout.containerd_state, &layout.pod_logs, &layout.container_logs];
-    let mut trees = whole.into_iter().chain(SYSTEM.map(Path::new)).chain(collected.map(PathBuf::as_path));
+    let mut trees = whole.into_iter().chain(collected.map(PathBuf::as_path));
+    let programs = SYSTEM.into_iter().flat_map(|dir| [PathBuf::from(dir), format!("/usr{dir}").into()]);
+    let state = layout.dirs().into_iter().filter(|dir| **dir != layout.manifests).cloned();
     trees.any(|tree| path.starts_with(tree) || tree.starts_with(path))
-        || layout.dirs().iter().any(|dir| dir.starts_with(path))
+        || programs.chain(state).any(|dir| dir.starts_with(path))
 }
 
 /// The host PID of a node's init process. Fails if the node is stopped.
@@ -102,7 +104,7 @@ pub(crate) fn run_init(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     ensure!(std::process::id() == 1, "this command is internal; use `coxswain node start`");
     let node = cluster.find_node(name)?;
     prepare_directories(cluster, &node)?;
-    let entries = [system_entries()?, node_entries(cluster, &node)?].into_iter().flatten();
+    let entries = [system_entries(&node)?, node_entries(cluster, &node)?].into_iter().flatten();
 
     let namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC;
     unshare(namespaces).context("failed to create the node's namespaces")?;
@@ -124,8 +126,9 @@ fn prepare_directories(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let layout = Layout::on_host(node);
     // containerd's state directory is in /run on a real node, so it must start empty.
     data_dir::remove(&layout.containerd_state)?;
-    let own = ["root/.host", "cni/bin", "cni/work"].map(|dir| node.dir.join(dir));
-    own.iter().chain([&layout.containerd_state, &cluster.dir.join("volumes")]).try_for_each(fs::create_dir_all)?;
+    [node.dir.join("root/.host"), layout.containerd_state, cluster.dir.join("volumes")]
+        .iter()
+        .try_for_each(fs::create_dir_all)?;
     kubeadm::files::remove(node.socket())?;
     Ok(symlink("state/containerd.sock", node.socket())?)
 }
@@ -135,12 +138,21 @@ fn bind(source: impl AsRef<Path>, flags: MsFlags) -> anyhow::Result<Entry> {
     Ok(Entry::Bind(source.canonicalize().with_context(|| format!("failed to resolve {}", source.display()))?, flags))
 }
 
+/// A directory of the host that the node can write to, as add-ons do. The changes are stored in `overlays/NAME`.
+fn overlay(node: &Node, name: &str, source: &Path) -> anyhow::Result<Entry> {
+    let [upper, work] = ["upper", "work"].map(|part| node.dir.join("overlays").join(name).join(part));
+    fs::create_dir_all(&upper).and(fs::create_dir_all(&work))?;
+    let [lower, upper, work] = [source.canonicalize()?, upper, work].map(|dir| format!("{HOST}{}", dir.display()));
+    // With an index, a restored copy of the cluster could not be mounted.
+    Ok(Entry::Filesystem("overlay", format!("lowerdir={lower},upperdir={upper},workdir={work},index=off")))
+}
+
 fn tmpfs(mode: &str) -> Entry {
     Entry::Filesystem("tmpfs", format!("mode={mode}"))
 }
 
-/// The entries that all nodes of a host have in common.
-fn system_entries() -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+/// The entries that come from the kernel and the host's operating system.
+fn system_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
     let mut all = vec![
         ("/proc", Entry::Filesystem("proc", String::new())),
         ("/sys", Entry::Filesystem("sysfs", String::new())),
@@ -156,13 +168,20 @@ fn system_entries() -> anyhow::Result<Vec<(PathBuf, Entry)>> {
         ("/mnt", Entry::Dir(0o755)),
     ];
     all.extend(bind("/sys/kernel/security", MsFlags::MS_REC).map(|entry| ("/sys/kernel/security", entry)));
-    for path in SYSTEM.into_iter().chain(SYSTEM_CONFIG).filter(|path| Path::new(path).exists()) {
-        match fs::read_link(path) {
-            Ok(target) if SYSTEM.contains(&path) => all.push((path, Entry::Link(target))),
-            _ => all.push((path, bind(path, MsFlags::MS_REC | MsFlags::MS_RDONLY)?)),
-        }
+    let mut all = Vec::from_iter(all.into_iter().map(|(path, entry)| (PathBuf::from(path), entry)));
+    let mut read_only = Vec::from(SYSTEM_CONFIG.map(PathBuf::from));
+    for dir in SYSTEM.into_iter().filter(|dir| Path::new(dir).exists()) {
+        all.push((
+            dir.into(),
+            fs::read_link(dir).map(Entry::Link).or_else(|_| overlay(node, &dir[1..], dir.as_ref()))?,
+        ));
+        // An overlay does not show the mounts below its source.
+        read_only.extend(kubeadm::system::mounts_below(dir.as_ref())?);
     }
-    Ok(all.into_iter().map(|(path, entry)| (path.into(), entry)).collect())
+    for path in read_only.into_iter().filter(|path| path.exists()) {
+        all.push((path.clone(), bind(path, MsFlags::MS_REC | MsFlags::MS_RDONLY)?));
+    }
+    Ok(all)
 }
 
 fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
@@ -170,10 +189,7 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
     let machine_id = hex::encode(&Sha256::digest(read(&cluster.pki().join("sa.pub")) + &node.name)[..16]);
     let hosts = format!("127.0.0.1 localhost\n{} {}\n{}", node.address, node.name, read("/etc/hosts".as_ref()));
     let resolv_conf = node_config::resolv_conf(&read("/etc/resolv.conf".as_ref()), cluster.address());
-    // An overlay, so that add-ons can install plugins without changing the host's.
-    let plugins = kubeadm::cni::find().context("the CNI plugins are not installed")?.canonicalize()?;
-    let (plugins, dir) = (plugins.display(), node.dir.display());
-    let overlay = format!("lowerdir={HOST}{plugins},upperdir={HOST}{dir}/cni/bin,workdir={HOST}{dir}/cni/work");
+    let plugins = kubeadm::cni::find().context("the CNI plugins are not installed")?;
     let mut all: Vec<(PathBuf, Entry)> = vec![
         ("/etc/hostname".into(), Entry::File(format!("{}\n", node.name))),
         ("/etc/machine-id".into(), Entry::File(machine_id + "\n")),
@@ -182,7 +198,7 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
         ("/etc/resolv.conf".into(), Entry::File(resolv_conf)),
     ];
     let mut mounts = vec![
-        (Layout::standard().cni_bin, Entry::Filesystem("overlay", overlay)),
+        (Layout::standard().cni_bin, overlay(node, "cni", &plugins)?),
         // The node's daemons read their configuration and credentials from the cluster's directory.
         (cluster.dir.clone(), bind(&cluster.dir, MsFlags::empty())?),
         (cluster.dir.join("nodes"), tmpfs("755")),
@@ -268,10 +284,11 @@ mod tests {
 
     #[test]
     fn host_mounts_cannot_hide_the_nodes_files_or_be_garbage_collected() {
-        for path in ["/", "/etc", "/var/run", "/usr/share", "/var/log/pods/x", "/var/lib/kubelet/pods/x"] {
+        for path in ["/", "/etc", "/var/run", "/usr/lib", "/var/log/pods/x", "/var/lib/kubelet/pods/x"] {
             assert!(is_reserved(path.as_ref()), "{path}");
         }
-        for path in ["/mnt/src", "/tmp", "/etc/app", "/var/run/docker.sock", "/var/lib/kubelet/seccomp", "/library"] {
+        for path in ["/mnt/src", "/tmp", "/etc/app", "/var/run/docker.sock", "/var/lib/kubelet/seccomp", "/usr/src/app"]
+        {
             assert!(!is_reserved(path.as_ref()), "{path}");
         }
     }

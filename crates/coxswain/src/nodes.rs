@@ -30,7 +30,7 @@ pub fn add(selector: &Selector) -> anyhow::Result<Node> {
     let node = cluster.add_node()?;
     preflight::check(&cluster)?;
     cluster.save()?;
-    boot(&cluster, &node).inspect_err(|_| up::undo(delete(&mut cluster, &node)))?;
+    crate::interrupt::catching(|| boot(&cluster, &node)).inspect_err(|_| up::undo(delete(&mut cluster, &node)))?;
     Ok(node)
 }
 

@@ -20,6 +20,7 @@ const QUERY: &[u8] =
 fn until<T>(cluster: &Cluster, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
+        crate::interrupt::check()?;
         let (before, result) = (Instant::now(), check());
         if let Some(unit) = unit::crashed(cluster).iter().find(|unit| *unit != supervisor::UNIT) {
             bail!("{unit} exited");

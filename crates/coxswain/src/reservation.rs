@@ -38,7 +38,7 @@ impl Reservations {
 
     /// The directory of the cluster that has this index. A link to a deleted cluster is ignored.
     pub fn owner(&self, index: u8) -> Option<PathBuf> {
-        let dir = fs::read_link(self.link(index)).ok()?;
+        let dir = self.link(index).canonicalize().ok()?;
         // A cluster with an unreadable record may still be running.
         let is_free = Cluster::load(&dir).is_ok_and(|found| !found.is_some_and(|c| c.has_nodes() && c.index == index));
         (!is_free).then_some(dir)
@@ -93,7 +93,7 @@ impl Reservations {
     /// Frees the cluster's index.
     pub fn release(&self, cluster: &Cluster) {
         let link = self.link(cluster.index);
-        if fs::read_link(&link).is_ok_and(|target| target == cluster.dir) {
+        if fs::read_link(&link).is_ok_and(|target| target == cluster.dir || self.owner(cluster.index).is_none()) {
             let _ = fs::remove_file(&link);
         }
         // This succeeds only when no reservation is left.
@@ -122,7 +122,10 @@ mod tests {
         assert!(!reservations.take(0, &b.dir).expect("looked at"));
         let refusal = reservations.retake(&b).expect_err("a has it").to_string();
         assert!(refusal.contains(&a.dir.display().to_string()), "{refusal}");
-        fs::remove_dir_all(&a.dir).expect("wiped by hand");
+        let moved = a.dir.with_file_name("moved");
+        fs::rename(&a.dir, &moved).and_then(|()| symlink(&moved, &a.dir)).expect("moved and linked");
+        assert!(reservations.take(0, &moved).expect("still its own"));
+        fs::remove_dir_all(&moved).expect("wiped by hand");
         reservations.retake(&b).expect("nobody has it");
         reservations.release(&b);
         assert!(!tmp.path().join("clusters").exists());

@@ -65,7 +65,9 @@ impl Steps {
             }
             Err(source) => {
                 eprintln!("{prefix} FAIL {name:<44} {seconds:>6.2} s");
-                show_logs(cluster, &to_blame(cluster, units));
+                if crate::interrupt::check().is_ok() {
+                    show_logs(cluster, &to_blame(cluster, units));
+                }
                 Err(Failed { step: name.to_owned(), source }.into())
             }
         }

@@ -129,6 +129,7 @@ impl Unit {
     pub fn wait(&self, cluster: &Cluster, deadline: Duration, ready: impl Fn() -> bool) -> anyhow::Result<()> {
         let started = Instant::now();
         loop {
+            crate::interrupt::check()?;
             // Another process may answer in place of a daemon that exited, so check before and after.
             let answers = running(cluster, &self.name).is_some() && ready();
             ensure!(running(cluster, &self.name).is_some(), "{} exited", self.name);

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, FORMAT_VERSION, Store};
 use crate::config::{Config, Flags, Proxy};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
-use crate::{data_dir, down, host, network, preflight, start, supervisor, unit, units};
+use crate::{data_dir, down, host, interrupt, network, preflight, start, supervisor, unit, units};
 
 /// The additions that `hack/up` makes to a cluster.
 pub struct Development<'a> {
@@ -36,13 +36,10 @@ pub fn run(selector: &Selector, flags: &Flags, development: Option<&Development<
     }
     data_dir::check_path(&dir, cluster.has_nodes())?;
     preflight::check(&cluster)?;
-    let _lock = match &previous {
-        Some(previous) => resume(&mut cluster, previous, development).map(|()| lock)?,
-        None => Some(create(&mut cluster, development)?),
-    };
-    if let Err(error) = Catalog::open().and_then(|catalog| catalog.register(&cluster)) {
-        eprintln!("warning: `coxswain list` will not show this cluster, so select it with --dir: {error:#}");
-    }
+    let _lock = interrupt::catching(|| match &previous {
+        Some(previous) => resume(&mut cluster, previous, development).map(|()| lock),
+        None => create(&mut cluster, development).map(Some),
+    })?;
     if flags.no_restart || cluster.is_legacy() {
         down::stop_units(&cluster, |name| name == supervisor::UNIT);
     } else {
@@ -180,6 +177,9 @@ fn cold_start(cluster: &mut Cluster, development: Option<&Development<'_>>) -> a
         held.extend(sockets);
     }
     cluster.save()?;
+    if let Err(error) = Catalog::open().and_then(|catalog| catalog.register(cluster)) {
+        eprintln!("warning: `coxswain list` will not show this cluster, so select it with --dir: {error:#}");
+    }
     start::cluster(cluster, development)
 }
 

@@ -17,6 +17,11 @@ up_refuses "overlaps 172.30.0.0/16 (the host's route on office)" --node-subnet 1
 up_refuses 'line 2' --config bad.yaml
 up_refuses 'mount source /no/such/directory' --mount /no/such/directory
 up_refuses "unexpected argument '--no-such-flag'" --extra-arg kubelet=--no-such-flag
+# `up` waits for the API server on the usual port, until it is interrupted.
+coxswain up --dir new/cluster --extra-arg kube-apiserver=--secure-port=6444 2>output &
+eventually test -e new/cluster/run/kube-apiserver.pid
+kill -INT $! && { wait $! || true; }
+[[ $(cat output) == *interrupted* && ! -e new ]]
 socat TCP-LISTEN:6443,fork EXEC:true &
 eventually prints 6443 ss -ltn
 up_refuses ':6443/tcp is in use'

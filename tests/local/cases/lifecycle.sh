@@ -16,7 +16,9 @@ rules="$(iptables -S)"
 mkdir site && echo mine >site/file
 coxswain up --nodes 2 --port 8080:30080 --port 8081:30080@node-2 --mount site:/mnt/rw --mount site:/mnt/ro:ro \
     --extra-arg kubelet=--max-pods=42
+install -o 65534 /dev/null "$KUBECONFIG"
 coxswain kubeconfig --merge
+prints 65534 stat -c %u "$KUBECONFIG"
 prints '42 42' kubectl get nodes -o 'jsonpath={..capacity.pods}'
 head -c 100000 "$shared/docker.tar" >cut.tar
 refuses 'corrupt or incomplete' coxswain image load cut.tar
@@ -35,11 +37,11 @@ claim data && pod two node-2 'persistentVolumeClaim: {claimName: data}'
 kubectl wait pod/one pod/two --for=condition=Ready --timeout=90s
 kubectl exec one -- ls -d /v/{var/lib/kubelet/pods,var/log/pods,run/containerd/containerd.sock,opt/cni/bin/bridge} \
     /v/etc/cni/net.d/10-coxswain.conflist
-kubectl exec one -- touch /v/{tmp,run,opt/cni/bin}/from-node-1 /v/mnt/rw/written
-for dir in /tmp /run /opt/cni/bin; do coxswain node exec node-2 test ! -e $dir/from-node-1; done
-[[ -e site/written && ! -e /tmp/from-node-1 && ! -e $COXSWAIN_CNI_DIR/from-node-1 ]]
+kubectl exec one -- touch /v/{tmp,run,usr,opt/cni/bin}/from-node-1 /v/mnt/rw/written
+for dir in /tmp /run /usr /opt/cni/bin; do coxswain node exec node-2 test ! -e $dir/from-node-1; done
+[[ -e site/written && ! -e /tmp/from-node-1 && ! -e /usr/from-node-1 && ! -e $COXSWAIN_CNI_DIR/from-node-1 ]]
 refuses Read-only kubectl exec one -- touch /v/mnt/ro/x
-refuses Read-only kubectl exec one -- touch /v/usr/x
+refuses Read-only kubectl exec one -- touch /v/etc/passwd
 [ "$(kubectl exec one -- pidof kubelet kube-apiserver | wc -w)" = 1 ]
 prints node-2 coxswain node exec node-2 uname -n
 prints 10.96.0.1 kubectl exec one -- nslookup -type=A kubernetes.default.svc.cluster.local
@@ -81,3 +83,4 @@ umount c/default/volumes/mounted
 coxswain down --wipe
 [[ $(cat site/file) == mine && ! -e c/default && $(iptables -S) == "$rules" && -z $(ip link show type bridge) ]]
 refuses '' pgrep -f "$work/c/"
+refuses 'not set' kubectl config current-context

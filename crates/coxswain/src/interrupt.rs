@@ -1,0 +1,36 @@
+//! Turns the first SIGINT or SIGTERM into an error, so that a command can undo its work. A second one kills it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
+
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+extern "C" fn handle(_: nix::libc::c_int) {
+    INTERRUPTED.store(true, Ordering::Relaxed);
+}
+
+#[allow(unsafe_code)]
+fn install(signal: Signal, action: &SigAction) -> Option<(Signal, SigAction)> {
+    // SAFETY: the action is either `handle`, which only stores to an atomic, or the action that it replaced.
+    Some((signal, unsafe { sigaction(signal, action) }.ok()?))
+}
+
+/// Runs `work`, during which a signal makes [`check`] fail.
+pub fn catching<T>(work: impl FnOnce() -> T) -> T {
+    let action =
+        SigAction::new(SigHandler::Handler(handle), SaFlags::SA_RESTART | SaFlags::SA_RESETHAND, SigSet::empty());
+    let previous = [Signal::SIGINT, Signal::SIGTERM].map(|signal| install(signal, &action));
+    let result = work();
+    for (signal, action) in previous.into_iter().flatten() {
+        install(signal, &action);
+    }
+    INTERRUPTED.store(false, Ordering::Relaxed);
+    result
+}
+
+/// Fails if the command has been interrupted.
+pub fn check() -> anyhow::Result<()> {
+    anyhow::ensure!(!INTERRUPTED.load(Ordering::Relaxed), "interrupted");
+    Ok(())
+}
