@@ -132,16 +132,15 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
         .flag("allow-privileged", "true")
 }
 
-/// As kubeadm has it. Daemons that are not optimized get longer, or they would be taken for dead on a busy machine.
+/// The Lease is short enough for a quick restart, and long enough for unoptimized daemons on a busy machine.
 fn elected(cluster: &Cluster, unit: Unit) -> Unit {
     if !cluster.has_nodes() {
         // Tests often overload their machine, which would cost a leader its Lease.
         return unit.flag("leader-elect", "false");
     }
-    let (lease, deadline) = if cfg!(debug_assertions) { ("6s", "5s") } else { ("2s", "1500ms") };
     unit.flag("leader-elect", "true")
-        .flag("leader-elect-lease-duration", lease)
-        .flag("leader-elect-renew-deadline", deadline)
+        .flag("leader-elect-lease-duration", "6s")
+        .flag("leader-elect-renew-deadline", "5s")
         .flag("leader-elect-retry-period", "500ms")
 }
 

@@ -74,7 +74,7 @@ cd /root; tar -xzOf coxswain-*.tar.gz --wildcards '*/install.sh' >install.sh; sh
 mkdir -p image/bin; cp /bin/busybox image/bin; echo served >image/index.html
 tar -C image -c . | docker import - site:1";
 
-/// An emulated CPU is too slow for the Leases of optimized daemons.
+/// An emulated CPU is too slow for short Leases.
 const LOCAL_UP: &str = "coxswain up --nodes 2 --port 8080:30080 --extra-arg kube-scheduler=--leader-elect=false \
     --extra-arg kube-controller-manager=--leader-elect=false";
 
