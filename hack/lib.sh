@@ -36,7 +36,7 @@ packages() {
     say "installing ${missing[*]}"
     local log
     log="$(mktemp)"
-    if ! { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-remove --no-install-recommends "${missing[@]}"; } >"$log" 2>&1; then
+    if ! { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq ${keep_installed:+--no-remove} --no-install-recommends "${missing[@]}"; } >"$log" 2>&1; then
         tail -n 20 "$log" >&2
         die "apt-get could not install ${missing[*]} (full log: $log)"
     fi
@@ -57,7 +57,8 @@ need_build() {
 need_node() {
     local wanted
     mapfile -t wanted < <(node_packages)
-    packages "${wanted[@]}"
+    # Debian's containerd and runc conflict with Docker's packages, which apt would remove.
+    keep_installed=1 packages "${wanted[@]}"
     COXSWAIN_CNI_DIR="$(cni_dir)"
     export COXSWAIN_CNI_DIR
     need_busybox

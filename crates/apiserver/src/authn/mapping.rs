@@ -247,7 +247,7 @@ mod tests {
         check(email.clone(), &json!({"email": "a@b", "email_verified": "true"}), "email not verified");
         check(email.clone(), &json!({"email": "system:admin"}), "failed: reserved");
         check(email.clone(), &json!({"email": "a@b", "g": 1}), "must be a string or a list");
-        check(email, &json!({"sub": "a"}), "no single username");
+        check(email, &json!({"sub": "a"}), "username is missing");
         let computed =
             json!({"username": {"expression": "claims.sub + '!'"}, "groups": {"expression": "claims.r.split(',')"}});
         check(computed, &json!({"sub": "a", "r": "x,y"}), r#"a! ["x", "y"]"#);
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn a_name_is_no_list_and_a_uid_may_be_empty() {
         let both = json!({"username": {"claim": "n", "prefix": ""}, "uid": {"claim": "u"}});
-        check(both.clone(), &json!({"n": ["ann"], "u": "1"}), "no single username");
+        check(both.clone(), &json!({"n": ["ann"], "u": "1"}), "username is missing");
         check(both, &json!({"n": "ann", "u": ""}), "ann []");
     }
 }
