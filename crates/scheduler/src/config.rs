@@ -430,9 +430,9 @@ profiles:
     fn a_switch_that_cannot_work_is_refused() {
         for (plugins, expected) in [
             ("multiPoint: {disabled: [{name: '*'}]}", "only one queue sort plugin required"),
-            ("preFilter: {disabled: [{name: NodePorts}]}", "on at filter"),
-            ("preScore: {disabled: [{name: '*'}]}", "on at score"),
-            ("preBind: {disabled: [{name: VolumeBinding}]}", "on at filter"),
+            ("preFilter: {disabled: [{name: NodePorts}]}", "enabled at filter"),
+            ("preScore: {disabled: [{name: '*'}]}", "enabled at score"),
+            ("preBind: {disabled: [{name: VolumeBinding}]}", "enabled at filter"),
             ("permit: {enabled: [{name: NodePorts}]}", "does not extend"),
             ("permit: {disabled: [{name: GangScheduling}]}", "feature gate"),
             ("filter: {enabled: [{name: NodePorts}, {name: NodePorts}]}", "twice"),

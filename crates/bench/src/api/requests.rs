@@ -177,6 +177,6 @@ mod tests {
     fn rows_are_found_by_name() {
         assert_eq!(named(&[]).expect("all").len(), KINDS.len());
         assert_eq!(named(&["get".to_owned()]).expect("known")[0].name, "get");
-        assert!(named(&["got".to_owned()]).is_err_and(|error| error.to_string().contains("got is none of list,")));
+        assert!(named(&["got".to_owned()]).is_err_and(|error| error.to_string().contains("got is not one of list,")));
     }
 }

@@ -62,7 +62,7 @@ fn a_group_is_refused_while_a_member_names_another_scheduler() {
     let foreign = Arc::new(PodInfo { scheduler_name: "other".into(), ..(*member("z", 0)).clone() });
     [&member("x", 0), &member("y", 0), &foreign].into_iter().for_each(|pod| rig.pod(pod));
     for _ in 0..2 {
-        assert!(grouping(&mut rig).1[0].message.ends_with("different schedulers"));
+        assert!(grouping(&mut rig).1[0].message.ends_with("different schedulers in spec.schedulerName"));
     }
     assert!(rig.step().is_none());
     rig.core.pod_deleted(&foreign, rig.now);
