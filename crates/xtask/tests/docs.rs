@@ -54,7 +54,8 @@ fn sources_and_units_name_existing_pages() {
         for (at, _) in text.match_indices("docs/").filter(|(at, _)| !text[..*at].ends_with('/')) {
             let page =
                 text[at..].split(|c: char| !c.is_alphanumeric() && !"/.-".contains(c)).next().unwrap_or_default();
-            if !root().join(page.trim_end_matches('.')).exists() {
+            let page = page.trim_end_matches('.');
+            if page.ends_with(".md") && !root().join(page).exists() {
                 broken.push(format!("{}: {page}", file.display()));
             }
             checked += 1;

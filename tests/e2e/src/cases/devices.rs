@@ -123,6 +123,8 @@ pub fn a_device_goes_from_one_pod_to_the_next(c: &Cluster) -> anyhow::Result<()>
     c.await_json("resourceclaims", "{.items[*].status.allocation.devices.results[*].device}", "gpu-0")?;
     eventually(PATIENCE, || contains(&c.k("describe pod first")?, &["DRA driver gpu.example.com is not registered"]))?;
     let driver = plugin(c, "claims")?;
+    // A kubelet that started 30 s ago may just have deleted the slice. A real driver publishes it again too.
+    c.apply(ONE_DEVICE)?;
     runs(c, "first")?;
     has_the_device(c, "first")?;
     c.apply(&pod("second", uses, claims))?;
