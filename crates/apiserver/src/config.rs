@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
+use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
+use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
 use crate::admission::Switches;
@@ -129,7 +131,7 @@ pub struct Flags {
     #[arg(long)]
     pub encryption_provider_config: Option<PathBuf>,
     /// Reload --encryption-provider-config when the file changes
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub encryption_provider_config_automatic_reload: bool,
     #[command(flatten)]
     pub admission: Switches,
@@ -141,7 +143,7 @@ pub struct Flags {
     #[arg(long, value_delimiter = ',')]
     pub runtime_config: Vec<String>,
     /// Allow privileged containers
-    #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub allow_privileged: bool,
     /// How long Events are retained
     #[arg(long, default_value = "1h", value_parser = duration)]
@@ -350,34 +352,6 @@ pub(crate) fn read(file: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
     std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// Go's durations, as far as flags use them: `1h30m`, `90s`, `500ms`, `0`.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let invalid = || format!("invalid duration {text:?}: expected a value such as 500ms, 90s or 1h30m");
-    let (mut total, mut rest) = (Duration::ZERO, text);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(invalid)?;
-        let number: u32 = rest[..digits].parse().map_err(|_| invalid())?;
-        let (unit, length) = match &rest[digits..] {
-            r if r.starts_with("ms") => (Duration::from_millis(1), 2),
-            r if r.starts_with('h') => (Duration::from_secs(3600), 1),
-            r if r.starts_with('m') => (Duration::from_secs(60), 1),
-            r if r.starts_with('s') => (Duration::from_secs(1), 1),
-            _ => return Err(invalid()),
-        };
-        total += unit * number;
-        rest = &rest[digits + length..];
-    }
-    if text.is_empty() { Err(invalid()) } else { Ok(total) }
-}
-
-/// The same in a configuration file.
-pub(crate) fn some_duration<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
-    duration(&<String as serde::Deserialize>::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
-}
-
 fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNet>> {
     const FLAG: &str = "--service-cluster-ip-range";
     let of_version_4: Vec<bool> = given.iter().map(|range| range.addr().is_ipv4()).collect();
@@ -412,6 +386,7 @@ mod tests {
             assert_eq!(duration(text).ok(), expected.map(Duration::from_millis), "{text}");
         };
         check("0", Some(0));
+        check("1.5h", Some(5_400_000));
         check("1h30m", Some(5_400_000));
         check("500ms", Some(500));
         check("5", None);

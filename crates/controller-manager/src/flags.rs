@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use controllers::balancer::Range;
 use controllers::node_ipam::Pool;
 use daemon::LogArgs;
+use daemon::flags::BooleanArg as _;
+use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
 use crate::authorities::{self, Authorities};
@@ -47,7 +49,7 @@ pub struct Args {
     #[arg(long)]
     pub kubeconfig: PathBuf,
     /// Acquire the leader election Lease before running controllers. Required for high availability
-    #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = true, boolean())]
     pub leader_elect: bool,
     /// How long other candidates wait after the last Lease renewal before taking over leadership
     #[arg(long, value_parser = duration, default_value = "15s")]
@@ -78,7 +80,7 @@ pub struct Args {
     #[arg(long, value_delimiter = ',')]
     pub load_balancer_addresses: Vec<Range>,
     /// Allocate a pod CIDR from --cluster-cidr to every node
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub allocate_node_cidrs: bool,
     /// Mask size of each node's pod CIDR, unless overridden per IP family. Defaults to 24 for IPv4 and 64 for IPv6
     #[arg(long)]
@@ -106,7 +108,7 @@ pub struct Args {
     #[arg(long, value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
     pub controllers: Vec<String>,
     /// Run each controller with its own ServiceAccount and RBAC permissions
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub use_service_account_credentials: bool,
     /// How long a running node can be unresponsive before it is marked unhealthy
     #[arg(long, value_parser = duration, default_value = "50s")]
@@ -132,7 +134,7 @@ pub struct Args {
     pub terminated_pod_gc_threshold: i32,
     /// Enable the garbage collector, which deletes objects whose owners no longer exist. Must match the same flag of
     /// kube-apiserver
-    #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = true, boolean())]
     pub enable_garbage_collector: bool,
     /// How often each HorizontalPodAutoscaler is reconciled against its metrics
     #[arg(long, value_parser = duration, default_value = "15s")]
@@ -155,7 +157,7 @@ pub struct Args {
     pub max_endpoints_per_slice: u16,
     /// Do not force-detach volumes when unmounting times out. Mounted volumes are then detached only from nodes with
     /// the node.kubernetes.io/out-of-service taint
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub disable_force_detach_on_timeout: bool,
     /// Number of DaemonSets synced concurrently
     #[arg(long, default_value_t = 2)]
@@ -295,25 +297,6 @@ fn pools(args: &Args) -> anyhow::Result<Vec<Pool>> {
         Pool::new(*cluster, mask).with_context(|| format!("--cluster-cidr {cluster}"))
     };
     args.cluster_cidr.iter().map(pool).collect()
-}
-
-/// Go's notation: `50s`, `1m30s`, `100ms`, `1.5h`.
-fn duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid duration {text:?}");
-    let (mut rest, mut total) = (text, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
-        let number: f64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let units = [("ms", 1e-3), ("us", 1e-6), ("ns", 1e-9), ("h", 3600.0), ("m", 60.0), ("s", 1.0)];
-        let (unit, seconds) = units.into_iter().find(|(unit, _)| rest.starts_with(unit)).ok_or_else(invalid)?;
-        total += number * seconds;
-        rest = &rest[unit.len()..];
-    }
-    if text.is_empty() {
-        return Err(invalid());
-    }
-    Duration::try_from_secs_f64(total).map_err(|_| invalid())
 }
 
 #[cfg(test)]

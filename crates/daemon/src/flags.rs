@@ -3,7 +3,30 @@
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 
 use anyhow::ensure;
-use clap::Arg;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
+use clap::{Arg, ArgAction};
+
+/// Declares boolean flags with Go's syntax: `#[arg(long, default_value_t = false, boolean())]`.
+pub trait BooleanArg {
+    /// Accepts `--flag`, which means true, and `--flag=VALUE` with any of Go's spellings.
+    fn boolean(self) -> Self;
+}
+
+impl BooleanArg for Arg {
+    fn boolean(self) -> Self {
+        optional_value(self).value_parser(spellings(&["true", "false"]).map(|text| gosyntax::TRUE.contains(&&*text)))
+    }
+}
+
+fn optional_value(flag: Arg) -> Arg {
+    flag.action(ArgAction::Set).num_args(0..=1).require_equals(true).default_missing_value("true")
+}
+
+/// Accepts every spelling of the given booleans, and shows only the usual ones in help.
+fn spellings(booleans: &[&'static str]) -> PossibleValuesParser {
+    let aliases = |name| if name == "true" { &gosyntax::TRUE[1..] } else { &gosyntax::FALSE[1..] };
+    PossibleValuesParser::new(booleans.iter().map(|&name| PossibleValue::new(name).aliases(aliases(name))))
+}
 
 /// Flags of upstream's that choose something which is settled here, each with the values that ask for what is so anyway. Other
 /// values are refused. Without any, the flag tunes something that does not exist here, and takes all.
@@ -13,9 +36,7 @@ pub fn settled(table: &[(&'static str, &'static [&'static str])]) -> Vec<Arg> {
         let flag = flag.help("Accepted for compatibility with upstream, with the listed values only; has no effect");
         match values {
             [] => flag.help("Accepted for compatibility with upstream; has no effect"),
-            ["true" | "false", ..] => {
-                flag.value_parser(values.to_vec()).num_args(0..=1).require_equals(true).default_missing_value("true")
-            }
+            ["true" | "false", ..] => optional_value(flag).value_parser(spellings(values)),
             _ => flag.value_parser(values.to_vec()),
         }
     };
@@ -38,4 +59,32 @@ pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAdd
 /// As the kernel has it; empty if that cannot be read.
 pub fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    #[command(args = settled(&[("profiling", &["false"])]))]
+    struct Flags {
+        #[arg(long, default_value_t = false, boolean())]
+        on: bool,
+    }
+
+    #[test]
+    fn booleans_accept_every_spelling_of_go() {
+        for (flag, expected) in [
+            ("--on", Some(true)),
+            ("--on=True", Some(true)),
+            ("--on=0", Some(false)),
+            ("--on=yes", None),
+            ("--profiling=False", Some(false)),
+            ("--profiling=1", None),
+        ] {
+            assert_eq!(Flags::try_parse_from(["daemon", flag]).ok().map(|flags| flags.on), expected, "{flag}");
+        }
+    }
 }

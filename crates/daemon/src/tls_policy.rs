@@ -33,6 +33,9 @@ const LEFT_OUT: [&str; 16] = [
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
 ];
 
+/// The values of `--tls-min-version` and `tlsMinVersion`.
+pub const MIN_VERSIONS: [&str; 2] = ["VersionTLS12", "VersionTLS13"];
+
 #[derive(Debug, Clone)]
 pub struct Policy {
     pub(crate) versions: Vec<&'static SupportedProtocolVersion>,
@@ -60,6 +63,16 @@ pub enum Error {
 }
 
 impl Policy {
+    /// Builds the policy of a Kubernetes daemon from one of [`MIN_VERSIONS`], or an empty text for the default.
+    /// With TLS 1.3 alone, `suites` has no effect.
+    pub fn kubernetes(min_version: &str, suites: &[String]) -> Result<Self, Error> {
+        match min_version {
+            "VersionTLS13" => Self::new("TLS1.3", "", []),
+            "" | "VersionTLS12" => Self::new("", "", suites.iter().map(String::as_str)),
+            other => Err(Error::Version(other.to_owned())),
+        }
+    }
+
     /// An empty version sets no bound. The suites are those of TLS 1.2; all of them if none is named. Those of TLS 1.3
     /// are always spoken, as in Go.
     pub fn new<'a>(min: &str, max: &str, suites: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
@@ -91,7 +104,7 @@ impl Policy {
 #[group(id = "tls-policy")]
 pub struct Args {
     /// Minimum TLS version to accept
-    #[arg(long, default_value = "VersionTLS12", value_parser = ["VersionTLS12", "VersionTLS13"])]
+    #[arg(long, default_value = "VersionTLS12", value_parser = MIN_VERSIONS)]
     tls_min_version: String,
     /// Comma-separated TLS 1.2 cipher suites to allow, using Go's names. Insecure suites are never enabled
     #[arg(long, value_delimiter = ',')]
@@ -100,11 +113,7 @@ pub struct Args {
 
 impl Args {
     pub fn policy(&self) -> anyhow::Result<Policy> {
-        let policy = match self.tls_min_version.as_str() {
-            "VersionTLS13" => Policy::new("TLS1.3", "", []),
-            _ => Policy::new("", "", self.tls_cipher_suites.iter().map(String::as_str)),
-        };
-        policy.context("invalid --tls-cipher-suites")
+        Policy::kubernetes(&self.tls_min_version, &self.tls_cipher_suites).context("invalid --tls-cipher-suites")
     }
 }
 

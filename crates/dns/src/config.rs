@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use daemon::flags::BooleanArg as _;
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
 
@@ -38,7 +39,7 @@ pub struct Flags {
     pub stub_domains: Vec<String>,
     /// Resolve a pod's DNS search path on the server, including the search domains of --resolv-conf, to reduce the
     /// number of queries. Watches all pods
-    #[arg(long)]
+    #[arg(long, default_value_t = false, boolean())]
     pub autopath: bool,
     /// IP address and port of the metrics and health server; empty to disable
     #[arg(long, default_value = "0.0.0.0:9153")]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use controllers::balancer::Range;
+use daemon::flags::BooleanArg as _;
 use ipnet::IpNet;
 
 /// Longest name of a network interface.
@@ -45,13 +46,13 @@ pub struct Flags {
     #[arg(long, value_delimiter = ',')]
     pub load_balancer_addresses: Vec<Range>,
     /// Enforce NetworkPolicies (requires `nft`). If false, existing NetworkPolicy rules are removed from the node
-    #[arg(long, action = clap::ArgAction::Set, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = true, boolean())]
     pub network_policy: bool,
     /// IP address and port of the metrics and health server; empty to disable
     #[arg(long, default_value = "127.0.0.1:10244")]
     pub metrics_bind_address: String,
     /// Remove the pod network's bridge, VXLAN interfaces, routes, firewall rules and CNI configuration, then exit
-    #[arg(long, action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub cleanup: bool,
     #[command(flatten)]
     pub log: daemon::LogArgs,

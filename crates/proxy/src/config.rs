@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use daemon::flags::BooleanArg as _;
 use ipnet::IpNet;
 use proxyrules::Mode;
 use serde::Deserialize;
@@ -73,10 +74,10 @@ pub struct Flags {
     #[arg(long)]
     pub iptables_sync_period: Option<String>,
     /// Masquerade all traffic sent to a Service's cluster IP
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, boolean())]
     pub masquerade_all: Option<bool>,
     /// Allow NodePort Services to be reached on 127.0.0.1 (iptables mode only)
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, boolean())]
     pub iptables_localhost_nodeports: Option<bool>,
     /// Comma-separated CIDRs that select the node IPs that accept NodePort traffic, or "primary" for the node's primary
     /// IPs. Defaults to all IPs in iptables mode and "primary" in nftables mode
@@ -92,7 +93,7 @@ pub struct Flags {
     #[arg(long)]
     pub detect_local_mode: Option<String>,
     /// Remove kube-proxy's iptables and nftables rules and exit
-    #[arg(long, action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub cleanup: bool,
     #[command(flatten)]
     pub log: daemon::LogArgs,
@@ -179,11 +180,8 @@ pub struct Config {
 
 impl Config {
     pub fn load(flags: &Flags) -> anyhow::Result<Self> {
-        let gates = flags.feature_gates.trim();
-        ensure!(
-            gates.is_empty(),
-            "--feature-gates: unrecognized feature gate: {gates}; kube-proxy has no feature gates"
-        );
+        daemon::gates::Gates::parse(&flags.feature_gates, &[])
+            .map_err(|error| anyhow::anyhow!("--feature-gates: {error}"))?;
         let file = match &flags.config {
             Some(path) => read(path)?,
             None => File::default(),
@@ -356,11 +354,10 @@ fn bind_address(given: Option<&str>, default: &str) -> anyhow::Result<Option<Soc
 
 /// Go's notation, such as `1m30s`; zero and nothing mean the default.
 fn duration(text: &str, default: Duration) -> anyhow::Result<Duration> {
-    if text.is_empty() || text == "0" {
+    if text.is_empty() {
         return Ok(default);
     }
-    let span: jiff::SignedDuration = text.parse().with_context(|| format!("invalid duration {text:?}"))?;
-    let duration = Duration::try_from(span).with_context(|| format!("negative duration {text:?}"))?;
+    let duration = gosyntax::duration::compat::parse(text)?;
     Ok(if duration.is_zero() { default } else { duration })
 }
 

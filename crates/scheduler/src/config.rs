@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use jiff::SignedDuration;
 use scheduling::Profile;
 use scheduling::profile::{PluginSet, Point, ProfileConfig};
 use serde::{Deserialize, Deserializer};
@@ -133,9 +132,7 @@ impl Default for LeaderElection {
 
 /// `15s`, `1m0s`: as Go prints durations.
 pub fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    let parsed: SignedDuration = if text == "0" { "0s" } else { &text }.parse().map_err(serde::de::Error::custom)?;
-    Duration::try_from(parsed).map_err(serde::de::Error::custom)
+    gosyntax::duration::compat::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 /// What the file says, checked and with defaults.

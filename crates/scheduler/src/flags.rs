@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::Parser;
 use daemon::LogArgs;
+use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
+use gosyntax::duration::compat::parse as duration;
 
 use crate::config::LeaderElection;
 use crate::core::Groups;
@@ -26,7 +28,7 @@ pub struct Flags {
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// Start a leader election client and gain leadership before executing the main loop
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, boolean())]
     pub leader_elect: Option<bool>,
     /// How long other candidates wait after the last Lease renewal before taking over leadership
     #[arg(long, value_parser = duration)]
@@ -60,12 +62,6 @@ pub struct Flags {
     pub serving: client::secure_port::Args,
     #[command(flatten)]
     pub log: LogArgs,
-}
-
-/// `15s`, `1m0s`: as Go prints durations.
-fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = text.parse::<jiff::SignedDuration>().map_err(|error| error.to_string())?;
-    Duration::try_from(parsed).map_err(|error| error.to_string())
 }
 
 impl Flags {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, Subcommand};
 use daemon::LogArgs;
+use daemon::flags::BooleanArg as _;
 use daemon::telemetry::Output;
 use daemon::tls_policy::Policy;
+use gosyntax::duration::parse as duration;
 use raftlog::Wal;
 use serde::Deserialize;
 use url::Url;
@@ -115,7 +117,7 @@ pub struct Settings {
     #[arg(long, default_value = "new")]
     pub initial_cluster_state: String,
     /// Recover from permanent quorum loss: keep this member's data and remove all other members. Stop them first
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub force_new_cluster: bool,
     /// Interval between Raft heartbeats, in milliseconds
     #[arg(long, default_value_t = 100)]
@@ -124,10 +126,10 @@ pub struct Settings {
     #[arg(long, default_value_t = 1000)]
     pub election_timeout: u64,
     /// Use Raft pre-vote, so that a rejoining member does not disrupt the leader. Only true is supported
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = true, boolean())]
     pub pre_vote: bool,
     /// Reject membership changes that would cause quorum loss
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = true, boolean())]
     pub strict_reconfig_check: bool,
     /// Path to the peer TLS certificate, used as both server and client certificate between members
     #[arg(long, value_name = "FILE")]
@@ -142,7 +144,7 @@ pub struct Settings {
     #[serde(skip)]
     pub peer_trusted_ca_file: Option<PathBuf>,
     /// Require peers to present a client certificate signed by the CA in --peer-trusted-ca-file
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     #[serde(skip)]
     pub peer_client_cert_auth: bool,
     /// Path to the certificate revocation list (CRL) for peer certificates
@@ -166,7 +168,7 @@ pub struct Settings {
     #[serde(skip)]
     pub trusted_ca_file: Option<PathBuf>,
     /// Require a client certificate signed by the trusted CA
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     #[serde(skip)]
     pub client_cert_auth: bool,
     /// Path to the certificate revocation list (CRL) for client certificates
@@ -233,10 +235,10 @@ pub struct Settings {
     #[arg(long, default_value_t = 300)]
     pub auth_token_ttl: u64,
     /// Do not verify that the SANs in a peer's client certificate match the address it connects from
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub experimental_peer_skip_client_san_verification: bool,
     /// Check for data corruption by comparing hashes with other members before serving clients
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub experimental_initial_corrupt_check: bool,
     /// Feature gates, as name=true or name=false. `InitialCorruptCheck` equals --experimental-initial-corrupt-check
     #[arg(long, default_value = "")]
@@ -248,7 +250,7 @@ pub struct Settings {
     #[arg(long, default_value = "info")]
     pub log_level: String,
     /// Enable debug logging, the same as `--log-level=debug`
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub debug: bool,
     /// Comma-separated log destinations: stdout, stderr, or default (stderr)
     #[arg(long, default_value = "default")]
@@ -264,10 +266,10 @@ pub struct Settings {
     #[arg(long, default_value_t = 5)]
     pub max_wals: u32,
     /// Accepted for etcd compatibility and must be false: the etcd v2 API is not supported
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub enable_v2: bool,
     /// Accepted for etcd compatibility and must be false: Go pprof profiling is not supported
-    #[arg(long, action = clap::ArgAction::Set, value_parser = boolean, default_value_t = false, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub enable_pprof: bool,
 }
 
@@ -392,6 +394,7 @@ impl Settings {
             advertise_peer_urls,
             compaction: self.compaction()?,
             progress_interval: duration(&self.watch_progress_notify_interval)
+                .ok()
                 .map(|interval| if interval.is_zero() { PROGRESS_INTERVAL } else { interval })
                 .with_context(|| {
                     format!(
@@ -439,7 +442,7 @@ impl Settings {
 
     fn tuning(&self) -> Result<Tuning> {
         let read = |flag: &str, text: &str| {
-            duration(text).with_context(|| format!("--{flag}={text} is not a duration such as 30s"))
+            duration(text).ok().with_context(|| format!("--{flag}={text} is not a duration such as 30s"))
         };
         ensure!(self.max_concurrent_streams > 0, "--max-concurrent-streams must be at least 1");
         let interval = read("grpc-keepalive-interval", &self.grpc_keepalive_interval)?;
@@ -467,18 +470,9 @@ impl Settings {
     }
 
     /// Whether a feature is enabled; other features than this one there are not.
-    fn is_enabled(&self, feature: &str) -> Result<bool> {
-        let mut enabled = false;
-        for gate in split(&self.feature_gates) {
-            enabled = match gate.split_once('=') {
-                Some((name, value)) if name == feature => {
-                    boolean(value).with_context(|| format!("--feature-gates: invalid value of {name}={value}"))?
-                }
-                Some((name, _)) => bail!("--feature-gates: unrecognized feature gate: {name}"),
-                None => bail!("--feature-gates: missing bool value for {gate}"),
-            };
-        }
-        Ok(enabled)
+    fn is_enabled(&self, feature: &'static str) -> Result<bool> {
+        let gates = daemon::gates::Gates::parse(&self.feature_gates, &[feature]);
+        Ok(gates.map_err(|error| anyhow::anyhow!("--feature-gates: {error}"))?.is_on(feature))
     }
 
     fn compaction(&self) -> Result<Compaction> {
@@ -488,7 +482,7 @@ impl Settings {
         match self.auto_compaction_mode.as_str() {
             "" | "periodic" => {
                 let hours = retention.parse::<u64>().ok().and_then(|h| h.checked_mul(3600)).map(Duration::from_secs);
-                let keep = hours.or_else(|| duration(retention)).with_context(wrong)?;
+                let keep = hours.or_else(|| duration(retention).ok()).with_context(wrong)?;
                 Ok(if keep.is_zero() { Compaction::Off } else { Compaction::Periodic(keep) })
             }
             "revision" => match retention.parse::<i64>().ok().filter(|n| *n >= 0).with_context(wrong)? {
@@ -498,33 +492,6 @@ impl Settings {
             mode => bail!("--auto-compaction-mode={mode} must be periodic or revision"),
         }
     }
-}
-
-/// As Go reads it.
-fn boolean(text: &str) -> Result<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => bail!("use true or false"),
-    }
-}
-
-/// A duration as Go writes it: numbers with units, summed up.
-pub(crate) fn duration(text: &str) -> Option<Duration> {
-    const UNITS: [(&str, f64); 6] = [("ms", 1e-3), ("us", 1e-6), ("ns", 1e-9), ("h", 3600.0), ("m", 60.0), ("s", 1.0)];
-    let mut total = Duration::ZERO;
-    if text == "0" {
-        return Some(total);
-    }
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        let (unit, factor) = UNITS.iter().find(|(unit, _)| rest[digits..].starts_with(unit))?;
-        total = total.checked_add(Duration::try_from_secs_f64(number * factor).ok()?)?;
-        rest = &rest[digits + unit.len()..];
-    }
-    (!text.is_empty()).then_some(total)
 }
 
 fn split(text: &str) -> impl Iterator<Item = &str> {

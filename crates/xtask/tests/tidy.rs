@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 12] = [
+const PURE: [&str; 13] = [
     "api",
     "bolt",
     "codec",
     "controllers",
+    "gosyntax",
     "mvcc",
     "pki",
     "podsync",

@@ -27,7 +27,7 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let account = a.api.cached("serviceaccounts").find(&format!("{}/{name}", meta::namespace(pod)))?;
     let account = account.ok_or_else(|| service_account::missing(a, pod, name))?;
     let account = if account.mentions(ENFORCE) { account.value() } else { Value::Null };
-    if !matches!(meta::annotation(&account, ENFORCE), Some("1" | "t" | "T" | "true" | "True" | "TRUE")) {
+    if meta::annotation(&account, ENFORCE).and_then(gosyntax::boolean) != Some(true) {
         return Ok(());
     }
     // Debugging adds nothing but ephemeral containers.

@@ -12,8 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{Args, ValueEnum};
+use daemon::flags::BooleanArg as _;
 use daemon::metrics::Metrics;
+use gosyntax::duration::parse as duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -22,7 +24,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::config::duration;
 use crate::webhook::Remote;
 use log::{Limits, Log};
 use policy::Policy;
@@ -66,11 +67,11 @@ pub struct Flags {
     #[arg(long, default_value_t = 366)]
     audit_log_maxage: u32,
     /// Compress rotated audit log files with gzip
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     audit_log_compress: bool,
     /// Remove the request and response objects from oversized audit log events, and drop events that are still too
     /// large
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     audit_log_truncate_enabled: bool,
     /// Maximum size in bytes of an audit log event, with --audit-log-truncate-enabled
     #[arg(long, default_value_t = 102_400)]
@@ -94,7 +95,7 @@ pub struct Flags {
     #[arg(long, default_value = "10s", value_parser = duration)]
     audit_webhook_initial_backoff: Duration,
     /// Limit the rate of batches sent to the audit webhook. Applies only in batch mode
-    #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = true, boolean())]
     audit_webhook_batch_throttle_enable: bool,
     /// Maximum average number of batches per second sent to the audit webhook
     #[arg(long, default_value_t = 10.0)]
@@ -104,7 +105,7 @@ pub struct Flags {
     audit_webhook_batch_throttle_burst: std::num::NonZeroU16,
     /// Remove the request and response objects from oversized audit webhook events, and drop events that are still too
     /// large
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     audit_webhook_truncate_enabled: bool,
     /// Maximum size in bytes of an audit webhook event, with --audit-webhook-truncate-enabled
     #[arg(long, default_value_t = 102_400)]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use clap::{ArgAction, Args};
+use clap::Args;
+use daemon::flags::BooleanArg as _;
+use gosyntax::duration::parse as duration;
 use serde_json::{Value, json};
 
 use super::Authenticator;
@@ -13,23 +15,22 @@ use super::service_account::Tokens;
 use super::structured::{Beside, Structured};
 use super::webhook::Webhook;
 use crate::cache::Caches;
-use crate::config::duration;
 use crate::followed::Followed;
 
 #[derive(Clone, Debug, Args)]
 #[group(id = "authentication")]
 pub struct Flags {
     /// Accept requests without credentials as user system:anonymous [default: true]
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, boolean())]
     anonymous_auth: Option<bool>,
     /// AuthenticationConfiguration file with JWT issuers and anonymous access rules. Reloaded when it changes
     #[arg(long)]
     authentication_config: Option<PathBuf>,
     /// Authenticate bootstrap tokens stored as Secrets in kube-system
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     enable_bootstrap_token_auth: bool,
     /// Let a node with an expired client certificate request a new one, as user coxswain:expired-node:NAME
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long, default_value_t = false, boolean())]
     pub allow_expired_node_renewal: bool,
     /// Kubeconfig file of the token authentication webhook
     #[arg(long)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use gosyntax::duration::parse as duration;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::webhook::{self, Webhook};
-use crate::config::duration;
 use crate::followed::{Configuration, Followed, VERSIONS};
 
 pub enum Link {

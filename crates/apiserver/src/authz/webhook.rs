@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::{Attributes, Decision};
 use crate::admission::dynamic::conditions;
 use crate::authn::User;
-use crate::config::some_duration;
 use crate::webhook::{Answers, Remote};
 
 /// Upstream's.
@@ -23,13 +22,13 @@ const UNAUTHORIZED_TTL: Duration = Duration::from_secs(30);
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Given {
-    #[serde(default, rename = "authorizedTTL", deserialize_with = "some_duration")]
+    #[serde(default, rename = "authorizedTTL", deserialize_with = "gosyntax::duration::deserialize")]
     authorized_ttl: Option<Duration>,
-    #[serde(default, rename = "unauthorizedTTL", deserialize_with = "some_duration")]
+    #[serde(default, rename = "unauthorizedTTL", deserialize_with = "gosyntax::duration::deserialize")]
     unauthorized_ttl: Option<Duration>,
     cache_authorized_requests: Option<bool>,
     cache_unauthorized_requests: Option<bool>,
-    #[serde(deserialize_with = "some_duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     timeout: Option<Duration>,
     subject_access_review_version: String,
     match_condition_subject_access_review_version: Option<String>,

@@ -176,7 +176,7 @@ pub enum Kubeconfig {
         #[arg(long)]
         config: Option<PathBuf>,
         /// Validity period of the client certificate
-        #[arg(long, default_value = "8760h")]
+        #[arg(long, default_value = "8760h", value_parser = super::duration)]
         validity_period: SignedDuration,
     },
 }

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use gosyntax::duration::compat::signed as duration;
 
 use crate::config::{Host, Run};
 use crate::doctor::{self, When};
@@ -224,11 +225,6 @@ fn node_name(text: &str) -> Result<String, &'static str> {
     } else {
         Err("a node name must be a lowercase RFC 1123 subdomain")
     }
-}
-
-/// Go's notation, in which zero needs no unit.
-fn duration(text: &str) -> Result<jiff::SignedDuration, jiff::Error> {
-    if text == "0" { Ok(jiff::SignedDuration::ZERO) } else { text.parse() }
 }
 
 /// Upstream's choice of images.

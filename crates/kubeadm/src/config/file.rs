@@ -101,7 +101,6 @@ fn prune(value: &mut Value) {
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null() && value != "");
             fields.retain(|name, value| name != "bindPort" || value.as_u64() != Some(0));
-            fields.get_mut("ttl").filter(|ttl| *ttl == "0").into_iter().for_each(|ttl| *ttl = "0s".into());
             fields.values_mut().for_each(prune);
         }
         _ => {}

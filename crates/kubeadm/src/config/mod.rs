@@ -10,6 +10,7 @@ use std::num::NonZeroU16;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use gosyntax::duration::compat::signed as duration;
 use jiff::SignedDuration;
 use pki::Leaf;
 use pki::layout::{self, Ca, Certificate, Kubeconfig};
@@ -78,7 +79,7 @@ impl Host {
             service_subnet.all()[0]
         );
         ensure!(service_subnet.nth(10).is_some(), "serviceSubnet must have at least 10 addresses");
-        let is_long = |period: &String| period.parse().is_ok_and(|period: SignedDuration| period >= LEAST_VALIDITY);
+        let is_long = |period: &String| duration(period).is_ok_and(|period| period >= LEAST_VALIDITY);
         ensure!(
             cluster.ca_certificate_validity_period.iter().chain([&cluster.certificate_validity_period]).all(is_long),
             "each of certificateValidityPeriod and caCertificateValidityPeriod must be a duration of at least 30s, such as 8760h"
@@ -166,7 +167,7 @@ impl Host {
     }
 
     pub fn validity(&self) -> SignedDuration {
-        self.cluster.certificate_validity_period.parse().unwrap_or(pki::authority::LEAF_LIFETIME)
+        duration(&self.cluster.certificate_validity_period).unwrap_or(pki::authority::LEAF_LIFETIME)
     }
 
     /// The first of the Services' addresses is the API's, the tenth that of DNS.
@@ -249,7 +250,7 @@ impl Host {
 
     pub fn authority_validity(&self) -> SignedDuration {
         let given = self.cluster.ca_certificate_validity_period.as_ref();
-        given.and_then(|period| period.parse().ok()).unwrap_or(pki::authority::AUTHORITY_LIFETIME)
+        given.and_then(|period| duration(period).ok()).unwrap_or(pki::authority::AUTHORITY_LIFETIME)
     }
 
     /// The files that all control planes have alike, a bundle before its key; below `/etc/kubernetes` unless absolute.

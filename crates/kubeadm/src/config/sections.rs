@@ -197,6 +197,7 @@ section!(BootstrapToken {
     token: Option<String> = None,
     description: String = String::new(),
     /// Zero is for ever.
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     ttl: SignedDuration = SignedDuration::from_hours(24),
     expires: Option<jiff::Timestamp> = None,
     usages: Vec<String> = vec!["signing".into(), "authentication".into()],
@@ -204,14 +205,19 @@ section!(BootstrapToken {
 });
 
 section!(Timeouts {
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     control_plane_component_health_check: SignedDuration = SignedDuration::from_mins(2),
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     kubelet_health_check: SignedDuration = SignedDuration::from_mins(2),
     /// Enough for the cluster to get over an election.
     #[serde(rename = "kubernetesAPICall")]
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     api_call: SignedDuration = SignedDuration::from_mins(2),
     #[serde(rename = "etcdAPICall")]
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     store_call: SignedDuration = SignedDuration::from_mins(2),
     /// A token that was only just made has not signed `cluster-info` yet.
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     discovery: SignedDuration = SignedDuration::from_secs(20),
 } besides tls_bootstrap, upgrade_manifests);
 

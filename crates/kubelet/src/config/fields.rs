@@ -12,7 +12,7 @@ use podsync::eviction;
 use podsync::shutdown::Period;
 use serde::{Deserialize, Serialize};
 
-use super::{API_VERSION, KIND, parse_duration};
+use super::{API_VERSION, KIND};
 use crate::cgroups::Driver;
 use crate::images::pulls::Verification;
 
@@ -216,12 +216,12 @@ impl KubeletConfiguration {
     }
 
     pub fn tls_policy(&self) -> anyhow::Result<Policy> {
-        let policy = match &*self.tls_min_version {
-            "VersionTLS13" => Policy::new("TLS1.3", "", []),
-            "" | "VersionTLS12" => Policy::new("", "", self.tls_cipher_suites.iter().map(String::as_str)),
-            other => anyhow::bail!("tlsMinVersion: {other:?}: must be VersionTLS12 or VersionTLS13"),
-        };
-        policy.context("tlsCipherSuites")
+        let version = &*self.tls_min_version;
+        anyhow::ensure!(
+            version.is_empty() || daemon::tls_policy::MIN_VERSIONS.contains(&version),
+            "tlsMinVersion: {version:?}: must be VersionTLS12 or VersionTLS13"
+        );
+        Policy::kubernetes(version, &self.tls_cipher_suites).context("tlsCipherSuites")
     }
 }
 
@@ -308,12 +308,8 @@ impl Default for KubeletConfiguration {
 mod go_duration {
     use std::time::Duration;
 
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        super::parse_duration(&text).ok_or_else(|| serde::de::Error::custom(format!("invalid duration {text:?}")))
-    }
+    pub use gosyntax::duration::deserialize;
+    use serde::Serializer;
 
     pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&podsync::duration::go(*duration))

@@ -286,7 +286,7 @@ impl Shape {
         match self {
             Text => Ok(given.concat().into()),
             Number => Ok(given.concat().parse::<i64>()?.into()),
-            Switch => Ok(given.concat().parse::<bool>()?.into()),
+            Switch => Ok(gosyntax::boolean(&given.concat()).context("use true or false")?.into()),
             List => Ok(items.collect()),
             Pairs(sign) => items
                 .map(|item| {

@@ -9,7 +9,6 @@ mod layers;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use k8s_openapi::api::core::v1::Taint;
@@ -23,29 +22,6 @@ pub use layers::Overrides;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 const KIND: &str = "KubeletConfiguration";
-
-/// Go's syntax: `1h2m3.5s`, `500ms`, `0`.
-fn parse_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let (mut rest, mut total) = (text, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let value: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let (unit, length) = match rest {
-            r if r.starts_with("ms") => (0.001, 2),
-            r if r.starts_with('h') => (3600.0, 1),
-            r if r.starts_with('m') => (60.0, 1),
-            r if r.starts_with('s') => (1.0, 1),
-            _ => return None,
-        };
-        total += value * unit;
-        rest = &rest[length..];
-    }
-    Duration::try_from_secs_f64(total).ok().filter(|_| !text.is_empty())
-}
 
 /// Everything the daemon is told, checked.
 #[derive(Debug, Clone)]
@@ -213,7 +189,7 @@ fn validate_reserved(config: &KubeletConfiguration) -> anyhow::Result<()> {
 }
 
 fn thresholds(config: &KubeletConfiguration) -> anyhow::Result<Thresholds> {
-    let grace = |(signal, text): (&String, &String)| match parse_duration(text) {
+    let grace = |(signal, text): (&String, &String)| match gosyntax::duration::parse(text).ok() {
         Some(grace) => Ok((signal.clone(), grace)),
         None => Err(anyhow!("evictionSoftGracePeriod: {signal}: invalid duration {text:?}")),
     };
@@ -265,6 +241,8 @@ fn parse_taint(text: &str) -> anyhow::Result<Taint> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn load(flags: &str) -> anyhow::Result<Settings> {
@@ -276,7 +254,7 @@ mod tests {
     #[test]
     fn durations() {
         let check = |text: &str, millis: Option<u64>| {
-            assert_eq!(parse_duration(text), millis.map(Duration::from_millis), "{text}");
+            assert_eq!(gosyntax::duration::parse(text).ok(), millis.map(Duration::from_millis), "{text}");
         };
         check("10s", Some(10_000));
         check("1m30s", Some(90_000));

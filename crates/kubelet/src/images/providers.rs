@@ -31,6 +31,7 @@ pub struct Provider {
     /// The program.
     name: PathBuf,
     match_images: Vec<String>,
+    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     default_cache_duration: SignedDuration,
     api_version: String,
     #[serde(default)]
@@ -46,6 +47,7 @@ pub struct Provider {
 #[serde(rename_all = "camelCase")]
 struct Answer {
     cache_key_type: Scope,
+    #[serde(default, deserialize_with = "gosyntax::duration::compat::optional")]
     cache_duration: Option<SignedDuration>,
     auth: Option<Keyring>,
 }

@@ -36,7 +36,7 @@ impl Query {
 
     /// `1` and `true`, as Go parses booleans.
     pub fn flag(&self, name: &str) -> bool {
-        matches!(self.get(name), Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
+        self.get(name).and_then(gosyntax::boolean) == Some(true)
     }
 
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Box<Response<Body>>> {

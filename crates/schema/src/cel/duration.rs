@@ -1,5 +1,6 @@
 //! Lengths of time from texts, in nanoseconds.
 
+pub use gosyntax::duration::nanoseconds as strict;
 use kube_cel::cel::ResolveResult;
 
 use super::standard::evaluators_own;
@@ -17,22 +18,6 @@ const UNITS: [(&[&str], &[&str], &str, i64); 8] = [
     (&[], &["d"], "day", 24 * HOUR),
     (&[], &["w", "wk"], "week", 7 * 24 * HOUR),
 ];
-
-/// As Go writes them: `-1h2m3.5s`. In nanoseconds.
-pub fn strict(text: &str) -> Option<i64> {
-    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if matches!(unsigned, "" | "0") {
-        return unsigned.parse().ok();
-    }
-    let mut sum = 0_i64;
-    for (number, unit) in terms(unsigned, |sign| sign.is_ascii_digit() || sign == '.') {
-        let (.., length) = UNITS.iter().find(|(names, ..)| names.contains(&unit))?;
-        let fraction = (number.parse::<f64>().ok()?.fract() * *length as f64).round() as i64;
-        let whole: i64 = format!("0{}", number.split('.').next()?).parse().ok()?;
-        sum = sum.checked_add(whole.checked_mul(*length)?)?.checked_add(fraction)?;
-    }
-    Some(if text.starts_with('-') { -sum } else { sum })
-}
 
 /// As a schema's format takes them: also `1d` and `5 minutes`, whatever stands around.
 pub(crate) fn lenient(text: &str) -> Option<i64> {

@@ -4,13 +4,12 @@ use std::ffi::OsString;
 
 use anyhow::{Result, bail, ensure};
 use daemon::telemetry::Output;
+use gosyntax::{FALSE as NO, TRUE as YES};
 
 use super::environment::PREFIX;
 use super::{Settings, split};
 
 const LOGGERS: [&str; 2] = ["zap", "capnslog"];
-const NO: &[&str] = &["false", "0", "f", "F", "FALSE", "False"];
-const YES: &[&str] = &["true", "1", "t", "T", "TRUE", "True"];
 const NOTHING: &[&str] = &[""];
 const ANY: &[&str] = &[];
 /// Flags of etcd's that are none here, and with which values they ask for nothing; none are named where it is any.

@@ -69,7 +69,7 @@ fn durations_as_go_writes_them() {
         ("5", None),
         ("m", None),
     ] {
-        assert_eq!(duration(text), expected.map(Duration::from_millis), "{text}");
+        assert_eq!(duration(text).ok(), expected.map(Duration::from_millis), "{text}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use gosyntax::duration::parse as duration;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use rustls::pki_types::PrivateSec1KeyDer;
@@ -12,7 +13,6 @@ use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::auth::{Caller, Error};
-use crate::config::duration;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
 const OPTIONS: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
@@ -76,7 +76,7 @@ impl Jwt {
             method.parse().ok().with_context(|| format!("sign-method={method} is not supported"))?;
         let ttl = match options.get("ttl") {
             None => DEFAULT_TTL,
-            Some(ttl) => duration(ttl).with_context(|| format!("ttl={ttl} is not a duration such as 10m"))?,
+            Some(ttl) => duration(ttl).ok().with_context(|| format!("ttl={ttl} is not a duration such as 10m"))?,
         };
         let read = |name: &str| {
             let file = options.get(name).map(|path| std::fs::read(path).with_context(|| format!("cannot read {path}")));

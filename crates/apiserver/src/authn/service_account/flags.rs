@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
-
-use crate::config::duration;
+use clap::Args;
+use daemon::flags::BooleanArg as _;
+use gosyntax::duration::parse as duration;
 
 /// What the ServiceAccount plugin asks for in every pod, and by which its tokens are told from all others (KEP-1205).
 const OF_EVERY_POD_SECONDS: i64 = 3607;
@@ -34,7 +34,7 @@ pub struct Flags {
     longest_seconds: i64,
     /// Keep automatically mounted ServiceAccount tokens valid for up to a year while their pod exists, for clients that
     /// never reload the token
-    #[arg(long = "service-account-extend-token-expiration", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(long = "service-account-extend-token-expiration", default_value_t = true, boolean())]
     extends: bool,
 }
 
@@ -55,7 +55,7 @@ fn https(text: &str) -> Result<String, &'static str> {
 }
 
 fn longest(text: &str) -> Result<i64, String> {
-    match duration(text)? {
+    match duration(text).map_err(|error| error.to_string())? {
         Duration::ZERO => Ok(i64::MAX),
         life if (3600..=1 << 32).contains(&life.as_secs()) => Ok(life.as_secs().cast_signed()),
         _ => Err("must be between 1 hour and 2^32 seconds, or 0 for no limit".to_owned()),

@@ -57,7 +57,7 @@ struct Plugin {
     api_version: String,
     name: String,
     endpoint: String,
-    #[serde(default, deserialize_with = "crate::config::some_duration")]
+    #[serde(default, deserialize_with = "gosyntax::duration::deserialize")]
     timeout: Option<Duration>,
 }
 
