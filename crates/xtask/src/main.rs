@@ -56,6 +56,18 @@ enum Command {
         #[arg(long)]
         check: bool,
     },
+    /// Generate the protobuf and schema tables from a Kubernetes source tree
+    Tables {
+        /// Root of the Kubernetes source tree
+        #[arg(long, value_name = "DIR")]
+        upstream: PathBuf,
+        /// Write nothing, and fail if a table is out of date
+        #[arg(long)]
+        check: bool,
+        /// Directory under which crates/protobuf/data and crates/schema/data are written or checked
+        #[arg(long, value_name = "DIR", default_value = ".")]
+        out: PathBuf,
+    },
     /// Serve the built images from a read-only registry
     Registry {
         #[arg(long)]
@@ -76,6 +88,8 @@ fn run(command: Command) -> anyhow::Result<()> {
             let exe = std::env::current_exe()?;
             images::ensure(&root, exe.parent().unwrap_or(&root), &dir)
         }
+        Command::Tables { upstream, check: true, out } => Ok(tablegen::check(&upstream, &out)?),
+        Command::Tables { upstream, check: false, out } => Ok(tablegen::write(&upstream, &out)?),
         Command::Registry { dir, listen } => registry::serve(&dir, listen),
     }
 }

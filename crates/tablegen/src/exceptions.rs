@@ -1,0 +1,42 @@
+//! Inputs that cannot be derived from the upstream tree. Review them when moving to a new Kubernetes version.
+
+/// The alpha and beta packages that Coxswain serves. Stable packages are always included.
+pub(crate) const PRERELEASE_PACKAGES: &[&str] = &[
+    // Workload and PodGroup, for gang scheduling.
+    "api.scheduling.v1alpha2",
+];
+
+/// Messages that need no row in `tags.txt`.
+pub(crate) const SKIPPED_MESSAGES: &[&str] = &[
+    // Conversion webhooks use only JSON.
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.ConversionRequest",
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.ConversionResponse",
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.ConversionReview",
+    // These have custom JSON encodings, which the protobuf crate implements in code.
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON",
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrArray",
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrBool",
+    "apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrStringArray",
+];
+
+/// Lists and maps with `omitempty` for which validation distinguishes empty from absent.
+pub(crate) const KEPT_WHEN_EMPTY: &[(&str, &str)] = &[
+    // An absent list is defaulted, and an empty one is rejected.
+    ("api.autoscaling.v2.HPAScalingRules", "policies"),
+    // Forbidden even when empty.
+    ("apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps", "dependencies"),
+];
+
+/// Types that Coxswain publishes as enums although they have no `+enum` marker. Their values still come from Go.
+pub(crate) const UNMARKED_ENUMS: &[&str] = &[
+    "api.admissionregistration.v1.ParameterNotFoundActionType",
+    "api.autoscaling.v2.MetricSourceType",
+    "api.autoscaling.v2.ScalingPolicySelect",
+    "api.core.v1.PodSELinuxChangePolicy",
+];
+
+/// Strings that Coxswain publishes with the default `""` although they have no `+default` marker.
+pub(crate) const EMPTY_BY_DEFAULT: &[(&str, &str)] = &[
+    // The empty name identifies the default runtime handler.
+    ("api.core.v1.NodeRuntimeHandler", "name"),
+];
