@@ -13,6 +13,7 @@ pub mod merge;
 pub mod node;
 pub mod openapi;
 pub mod re2;
+mod stored_kinds;
 
 pub use builtin::Schemas;
 pub use custom::Custom;

@@ -77,79 +77,16 @@ pub struct Row {
     pub strategy: &'static dyn Erased,
 }
 
-macro_rules! table {
-    ($( $group:literal $version:literal $kind:ident $module:ident; )*) => {
-        /// Every kind this server has rules for.
-        pub static TABLE: &[Row] = &[
-            $( Row { group: $group, version: $version, kind: stringify!($kind), strategy: &Ratchet($module::Rules) }, )*
-        ];
-    };
+const fn row<T: k8s_openapi::Resource>(strategy: &'static dyn Erased) -> Row {
+    Row { group: T::GROUP, version: T::VERSION, kind: T::KIND, strategy }
 }
 
-table! {
-    "" "v1" Namespace namespace;
-    "" "v1" Pod pod;
-    "" "v1" Node node;
-    "" "v1" Service service;
-    "" "v1" Endpoints endpoints;
-    "" "v1" ConfigMap config_map;
-    "" "v1" Secret secret;
-    "" "v1" ServiceAccount service_account;
-    "" "v1" Event event;
-    "" "v1" ReplicationController replication_controller;
-    "" "v1" PersistentVolume persistent_volume;
-    "" "v1" PersistentVolumeClaim persistent_volume_claim;
-    "" "v1" LimitRange limit_range;
-    "" "v1" ResourceQuota resource_quota;
-    "" "v1" PodTemplate pod_template;
-    "apps" "v1" Deployment deployment;
-    "apps" "v1" ReplicaSet replica_set;
-    "apps" "v1" DaemonSet daemon_set;
-    "apps" "v1" StatefulSet stateful_set;
-    "apps" "v1" ControllerRevision controller_revision;
-    "batch" "v1" Job job;
-    "batch" "v1" CronJob cron_job;
-    "discovery.k8s.io" "v1" EndpointSlice endpoint_slice;
-    "coordination.k8s.io" "v1" Lease lease;
-    "events.k8s.io" "v1" Event events_event;
-    "rbac.authorization.k8s.io" "v1" Role role;
-    "rbac.authorization.k8s.io" "v1" RoleBinding role_binding;
-    "rbac.authorization.k8s.io" "v1" ClusterRole cluster_role;
-    "rbac.authorization.k8s.io" "v1" ClusterRoleBinding cluster_role_binding;
-    "policy" "v1" PodDisruptionBudget pod_disruption_budget;
-    "scheduling.k8s.io" "v1" PriorityClass priority_class;
-    "scheduling.k8s.io" "v1alpha2" PodGroup pod_group;
-    "scheduling.k8s.io" "v1alpha2" Workload workload;
-    "networking.k8s.io" "v1" NetworkPolicy network_policy;
-    "networking.k8s.io" "v1" Ingress ingress;
-    "networking.k8s.io" "v1" IngressClass ingress_class;
-    "networking.k8s.io" "v1" IPAddress ip_address;
-    "networking.k8s.io" "v1" ServiceCIDR service_cidr;
-    "storage.k8s.io" "v1" StorageClass storage_class;
-    "storage.k8s.io" "v1" CSIDriver csi_driver;
-    "storage.k8s.io" "v1" CSINode csi_node;
-    "storage.k8s.io" "v1" CSIStorageCapacity csi_storage_capacity;
-    "storage.k8s.io" "v1" VolumeAttachment volume_attachment;
-    "storage.k8s.io" "v1" VolumeAttributesClass volume_attributes_class;
-    "resource.k8s.io" "v1" DeviceClass device_class;
-    "resource.k8s.io" "v1" ResourceClaim resource_claim;
-    "resource.k8s.io" "v1" ResourceClaimTemplate resource_claim_template;
-    "resource.k8s.io" "v1" ResourceSlice resource_slice;
-    "autoscaling" "v2" HorizontalPodAutoscaler horizontal_pod_autoscaler;
-    "autoscaling" "v1" HorizontalPodAutoscaler horizontal_pod_autoscaler_v1;
-    "certificates.k8s.io" "v1" CertificateSigningRequest certificate_signing_request;
-    "node.k8s.io" "v1" RuntimeClass runtime_class;
-    "flowcontrol.apiserver.k8s.io" "v1" FlowSchema flow_schema;
-    "flowcontrol.apiserver.k8s.io" "v1" PriorityLevelConfiguration priority_level_configuration;
-    "apiextensions.k8s.io" "v1" CustomResourceDefinition custom_resource_definition;
-    "apiregistration.k8s.io" "v1" APIService api_service;
-    "admissionregistration.k8s.io" "v1" MutatingWebhookConfiguration mutating_webhook_configuration;
-    "admissionregistration.k8s.io" "v1" ValidatingWebhookConfiguration validating_webhook_configuration;
-    "admissionregistration.k8s.io" "v1" ValidatingAdmissionPolicy validating_admission_policy;
-    "admissionregistration.k8s.io" "v1" ValidatingAdmissionPolicyBinding validating_admission_policy_binding;
-    "admissionregistration.k8s.io" "v1" MutatingAdmissionPolicy mutating_admission_policy;
-    "admissionregistration.k8s.io" "v1" MutatingAdmissionPolicyBinding mutating_admission_policy_binding;
+macro_rules! table {
+    ($($module:ident: $($path:ident)::+,)*) => { &[$(row::<k8s_openapi::$($path)::+>(&Ratchet($module::Rules))),*] };
 }
+
+/// Every kind this server has rules for.
+pub static TABLE: &[Row] = schema::stored_kinds!(table);
 
 /// The rules of a kind; `None` for a kind that has none here (one of a CustomResourceDefinition).
 pub fn strategy_for(group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
