@@ -5,6 +5,10 @@ root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 # What the tests are built with: places where kube-store can be ended, which nobody comes to unless FAILPOINTS names them.
 test_features=store/failpoints
 
+# The crates and features of every test build. Another selection would compile the libraries again. pause is tested by
+# itself, because cargo would replace its static binary with a dynamic one.
+tested=(--workspace --exclude pause --features "$test_features")
+
 # The crates that a build of the programs leaves out. Their features would change the shared libraries.
 apart=(--exclude pause --exclude images --exclude e2e)
 
@@ -177,12 +181,12 @@ build_programs() { compile "${@/#/--bin=}"; }
 # compile TARGET...: always selects from the same crates, so that libraries have the same features and are built once.
 compile() {
     need_build
-    local profile="${PROFILE:-release}" selection=("${apart[@]}")
+    local profile="${PROFILE:-release}" selection=(--workspace "${apart[@]}")
     [ "$profile" != release ] || selection+=(--exclude store)
     [[ $profile != local && $profile != dev ]] || local -x EXTRA_CFLAGS="$quick_cflags"
     # Naming a test turns on the features of the dev-dependencies, as in hack/test.
-    [ "$profile" != dev ] || selection=(--features "$test_features" --test signals)
-    (cd "$root" && timed "building (profile $profile)" cargo build --profile "$profile" --workspace "${selection[@]}" "$@")
+    [ "$profile" != dev ] || selection=("${tested[@]}" --test e2e)
+    (cd "$root" && timed "building (profile $profile)" cargo build --profile "$profile" "${selection[@]}" "$@")
 }
 
 # build_static: the statically linked programs that go into images.
